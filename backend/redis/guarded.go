@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	goredis "github.com/redis/go-redis/v9"
-
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
@@ -14,7 +12,7 @@ import (
 
 // guardedText is the acquire script of one server process.
 func guardedText(runID string) string {
-	return "-- For the process " + runID + " only.\n" + holderLua + beforeLua + acquireLua
+	return "-- For the process " + runID + " only.\n" + beforeLua + acquireLua
 }
 
 // acquireGuarded runs the acquire script on a server that may have lost locks. The reply
@@ -67,7 +65,7 @@ func (s scripted) process(ctx context.Context) (*guard.Process, error) {
 func (s scripted) runOn(ctx context.Context, p *guard.Process, keys []string, value *secret, args []any) (reply, error) {
 	values, err := s.call(ctx, "evalsha", p.Script, keys, value, args)
 	switch {
-	case goredis.HasErrorPrefix(err, "NOSCRIPT"):
+	case isNoScript(err):
 		value.answered()
 		s.ServerChanged()
 		return reply{status: unknown}, nil

@@ -46,7 +46,7 @@ var (
 	//go:embed lua/transfer.lua
 	transferLua string
 
-	acquireScript = newScript(acquireAnswers, holderLua, acquireLua)
+	acquireScript = newScript(acquireAnswers, acquireLua)
 	renewScript   = newScript(statusAnswers, holderLua, renewLua)
 	releaseScript = newScript(statusAnswers, holderLua, buryLua, releaseLua)
 	waitScript    = newScript(answers{yes: "", gone: "l"}, holderLua, waitLua)

@@ -36,7 +36,7 @@ func newServer(c *client.Client, o Options) *server {
 // FLUSH, a restart, or on another node of a cluster.
 func (s *server) run(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
 	values, err := s.call(ctx, "evalsha", script.hash, keys, owner, args)
-	if goredis.HasErrorPrefix(err, "NOSCRIPT") {
+	if isNoScript(err) {
 		owner.answered()
 		values, err = s.call(ctx, "eval", script.text, keys, owner, args)
 	}
@@ -45,6 +45,8 @@ func (s *server) run(ctx context.Context, script script, keys []string, owner *s
 	}
 	return script.answers.read(values)
 }
+
+func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
 // call sends a script: by EVALSHA its hash, by EVAL its text.
 //

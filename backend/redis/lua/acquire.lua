@@ -1,5 +1,4 @@
--- One attempt to hold a key. It follows holder.lua, and with a queue
--- before.lua.
+-- One attempt to hold a key. With a queue it follows before.lua.
 --
 -- KEYS[1]  the lock: a string, the owner with its mark; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
@@ -32,6 +31,10 @@
 -- to 2^53; Lua's own text of a number rounds at 14 digits. Whatever can fail does so
 -- before the lock is written.
 
+-- Each lock runs this script, so it reads each number once, by arithmetic (tonumber parses
+-- twice), and does without the functions of holder.lua, which every call would make anew.
+local KEYS, ARGV = KEYS, ARGV
+
 -- A server that followed another may have the same marker, but not its replication ID.
 if KEYS[4] and (redis.call('GET', KEYS[4]) ~= ARGV[7] or not string.find(
   redis.call('INFO', 'replication'), 'master_replid:' .. string.match(ARGV[7], '^%S+ (%S*)') .. '\r', 1, true)) then
@@ -43,9 +46,12 @@ if KEYS[4] and ARGV[8] == '1' then
   return {-1, '0', now}
 end
 
-local holder = whose()
+local holder = redis.call('GET', KEYS[1])
+if holder and '\0unawaited\0' .. holder == ARGV[1] then
+  holder = ARGV[1]
+end
 local text = redis.call('GET', KEYS[2]) or '0'
-local last = string.find(text, '^%d+$') and tonumber(text)
+local last = string.find(text, '^%d+$') and text + 0
 if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer up to 2^53')
 end
@@ -74,8 +80,8 @@ end
 
 -- As a rule the client's clock is the token as it is: ahead of the counter, and near
 -- this server's clock.
-local reach = tonumber(ARGV[5])
-local asked = not holder and ARGV[4] == '0' and last < tonumber(ARGV[3]) and math.abs(ARGV[3] - now) <= reach
+local clock, reach = ARGV[3] + 0, ARGV[5] + 0
+local asked = not holder and ARGV[4] == '0' and last < clock and math.abs(clock - now) <= reach
 local token, first = ARGV[3]
 if not asked then
   token = math.max(last, tonumber(ARGV[4]))
@@ -86,7 +92,7 @@ if not asked then
     -- The clock is a hint for a new grant only: a repeated call has the token of
     -- the first one. It is held near this server's clock, so that a client whose
     -- clock is wrong can't push tokens ahead of everybody else's.
-    local hint = math.min(math.max(tonumber(ARGV[3]), now - reach), now + reach)
+    local hint = math.min(math.max(clock, now - reach), now + reach)
     token = math.max(last + 1, hint, token)
   end
   -- What lies between was never granted here, unless the counter was lost.
