@@ -22,6 +22,9 @@ type ticket struct {
 }
 
 func ticketOf(text string) ticket {
+	if text == "" {
+		return ticket{}
+	}
 	waited, shown, _ := strings.Cut(text, " ")
 	n, _ := strconv.Atoi(waited) // no number: never waited
 	return ticket{n, shown}

@@ -27,7 +27,7 @@ type pipeliner struct {
 	mu       sync.Mutex
 	inFlight int         // pipelines, and calls on the dedicated connection
 	overdue  int         // of these, the ones that others do not wait for any more
-	shared   bool        // the last pipeline had several requests
+	lastSize int         // the number of requests in the last pipeline
 	waiting  []*pipeline // in the order in which they are sent
 	late     *time.Timer // set when the first of them begins to wait
 }
@@ -78,7 +78,7 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 func (p *pipeliner) takeDedicated() *goredis.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.dedicated == nil || p.inFlight > 0 || p.shared {
+	if p.dedicated == nil || p.inFlight > 0 || p.lastSize > 1 {
 		return nil
 	}
 	client := p.dedicated.take()
@@ -109,7 +109,7 @@ func (p *pipeliner) add(r request) *pipeline {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.waiting); n == 0 || len(p.waiting[n-1].requests) == maxRequests {
-		p.waiting = append(p.waiting, &pipeline{done: make(chan struct{})})
+		p.waiting = append(p.waiting, &pipeline{requests: make([]request, 0, p.lastSize), done: make(chan struct{})})
 	}
 	last := p.waiting[len(p.waiting)-1]
 	last.requests = append(last.requests, r)
@@ -161,7 +161,7 @@ func (p *pipeliner) next() *pipeline {
 		return nil
 	}
 	next := p.waiting[0]
-	p.shared = len(next.requests) > 1
+	p.lastSize = len(next.requests)
 	p.waiting[0] = nil // free its memory before that of the others
 	p.waiting = p.waiting[1:]
 	return next
@@ -175,7 +175,7 @@ func (p *pipeline) send(client *goredis.Client, pipelined bool) {
 		}
 		return
 	}
-	var cmds []goredis.Cmder
+	cmds := make([]goredis.Cmder, 0, len(p.requests))
 	for _, r := range p.requests {
 		if !cancelled(r.ctx, r.cmds) {
 			cmds = append(cmds, r.cmds...)
@@ -208,9 +208,7 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 		return
 	}
 	pipe := client.Pipeline()
-	for _, cmd := range cmds {
-		_ = pipe.Process(ctx, cmd)
-	}
+	_ = pipe.BatchProcess(ctx, cmds...)
 	sent, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(sent, func(c goredis.Cmder) bool { return c.Err() != nil }) {
 		setAll(sent, err) // go-redis sets none if the server refuses the connection
