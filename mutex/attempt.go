@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // attemptState is what a server may have of an attempt.
@@ -20,12 +21,12 @@ const (
 )
 
 // acquire makes one attempt.
-func (c *lockCall) acquire(ctx context.Context, cancel context.CancelCauseFunc) (*Hold, error) {
+func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	if err := c.over(); err != nil {
 		return nil, err // nothing more is sent
 	}
 	c.called = time.Since(c.s.meter.base)
-	if t := c.bound(cancel); t != nil {
+	if t := c.bound(ctx); t != nil {
 		defer t.Stop()
 	}
 	if err := c.prepare(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 type holdKey struct{}
@@ -25,15 +26,15 @@ func withHold(ctx context.Context, h *Hold) context.Context {
 // untilClosed returns a context for calls of the backend that ends with the caller's, and when
 // the session is closed. The gate knows how to end it: that is much cheaper than
 // context.AfterFunc, and one caller at a time has passed.
-func (c *lockCall) untilClosed() (context.Context, context.CancelCauseFunc) {
-	ctx, cancel := context.WithCancelCause(c.ctx)
+func (c *lockCall) untilClosed() *lazy.Context {
+	ctx := lazy.WithCancel(c.ctx)
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	c.gate.cancel = cancel
+	c.gate.calls = ctx
 	if c.s.closed.Load() {
-		cancel(ErrClosed)
+		ctx.Cancel(ErrClosed)
 	}
-	return ctx, cancel
+	return ctx
 }
 
 // grace is how long a release waits for its answer though the caller's context has ended.
@@ -44,18 +45,19 @@ const grace = time.Second
 // than most.
 func outliving(ctx context.Context, begun time.Time, most time.Duration) (context.Context, context.CancelFunc) {
 	if ctx.Done() == nil {
-		return context.WithDeadline(ctx, begun.Add(most))
+		c := lazy.WithDeadline(ctx, begun.Add(most))
+		return c, func() { c.Cancel(nil) }
 	}
-	c, cancel := context.WithDeadline(context.WithoutCancel(ctx), begun.Add(most))
+	c := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(most))
 	stop := context.AfterFunc(ctx, func() {
 		if left := grace - time.Since(begun); left > 0 {
-			time.AfterFunc(left, cancel)
+			time.AfterFunc(left, func() { c.Cancel(nil) })
 		} else {
-			cancel()
+			c.Cancel(nil)
 		}
 	})
 	return c, func() {
 		stop()
-		cancel()
+		c.Cancel(nil)
 	}
 }

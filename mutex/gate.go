@@ -3,8 +3,9 @@ package mutex
 import (
 	"cmp"
 	"container/list"
-	"context"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // gate lets the goroutines of one session that want one key through, one at a time, nearly
@@ -23,8 +24,8 @@ type gate struct {
 	reusable *Hold     // the gate is open, and the next one to pass takes over this hold's lease
 	yield    bool      // the next one to pass lets other processes have the key first
 
-	cancel context.CancelCauseFunc // ends the calls of who has passed and has no hold yet
-	outage outage                  // that of this key; not under mu
+	calls  *lazy.Context // of the caller that has passed and has no hold yet; Close ends it
+	outage outage        // that of this key; not under mu
 }
 
 // caller is a goroutine that waits at a gate.
@@ -170,7 +171,7 @@ func (c *caller) wake() {
 // next lets the first in line pass, and leaves it the lease of from, which
 // may be nil; or it opens the gate, and returns false.
 func (g *gate) next(from *Hold) bool {
-	g.holder, g.cancel = nil, nil
+	g.holder, g.calls = nil, nil
 	first := g.first()
 	if first == nil {
 		g.shut = false

@@ -110,10 +110,10 @@ func (c *lockCall) takeOver() (*Hold, error) {
 // another's: within the old validity too, where somebody deleted the key by hand.
 // So the backend says from which on they are not.
 func (c *lockCall) raise(t *term, all *cohort) bool {
-	ctx, cancel := c.untilClosed()
-	defer cancel(nil)
+	ctx := c.untilClosed()
+	defer ctx.Cancel(nil)
 	c.called = time.Since(c.s.meter.base)
-	if t := c.bound(cancel); t != nil {
+	if t := c.bound(ctx); t != nil {
 		defer t.Stop()
 	}
 	want := t.lease

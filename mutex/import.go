@@ -59,8 +59,8 @@ func (s *Session) ownGate(owner string) *gate {
 // takeFrom has the backend make want's owner the holder, in place of another. A call that got
 // no answer is repeated while its term is worth it.
 func (c *lockCall) takeFrom(from backend.Lease) (*Hold, error) {
-	ctx, cancel := c.untilClosed()
-	defer cancel(nil)
+	ctx := c.untilClosed()
+	defer ctx.Cancel(nil)
 	c.startTerm()
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
 		if err := c.over(); err != nil {

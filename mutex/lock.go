@@ -96,13 +96,13 @@ func (c *lockCall) run() (h *Hold, err error) {
 
 // attempts asks the backend until the lock is granted, or there is a reason to give up.
 func (c *lockCall) attempts() (*Hold, error) {
-	ctx, cancel := c.untilClosed()
-	defer cancel(nil)
+	ctx := c.untilClosed()
+	defer ctx.Cancel(nil)
 	if c.yield && !sleep.For(ctx, yieldFor) {
 		return nil, ctx.Err()
 	}
 	for {
-		h, err := c.acquire(ctx, cancel)
+		h, err := c.acquire(ctx)
 		if errors.Is(err, ErrHeld) {
 			switch {
 			case !c.try:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -84,12 +85,12 @@ func (c *lockCall) left(now time.Duration) time.Duration {
 
 // bound ends the calls of a Lock without a deadline when its patience is over, unless the timer is
 // stopped. It may be nil.
-func (c *lockCall) bound(cancel context.CancelCauseFunc) *time.Timer {
+func (c *lockCall) bound(ctx *lazy.Context) *time.Timer {
 	if _, ok := c.ctx.Deadline(); ok || c.s.o.Patience < 0 {
 		return nil
 	}
 	most := max(c.left(c.called), min(lastCall, c.s.o.Patience))
-	return time.AfterFunc(most, func() { cancel(errPatience) })
+	return time.AfterFunc(most, func() { ctx.Cancel(errPatience) })
 }
 
 // rideOut pauses if err says that the backend is unavailable, so that the caller makes another

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // Session is what one process holds through one backend. Its methods may be
@@ -86,19 +87,19 @@ func (s *Session) Close(ctx context.Context) error {
 	s.closed.Store(true)
 	left := maps.Clone(s.unsure)
 	maps.Copy(left, s.kept)
-	var calls []context.CancelCauseFunc
+	var calls []*lazy.Context
 	for _, g := range s.gates {
 		g.sendHome()
-		if g.cancel != nil {
-			calls = append(calls, g.cancel)
+		if g.calls != nil {
+			calls = append(calls, g.calls)
 		}
 		if h := cmp.Or(g.holder, s.unkeep(g)); h != nil {
 			left[h] = struct{}{}
 		}
 	}
 	s.mu.Unlock()
-	for _, cancel := range calls {
-		cancel(ErrClosed)
+	for _, c := range calls {
+		c.Cancel(ErrClosed)
 	}
 
 	err := errors.Join(s.closeAll(ctx, bound, left), s.wait(ctx, bound))
@@ -168,7 +169,7 @@ func (s *Session) register(h *Hold, byLock bool) bool {
 	if s.closed.Load() {
 		return false
 	}
-	h.gate.holder, h.gate.locked, h.gate.cancel = h, nil, nil
+	h.gate.holder, h.gate.locked, h.gate.calls = h, nil, nil
 	if byLock {
 		h.gate.locked = h
 	}

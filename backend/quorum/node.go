@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // node is one member of the quorum.
@@ -100,15 +101,15 @@ func (p permit) request(ctx context.Context, verb func(ctx context.Context) erro
 	if !p.health.begin(begun, p.q.opts.MaxInFlight) {
 		return p.wrap(errBusy)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), p.q.opts.NodeTimeout)
-	defer cancel()
-	err := verb(ctx)
+	bound := lazy.WithDeadline(context.WithoutCancel(ctx), time.Now().Add(p.q.opts.NodeTimeout))
+	defer bound.Cancel(nil)
+	err := verb(bound)
 	if isAnswer(err) {
 		p.health.answer(begun)
 		p.pending.sendSoon()
 		return p.wrap(err)
 	}
-	timedOut := ctx.Err() != nil
+	timedOut := bound.Err() != nil
 	if timedOut {
 		err = &silenceError{p.q.opts.NodeTimeout}
 	}

@@ -25,12 +25,12 @@ type layer struct {
 var layers = map[string]layer{
 	"backend":           {},
 	"backend/memory":    {ours: []string{"backend"}},
-	"backend/quorum":    {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/stack", "internal/sleep"}, libs: []string{"golang.org/x/sync"}},
+	"backend/quorum":    {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep"}, libs: []string{"golang.org/x/sync"}},
 	"backend/redis":     {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"retry":             {ours: []string{"backend", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":           {ours: []string{"backend", "internal/absent"}},
 	"fencing/fencehttp": {ours: []string{"backend", "fencing"}},
-	"mutex":             {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/jitter", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4", "golang.org/x/sync"}},
+	"mutex":             {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/jitter", "internal/lazy", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4", "golang.org/x/sync"}},
 	"telemetry":         {ours: []string{"backend", "mutex", "internal/absent"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":       {ours: []string{"backend"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 

@@ -17,12 +17,33 @@ type dedicatedConn struct {
 	options func() *goredis.Options
 
 	mu     sync.Mutex
-	client *goredis.Client // nil: there is none now
-	resume time.Time       // when the connection may be used again; zero: now
-	closed uint32          // connections of earlier clients
+	client *dedicatedClient // nil: there is none now
+	resume time.Time        // when the connection may be used again; zero: now
+	closed uint32           // connections of earlier clients
 
 	watcher cancelWatcher
 }
+
+// dedicatedClient is a client whose Close also ends a call that is connecting, or pausing
+// between two tries. go-redis leaves that to the context.
+type dedicatedClient struct {
+	*goredis.Client
+	open   context.Context // ends with Close
+	cancel context.CancelFunc
+}
+
+func (c *dedicatedClient) Close() error {
+	c.cancel()
+	return c.Client.Close()
+}
+
+// withValues is a context with the values of another.
+type withValues struct {
+	context.Context
+	values context.Context
+}
+
+func (c withValues) Value(key any) any { return c.values.Value(key) }
 
 const (
 	// cancelPause is for how long calls use the pool after a client was closed, so that
@@ -37,7 +58,7 @@ const (
 )
 
 // take returns the client for the next call; nil: there is none now.
-func (d *dedicatedConn) take() *goredis.Client {
+func (d *dedicatedConn) take() *dedicatedClient {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.resume.IsZero() {
@@ -50,19 +71,20 @@ func (d *dedicatedConn) take() *goredis.Client {
 		o := d.options()
 		o.PipelinePoolSize, o.MinIdleConns = -1, 0         // one connection, for pipelines too
 		o.ReadBufferSize, o.WriteBufferSize = 4<<10, 4<<10 // its messages are short
-		d.client = goredis.NewClient(o)
+		d.client = &dedicatedClient{Client: goredis.NewClient(o)}
+		d.client.open, d.client.cancel = context.WithCancel(context.Background())
 	}
 	return d.client
 }
 
 // do returns when each command has its reply or its error, which is that of ctx if ctx
 // ended first. It is for one call at a time.
-func (d *dedicatedConn) do(ctx context.Context, client *goredis.Client, cmds []goredis.Cmder) {
+func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []goredis.Cmder) {
 	if cancelled(ctx, cmds) {
 		return
 	}
 	d.watcher.begin(ctx, client)
-	execute(withoutDeadline{ctx}, client, cmds, false)
+	execute(withValues{client.open, ctx}, client.Client, cmds, false)
 	intact := d.watcher.end()
 	for _, cmd := range cmds {
 		if err := cmd.Err(); err != nil && !IsReply(err) {

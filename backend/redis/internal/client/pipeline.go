@@ -47,6 +47,37 @@ const (
 type pipeline struct {
 	requests []request
 	done     chan struct{} // closed when each command has its reply
+	young    chan struct{} // closed then too, or after watchAfter
+	aging    *time.Timer
+}
+
+func newPipeline(size int) *pipeline {
+	p := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), young: make(chan struct{})}
+	p.aging = time.AfterFunc(watchAfter, func() { close(p.young) })
+	return p
+}
+
+// wait returns when the pipeline has ended, or ctx has. As in a cancelWatcher, ctx is only
+// watched once the reply is late.
+func (p *pipeline) wait(ctx context.Context) {
+	<-p.young
+	select {
+	case <-p.done:
+		return
+	default:
+	}
+	select {
+	case <-p.done:
+	case <-ctx.Done():
+	}
+}
+
+// end wakes the callers.
+func (p *pipeline) end() {
+	close(p.done)
+	if p.aging.Stop() {
+		close(p.young)
+	}
 }
 
 // request is some commands that are sent in order, unless ctx ends first.
@@ -63,10 +94,7 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 		return nil
 	}
 	next := p.add(request{ctx, cmds})
-	select {
-	case <-next.done:
-	case <-ctx.Done():
-	}
+	next.wait(ctx)
 	if err := ctx.Err(); err != nil {
 		return &abandoned{next.done, err}
 	}
@@ -75,7 +103,7 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 
 // takeDedicated returns the client of the dedicated connection if no other call is in
 // progress, else nil.
-func (p *pipeliner) takeDedicated() *goredis.Client {
+func (p *pipeliner) takeDedicated() *dedicatedClient {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.dedicated == nil || p.inFlight > 0 || p.lastSize > 1 {
@@ -109,7 +137,7 @@ func (p *pipeliner) add(r request) *pipeline {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.waiting); n == 0 || len(p.waiting[n-1].requests) == maxRequests {
-		p.waiting = append(p.waiting, &pipeline{requests: make([]request, 0, p.lastSize), done: make(chan struct{})})
+		p.waiting = append(p.waiting, newPipeline(p.lastSize))
 	}
 	last := p.waiting[len(p.waiting)-1]
 	last.requests = append(last.requests, r)
@@ -147,7 +175,7 @@ func (p *pipeliner) send() {
 	stack.Grow()
 	for next := p.next(); next != nil; next = p.next() {
 		next.send(p.redis, p.foreign)
-		close(next.done)
+		next.end()
 		runtime.Gosched() // callers with a reply may have another request, for the same pipeline
 	}
 }

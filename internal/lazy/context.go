@@ -1,0 +1,93 @@
+// Package lazy has a context that costs little until somebody waits for its end.
+//
+// Most calls of a lock server are answered before that is worth it. An ordinary context for
+// each, with its channel, its timer and its entry in the parent, takes a quarter of the client's
+// processor time.
+package lazy
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+)
+
+// Context behaves as one of package context, which it makes when Done is called, or when it is
+// found to have ended. If it has ended for several reasons by then, Err tells any one of them.
+type Context struct {
+	parent   context.Context
+	deadline time.Time // zero: only the parent's
+
+	mu     sync.Mutex
+	cause  error           // of the first Cancel
+	made   context.Context // nil: it was not needed yet
+	cancel context.CancelCauseFunc
+}
+
+// WithCancel is context.WithCancelCause. Cancel has to follow.
+func WithCancel(parent context.Context) *Context { return &Context{parent: parent} }
+
+// WithDeadline is context.WithDeadline. Cancel has to follow.
+func WithDeadline(parent context.Context, deadline time.Time) *Context {
+	return &Context{parent: parent, deadline: deadline}
+}
+
+// Cancel ends the context, as a context.CancelCauseFunc does.
+func (c *Context) Cancel(cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.cause = cmp.Or(c.cause, cause, context.Canceled)
+	if c.made != nil {
+		c.cancel(c.cause)
+	}
+}
+
+func (c *Context) Deadline() (time.Time, bool) {
+	if d, ok := c.parent.Deadline(); c.deadline.IsZero() || ok && d.Before(c.deadline) {
+		return d, ok
+	}
+	return c.deadline, true
+}
+
+func (c *Context) Done() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.make().Done()
+}
+
+func (c *Context) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.made == nil && c.cause == nil && c.parent.Err() == nil && (c.deadline.IsZero() || time.Until(c.deadline) > 0) {
+		return nil
+	}
+	return c.make().Err()
+}
+
+// Value asks the context that was made, since package context finds the cause in that way.
+func (c *Context) Value(key any) any {
+	c.mu.Lock()
+	made := c.made
+	c.mu.Unlock()
+	if made != nil {
+		return made.Value(key)
+	}
+	return c.parent.Value(key)
+}
+
+// make returns the ordinary context. c.mu is held.
+func (c *Context) make() context.Context {
+	if c.made != nil {
+		return c.made
+	}
+	ctx, cancel := context.WithCancelCause(c.parent)
+	c.made, c.cancel = ctx, cancel
+	switch {
+	case c.cause != nil:
+		cancel(c.cause)
+	case !c.deadline.IsZero():
+		timed, stop := context.WithDeadline(ctx, c.deadline)
+		c.made, c.cancel = timed, func(cause error) { cancel(cause); stop() }
+	}
+	return c.made
+}

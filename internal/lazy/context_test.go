@@ -1,0 +1,79 @@
+package lazy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+var errWhy = errors.New("why")
+
+// It ends as an ordinary context does, whether or not somebody waited for that.
+func TestContextEnds(t *testing.T) {
+	for name, tc := range map[string]struct {
+		end        func(c *Context, parent context.CancelCauseFunc)
+		err, cause error
+	}{
+		"Cancel":       {func(c *Context, _ context.CancelCauseFunc) { c.Cancel(nil) }, context.Canceled, context.Canceled},
+		"first cause":  {func(c *Context, _ context.CancelCauseFunc) { c.Cancel(errWhy); c.Cancel(nil) }, context.Canceled, errWhy},
+		"its parent":   {func(_ *Context, parent context.CancelCauseFunc) { parent(errWhy) }, context.Canceled, errWhy},
+		"its deadline": {func(*Context, context.CancelCauseFunc) { time.Sleep(time.Second) }, context.DeadlineExceeded, context.DeadlineExceeded},
+	} {
+		for _, awaited := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", awaited ", awaited), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					parent, cancel := context.WithCancelCause(t.Context())
+					defer cancel(nil)
+					c := WithDeadline(parent, time.Now().Add(time.Second))
+					all := []context.Context{c}
+					if awaited {
+						child, cancel := context.WithCancel(c)
+						defer cancel()
+						all = append(all, child)
+					}
+					if err := c.Err(); err != nil {
+						t.Fatalf("before its end: %v", err)
+					}
+					tc.end(c, cancel)
+					synctest.Wait()
+					for _, ctx := range all {
+						if cause := context.Cause(ctx); cause != tc.cause || ctx.Err() != tc.err {
+							t.Fatalf("%v because of %v, want %v because of %v", ctx.Err(), cause, tc.err, tc.cause)
+						}
+						<-ctx.Done()
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestEarlierDeadlineCounts(t *testing.T) {
+	soon, later := time.Now().Add(time.Hour), time.Now().Add(2*time.Hour)
+	for i, c := range []*Context{
+		WithCancel(WithDeadline(t.Context(), soon)),
+		WithDeadline(WithDeadline(t.Context(), soon), later),
+		WithDeadline(WithDeadline(t.Context(), later), soon),
+	} {
+		if got, ok := c.Deadline(); !ok || !got.Equal(soon) {
+			t.Errorf("%d: %v, %v; want %v", i, got, ok, soon)
+		}
+	}
+	if got, ok := WithCancel(t.Context()).Deadline(); ok {
+		t.Errorf("without a deadline: %v", got)
+	}
+}
+
+func TestNothingIsMadeUnlessSomebodyWaits(t *testing.T) {
+	type key struct{}
+	c := WithDeadline(context.WithValue(t.Context(), key{}, 7), time.Now().Add(time.Hour))
+	if c.Err() != nil || c.Value(key{}) != 7 {
+		t.Errorf("error %v, value %v", c.Err(), c.Value(key{}))
+	}
+	if c.Cancel(nil); c.made != nil {
+		t.Error("a context was made")
+	}
+}
