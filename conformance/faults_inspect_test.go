@@ -23,6 +23,22 @@ var inspectFaults = []planted{
 			return seen, err
 		}
 	}},
+	{fault: "an Inspect that says nobody waits, though it does not know", id: "inspect/waiting", plant: func(f *faulty) {
+		f.inspect = func(ctx context.Context, key string) (backend.Inspection, error) {
+			seen, err := f.Backend.Inspect(ctx, key)
+			seen.Waiting = 0
+			return seen, err
+		}
+	}},
+	{fault: "an Inspect that counts a waiter who was served", id: "inspect/waiting", plant: func(f *faulty) {
+		most := 0
+		f.inspect = func(ctx context.Context, key string) (backend.Inspection, error) {
+			seen, err := f.Backend.Inspect(ctx, key)
+			most = max(most, seen.Waiting)
+			seen.Waiting = most
+			return seen, err
+		}
+	}},
 	{fault: "a description that outlives its holder", id: "inspect/holder", plant: func(f *faulty) {
 		var last backend.Holder
 		f.describe = func(ctx context.Context, held backend.Lease, by backend.Holder) error {

@@ -10,6 +10,7 @@ import (
 var inspectChecks = []check{
 	{"inspect/held", 3, "Inspect says whether a key is held, by which token and for how long, and changes nothing.", inspecting, inspectHeld},
 	{"inspect/holder", 3, "What a holder says of itself is told while the key is its own, and of no later holder.", inspecting | describing, inspectHolder},
+	{"inspect/waiting", 13, "Inspect tells a holder whether somebody waits, or that this is not known.", inspecting | waiting, inspectWaiting},
 }
 
 // inspects says whether the backend offers Inspect, and describes the same of Describe.
@@ -78,4 +79,30 @@ func inspectHolder(t *trial) {
 		t.Errorf("Inspect of a holder that has said nothing: %+v, as the one before said", *seen.Holder)
 	}
 	t.release(t.peer, next)
+}
+
+// inspectWaiting checks what mutex.Hold.Wanted relies on.
+func inspectWaiting(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	t.countsWaiters(0, "before anybody came")
+	next := t.queue(t.peer, long, 0)
+	t.countsWaiters(1, "while one waits")
+	t.release(t.b, held)
+	held = t.served(next, patience)
+	t.countsWaiters(0, "after the only waiter got the key")
+	t.release(t.peer, held)
+}
+
+// countsWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
+func (t *trial) countsWaiters(want int, when string) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+		got := t.inspect().Waiting
+		if got == want || got == -1 {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("Inspect %s: Waiting is %d, want %d, or -1 if that is not known", when, got, want)
+		}
+	}
 }

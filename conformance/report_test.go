@@ -110,7 +110,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"faults      LoseReply, Hold, Delay, CutOff, Pause, Crash, Forget, MoveClock",
 			"NOT APPLICABLE  11 sick minority",
 			"Faults.Minority can't befall the backend",
-			"0 broken, 0 not checked, 24 not applicable; ",
+			"0 broken, 0 not checked, 25 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
