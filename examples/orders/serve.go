@@ -1,0 +1,34 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/examples/internal/hosts"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// serve stands in for the consumer of a queue, which calls ship, and a web server, which calls
+// accept. An order that was not shipped is asked for again.
+func serve(ctx context.Context, h *hosts.Host) error {
+	for range hosts.Every(ctx, 250*time.Millisecond) {
+		messages, err := receive()
+		if err != nil {
+			return err
+		}
+		for _, message := range messages {
+			if err := ship(ctx, h, message); err != nil && !errors.Is(err, mutex.ErrLost) {
+				return err
+			}
+		}
+		order, err := nextOrder()
+		if err == nil {
+			err = accept(ctx, h, order)
+		}
+		if err != nil && !errors.Is(err, mutex.ErrHeld) {
+			return err
+		}
+	}
+	return nil
+}
