@@ -13,16 +13,19 @@ released=$(scripts/released.sh "${1:-last}") exceptions=$PWD/released/exceptions
 [ -z "${1:-}" ] || exceptions=/dev/null
 cd "$released"
 
-# The files with examples, and those with what examples use from other files.
-mapfile -t files < <(grep -rlE '^(func (Example|bareMemory)|type account)' --include='*_test.go' .)
-files+=(./backend/quorum/conformance_test.go) # that of fencing is among them
+harnesses=(./backend/quorum ./fencing)
+mapfile -t folders < <(grep -rl '^func Example' --include='*_test.go' . | sed 's,/[^/]*$,,' | sort -u)
+mapfile -t files < <(find "${folders[@]}" -maxdepth 1 -name '*_test.go' -exec grep -l '^package .*_test$' {} +)
+# The released helpers, since today's may differ.
+mapfile -t helpers < <(find ./internal -name '*.go' ! -name '*_test.go')
 
 rm -rf "$work"
-mkdir -p "$work/internal"
-(cd "$work" && mkdir -p "${files[@]%/*}")
-cp -r internal/{redistest,faultlink} "$work/internal" # the released ones, since today's may differ
-cp go.mod "$work"
-cat go.sum "$top/go.sum" >"$work/go.sum"
+mkdir -p "$work"
+(cd "$work" && mkdir -p "${folders[@]}" "${helpers[@]%/*}")
+module=.
+[ ! -d adapters/real ] || module=adapters/real # it requires the frameworks too
+cp "$module/go.mod" "$work"
+cat go.sum "$module/go.sum" "$top/go.sum" >"$work/go.sum"
 
 # Today's texts take the place of the released ones in the outputs.
 awk -v work="$work" '
@@ -42,12 +45,19 @@ awk -v work="$work" '
   END {
     for (line in unused) { print "examples: released/exceptions.txt has what no example says: " line; status = 1 }
     exit status
-  }' "$exceptions" "${files[@]}"
+  }' "$exceptions" "${files[@]}" "${helpers[@]}"
+
+go build -C "$top" -o "$work/prune" ./internal/prune
+for folder in "${folders[@]}"; do
+  wanted=Example
+  [[ " ${harnesses[*]} " != *" $folder "* ]] || wanted+='|TestConformance'
+  "$work/prune" "^($wanted)" "$work/$folder"
+done
 
 cd "$work"
 export GOWORK=off
 go mod edit -module=released -require=github.com/distmutex/distmutex@v0.0.0 -replace=github.com/distmutex/distmutex="$top"
-go test -mod=mod -vet=off -count=1 -run='^(Example|TestConformance)' "${files[@]%/*}" || {
+go test -mod=mod -vet=off -count=1 "${folders[@]}" || {
   echo "examples: a program that was written against the released commit fails today, or does something else."
   echo "examples: Mend the code. If only the text of an error or a log differs, list it in released/exceptions.txt."
   exit 1
