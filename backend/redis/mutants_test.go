@@ -38,7 +38,7 @@ var mutants = map[string]mutant{
 	"a repeat that does not renew":      {"acquire", "elseif redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then", "elseif false then", "acquire/repeat-renews"},
 	"a floor that is ignored":           {"acquire", "math.max(last, tonumber(ARGV[4]))", "last", "raise/larger"},
 	"tombstones that are ignored":       {"acquire", "if redis.call('ZSCORE', KEYS[3], ARGV[1]) then", "if false then", "tombstone"},
-	"a client's clock that is believed": {"acquire", "math.min(math.max(tonumber(ARGV[3]), now - reach), now + reach)", "tonumber(ARGV[3])", "clamp"},
+	"a client's clock that is believed": {"acquire", "math.min(math.max(clock, now - reach), now + reach)", "clock", "clamp"},
 	"a Renew of whoever holds":          {"renew", "if holder ~= ARGV[1] then", "if false then", "renew/foreign"},
 	"a Renew that re-creates":           {"renew", "return {0}", "redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2]) return {1}", "renew/after-release"},
 	"a Renew that is not done":          {"renew", "redis.call('PEXPIRE', KEYS[1], ARGV[2])", "", "renew/extends"},
@@ -48,6 +48,7 @@ var mutants = map[string]mutant{
 	"no tombstones":                     {"release", "bury(KEYS[2], ARGV[1], ARGV[2])", "", "tombstone"},
 
 	"an owner who is not known once awaited": {"holder", "if value and mark .. value == ARGV[1] then", "if false then", "wait/grant"},
+	"a waiter whose Acquire is not known":    {"acquire", ".. holder == ARGV[1] then", "== holder then", "wait/grant"},
 
 	"passed on by whoever releases":          {"pass", "if holder == ARGV[1] then", "if holder then", "release/foreign"},
 	"nobody in line, and it is not released": {"free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
@@ -153,7 +154,9 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 		{"acquire"}, {"renew"}, {"bury", "release"}, {"line", "stand"}, {"free", "bury", "line", "pass"}, {"before", "queue"}, {"bury", "before", "yield"},
 		{"known", "inspect"}, {"describe"}, {"bury", "known", "revoke"}, {"bury", "transfer"},
 	} {
-		files = append([]string{"holder"}, files...)
+		if files[0] != "acquire" {
+			files = append([]string{"holder"}, files...)
+		}
 		if slices.Contains(files, m.script) {
 			sound := source(t, files)
 			if !strings.Contains(sound, m.text) {
