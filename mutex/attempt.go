@@ -34,7 +34,7 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	}
 	got, err := c.s.b.Acquire(ctx, c.want)
 	if err != nil {
-		c.refused(err)
+		c.noteFailure(err)
 		return nil, named("acquire", c.key, err)
 	}
 	c.answered()
@@ -102,8 +102,8 @@ func (c *lockCall) startTerm() {
 	c.called = c.start.at
 }
 
-// refused notes what an Acquire that failed may have left on a server.
-func (c *lockCall) refused(err error) {
+// noteFailure notes what an Acquire that failed may have left on a server.
+func (c *lockCall) noteFailure(err error) {
 	switch {
 	case errors.Is(err, ErrHeld):
 		c.answered()

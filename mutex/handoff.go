@@ -108,7 +108,7 @@ func (c *lockCall) takeOver() (*Hold, error) {
 //
 // If the key was lost, the same call is granted it anew, and tokens below may be
 // another's: within the old validity too, where somebody deleted the key by hand.
-// So the backend says from which on they are not.
+// So got.First is the lowest token that is safe to use.
 func (c *lockCall) raise(t *term, all *cohort) bool {
 	ctx := c.untilClosed()
 	defer ctx.Cancel(nil)

@@ -35,7 +35,7 @@ type Hold struct {
 	// For one owner, the next call of the backend begins when the last returned.
 	calling  bool
 	returned chan struct{} // closed then; made by whoever waits for that
-	resent   bool          // a Release got no answer, so what follows repeats it; of who is calling
+	resent   bool          // a Release got no answer, so what follows repeats it; guarded by calling
 
 	describeAt time.Duration // when Describe is due; zero: it is not planned
 	exporting  bool          // Export is under way, and nothing else is to be renewed

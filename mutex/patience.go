@@ -104,7 +104,7 @@ func (c *lockCall) rideOut(ctx context.Context, err error) error {
 	if timedOut {
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, ownTime(err))}
 	}
-	passes := errors.Is(err, backend.ErrUnavailable)
+	temporary := errors.Is(err, backend.ErrUnavailable)
 	now := time.Since(c.s.meter.base)
 	c.failures++
 	if c.try && !c.patient {
@@ -112,14 +112,14 @@ func (c *lockCall) rideOut(ctx context.Context, err error) error {
 	}
 	c.s.outage.failed(c.called, now, c.s.o.Patience)
 	c.gate.outage.failed(c.called, now, c.s.o.Patience)
-	if passes && c.unavailable != nil {
+	if temporary && c.unavailable != nil {
 		c.unavailable(err)
 		c.unavailable = nil
 	}
 	_, deadline := c.ctx.Deadline()
 	left := c.left(now)
-	if !passes || timedOut || left <= 0 || left < backend.UnavailableFor(err) {
-		if !deadline && (passes || left <= 0) {
+	if !temporary || timedOut || left <= 0 || left < backend.UnavailableFor(err) {
+		if !deadline && (temporary || left <= 0) {
 			c.gaveUp = err
 		}
 		return err

@@ -13,7 +13,7 @@ const lossMargin = time.Millisecond
 // term is a lease that was granted or renewed, and how long it may be relied on.
 type term struct {
 	lease backend.Lease
-	start moment // lease.Start; no more had been slept by then
+	start moment // lease.Start, with a lower bound of the machine's suspended time until then
 }
 
 // granted is the term of a grant of c.want, which counts from want.Start if the backend does
@@ -43,7 +43,7 @@ func (t *term) ends(now moment) time.Duration {
 	return t.awake(t.start.at+t.lease.TTL, now)
 }
 
-// awake is when an instant comes that is reckoned from Start.
+// awake moves end earlier by the time for which the machine was suspended since Start.
 func (t *term) awake(end time.Duration, now moment) time.Duration {
 	if d := now.slept - t.start.slept; d >= noticed {
 		end -= d

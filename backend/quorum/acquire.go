@@ -50,7 +50,7 @@ func (q *Backend) attempt(ctx context.Context, want backend.Lease, waited bool) 
 	if waited {
 		c.takeTicket() // the caller knows it, and may keep it after a refusal
 	}
-	// Nobody asks for the first time when the term has ended.
+	// A term that has ended means that this call is a retry.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.asks(want, isNew)
 	b := newBallot(ctx, q, c, want)

@@ -32,7 +32,7 @@ func (s *server) commands() commands {
 	switch {
 	case c == nil || c.stale:
 		return commands{}
-	case c.connections != s.Connections():
+	case c.connections != s.ClosedConns():
 		s.known.Store(&commands{release: c.release, stale: true})
 		return commands{}
 	}
@@ -49,7 +49,7 @@ func (s *server) doAndProbe(ctx context.Context, key string, cmds ...goredis.Cmd
 		return s.Do(ctx, cmds...)
 	}
 	defer s.probing.Store(false)
-	connections, probes := s.Connections(), s.probes(ctx, key)
+	connections, probes := s.ClosedConns(), s.probes(ctx, key)
 	if err := s.Do(ctx, append(cmds, probes...)...); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (s *server) refused(err error, without func(*commands)) {
 	}
 	next := *c
 	without(&next)
-	next.stale = next.stale || next.connections != s.Connections()
+	next.stale = next.stale || next.connections != s.ClosedConns()
 	s.known.Store(&next)
 }
 

@@ -62,7 +62,7 @@ func (r *reply) inVain(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", err, errNoExpiry)
 }
 
-// The polls of a waiter get longer with its position, up to slowest times as long from
+// The polls of a waiter get longer with its position, up to 1+slowest times as long from
 // farPosition on.
 const (
 	farPosition = 32

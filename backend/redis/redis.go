@@ -1,9 +1,9 @@
 // Package redis keeps leases on a Redis or Valkey server (Redis 6.2 or newer).
 //
-// A lock is an ordinary string at the key itself: the owner, with an expiry. So
-// it excludes, and is excluded by, every client that follows the Redis
-// documentation's "Distributed locks with Redis", in any language. What else is
-// kept on the server, doc/wire.md lists.
+// A lock is an ordinary string at the key itself: the owner, after a mark while nobody
+// waits, with an expiry. So it excludes, and is excluded by, every client that follows
+// the Redis documentation's "Distributed locks with Redis", in any language.
+// doc/wire.md lists what else is kept on the server.
 //
 // One server is as reliable as that server: a restart without its data, a
 // failover to a replica or an evicted key ends a hold unseen, and only a
@@ -73,7 +73,8 @@ type Options struct {
 	// locks, because it restarted, was emptied or replaced by another, or its clock
 	// ran ahead. Two clients may hold a lock then. Without Unguarded such a server is
 	// quarantined until those locks have ended, for MaxTTL and a little more than 2 s
-	// (quorum.UncountedError). That needs Redis 7 or newer, or Valkey.
+	// (quorum.UncountedError). That needs Redis 7 or newer, or Valkey. doc/guarantees.md
+	// lists what is not noticed.
 	Unguarded bool
 
 	// Durable is the operator's promise that every server of a quorum writes to disk

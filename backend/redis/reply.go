@@ -11,11 +11,11 @@ import (
 
 // The status with which replies of scripts begin. The head of each script has the details.
 const (
-	asked     = 2  // acquire: yes, with the token that was proposed
-	yes       = 1  // granted, or done
-	gone      = 0  // the lock is free; acquire, stand, wait and queue: another holds it
-	otherwise = -1 // another holds it; acquire and stand: this owner was released before
-	unknown   = -2 // acquire: the marker has changed; inspect: the lock was revoked
+	asProposed = 2  // acquire: yes, with the token that was proposed
+	yes        = 1  // granted, or done
+	gone       = 0  // the lock is free; acquire, stand, wait and queue: another holds it
+	otherwise  = -1 // another holds it; acquire and stand: this owner was released before
+	unknown    = -2 // acquire: the marker has changed; inspect: the lock was revoked
 )
 
 // errReply never contains the reply, which might be an owner.
@@ -53,8 +53,8 @@ type reply struct {
 type answers map[int64]string
 
 var (
-	acquireAnswers = answers{asked: "c", yes: "tcf", gone: "tlc", otherwise: "tc"}
-	guardedAnswers = answers{asked: "c", yes: "tcf", gone: "tlc", otherwise: "tc", unknown: ""}
+	acquireAnswers = answers{asProposed: "c", yes: "tcf", gone: "tlc", otherwise: "tc"}
+	guardedAnswers = answers{asProposed: "c", yes: "tcf", gone: "tlc", otherwise: "tc", unknown: ""}
 	statusAnswers  = answers{yes: "", gone: "", otherwise: ""}
 )
 

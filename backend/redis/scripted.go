@@ -42,7 +42,7 @@ func (s scripted) acquireAs(ctx context.Context, want backend.Lease, value *secr
 	} else {
 		r, err = s.run(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombsKey(want.Key)}, value, args...)
 	}
-	if r.status == asked {
+	if r.status == asProposed {
 		r.status, r.token = yes, backend.Token(want.Start.UnixMicro())
 	}
 	return r, err

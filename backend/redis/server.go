@@ -27,7 +27,7 @@ func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, scripted: !o.Plain}
 	s.owners.client, s.owners.maxTTL = c, o.MaxTTL
 	s.subscribers.all = wake.New(wake.Config{
-		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, Connections: c.Connections, Inbox: inboxPrefix + crand.Text(),
+		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 	})
 	return s
 }

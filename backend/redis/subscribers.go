@@ -40,7 +40,7 @@ func (s *subscribers) of(key string) (*wake.Subscriber, error) {
 	}
 	if s.shards[shard] == nil {
 		c, config := client.New(shard), s.all.Config
-		config.Redis, config.Name, config.Connections = shard, c.Name, c.Connections
+		config.Redis, config.Name, config.ClosedConns = shard, c.Name, c.ClosedConns
 		s.shards[shard] = wake.New(config)
 	}
 	return s.shards[shard], nil

@@ -56,7 +56,7 @@ func (c *Client) DedicateConn(url string) {
 
 // Do sends commands in order, and returns when each has its reply or an error of its own.
 // When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
-// read any more.
+// read any more. On the dedicated connection it gives the error of ctx to each command instead.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) error {
 	if c.pipelines != nil {
 		return c.pipelines.do(ctx, cmds)
@@ -100,9 +100,9 @@ func (c *Client) Close() (err error) {
 	return err
 }
 
-// Connections counts the connections that were closed so far. After each, another server
+// ClosedConns counts the connections that were closed so far. After each, another server
 // may answer at the address.
-func (c *Client) Connections() (closed uint32) {
+func (c *Client) ClosedConns() (closed uint32) {
 	closed = closedConns(c.Redis)
 	if c.pipelines != nil && c.pipelines.dedicated != nil {
 		closed += c.pipelines.dedicated.closedConns()

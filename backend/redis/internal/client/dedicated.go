@@ -8,8 +8,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// dedicatedConn is a connection for uncontended calls, by a go-redis client of its own. The
-// caller's goroutine reads the reply itself, where a pipeline needs another goroutine: with
+// dedicatedConn is a connection for calls that are made while no other is in flight. It has
+// a go-redis client of its own.
+//
+// The caller's goroutine reads the reply itself, where a pipeline needs another goroutine: with
 // a server on the same machine that is a third faster. When the context of a call ends, the
 // client is closed, and later calls get another. What was sent may still arrive then, as
 // after any network error.
@@ -77,8 +79,8 @@ func (d *dedicatedConn) take() *dedicatedClient {
 	return d.client
 }
 
-// do returns when each command has its reply or its error, which is that of ctx if ctx
-// ended first. It is for one call at a time.
+// do returns when each command has its reply or its error. If ctx has ended by then, all get
+// its error. It is for one call at a time.
 func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []goredis.Cmder) {
 	if cancelled(ctx, cmds) {
 		return

@@ -60,7 +60,7 @@ func TestContextEndsACallThatTravelsAlone(t *testing.T) {
 	if err := incr(t, c, t.Context(), "warm"); err != nil {
 		t.Fatal(err)
 	}
-	ended := c.Connections()
+	ended := c.ClosedConns()
 	p.BlackHole(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel)
@@ -68,7 +68,7 @@ func TestContextEndsACallThatTravelsAlone(t *testing.T) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 	p.BlackHole(false)
-	if c.Connections() == ended {
+	if c.ClosedConns() == ended {
 		t.Error("its connection is still there")
 	}
 	for range 5 {

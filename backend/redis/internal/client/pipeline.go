@@ -20,7 +20,7 @@ import (
 // needs none.
 type pipeliner struct {
 	redis     *goredis.Client
-	foreign   bool           // the program uses redis too, and may wait with BLPOP on each connection
+	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
 	dedicated *dedicatedConn // nil: there is none
 	calls     *calls
 
@@ -45,22 +45,22 @@ const (
 
 // pipeline is some requests that are sent together.
 type pipeline struct {
-	requests []request
-	done     chan struct{} // closed when each command has its reply
-	young    chan struct{} // closed then too, or after watchAfter
-	aging    *time.Timer
+	requests   []request
+	done       chan struct{} // closed when each command has its reply
+	doneOrSlow chan struct{} // closed then too, or after watchAfter
+	slow       *time.Timer
 }
 
 func newPipeline(size int) *pipeline {
-	p := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), young: make(chan struct{})}
-	p.aging = time.AfterFunc(watchAfter, func() { close(p.young) })
+	p := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), doneOrSlow: make(chan struct{})}
+	p.slow = time.AfterFunc(watchAfter, func() { close(p.doneOrSlow) })
 	return p
 }
 
 // wait returns when the pipeline has ended, or ctx has. As in a cancelWatcher, ctx is only
 // watched once the reply is late.
 func (p *pipeline) wait(ctx context.Context) {
-	<-p.young
+	<-p.doneOrSlow
 	select {
 	case <-p.done:
 		return
@@ -75,8 +75,8 @@ func (p *pipeline) wait(ctx context.Context) {
 // end wakes the callers.
 func (p *pipeline) end() {
 	close(p.done)
-	if p.aging.Stop() {
-		close(p.young)
+	if p.slow.Stop() {
+		close(p.doneOrSlow)
 	}
 }
 

@@ -19,10 +19,10 @@ type cancelWatcher struct {
 	calls   uint            // begun so far
 	checked uint            // begun when the timer fired last
 	timer   *time.Timer
-	running bool // the timer is
+	running bool // the timer is set
 }
 
-// watchAfter is the age, up to twice as much, at which a call begins to be watched.
+// watchAfter is the interval of the checks. A call's context is watched after one or two of them.
 const watchAfter = 10 * time.Millisecond
 
 // begin is for one call at a time.

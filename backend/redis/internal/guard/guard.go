@@ -42,8 +42,8 @@ type Guard struct {
 	looks  singleflight.Group // one look at a time
 
 	mu      sync.Mutex
-	now     *Process  // nil: look first
-	used    time.Time // when the result of the last look was named first; zero: not yet
+	current *Process  // nil: look first
+	used    time.Time // when Name first returned the result of the last look; zero: not yet
 	stale   bool      // a call has failed since the last look
 	named   string    // the run_id that was last returned to the quorum
 	known   knowledge
@@ -79,7 +79,7 @@ func New(servers []Config) []*Guard {
 func (g *Guard) Known() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.now
+	return g.current
 }
 
 // Look identifies the process that answers and prepares it. Calls at the same time share
@@ -96,8 +96,8 @@ func (g *Guard) Look(ctx context.Context) (*Process, error) {
 func (g *Guard) Changed(p *Process) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.now == p {
-		g.now = nil
+	if g.current == p {
+		g.current = nil
 	}
 }
 
@@ -114,7 +114,7 @@ func (g *Guard) Failed() {
 func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	reconsider := g.watchClock(server, sent, got)
 	g.mu.Lock()
-	if g.now == p {
+	if g.current == p {
 		g.known.seen, g.known.local = server, sent
 	}
 	g.mu.Unlock()
@@ -133,7 +133,7 @@ func (g *Guard) Uncounted(p *Process, now time.Time) error {
 		return &quorum.UncountedError{Reason: quorum.ClockAhead, Left: ahead}
 	case recovering > 0:
 		return &quorum.UncountedError{Reason: quorum.Recovering, Left: recovering}
-	case g.now == nil || g.now.birth != p.birth || g.now.runID != p.runID,
+	case g.current == nil || g.current.birth != p.birth || g.current.runID != p.runID,
 		g.named != "" && g.named != p.runID: // it may be the server of another node too
 		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
@@ -164,7 +164,7 @@ func (g *Guard) Fresh() *Process {
 	if g.stale || !g.used.IsZero() && time.Since(g.used) > freshFor {
 		return nil
 	}
-	return g.now
+	return g.current
 }
 
 // Name returns the run_id of p, which the quorum compares with those of the other nodes.

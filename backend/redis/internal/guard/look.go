@@ -155,17 +155,17 @@ func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
 		}
 	}
 	g.known = knowledge{birth: m.birth, seen: s.server, local: s.local}
-	g.now, g.used, g.stale = p, time.Time{}, false
+	g.current, g.used, g.stale = p, time.Time{}, false
 }
 
 // unguarded returns the Process of a server that can't be guarded.
 func (g *Guard) unguarded(s snapshot) *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.now, g.used, g.stale = &Process{runID: s.runID}, time.Time{}, false
+	g.current, g.used, g.stale = &Process{runID: s.runID}, time.Time{}, false
 	if !g.warned {
 		g.warned = true
 		g.Log.Warn("distmutex: the lock server can't be guarded, so it counts at once after a restart", "server", g.Server, "reason", s.unguardable)
 	}
-	return g.now
+	return g.current
 }

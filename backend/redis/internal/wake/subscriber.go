@@ -54,9 +54,9 @@ type Config struct {
 	// Go starts a goroutine, whose end the owner of the Subscriber waits for.
 	Go func(func())
 
-	// Connections counts the closed connections of Redis. After each, another server may
+	// ClosedConns counts the closed connections of Redis. After each, another server may
 	// answer at the address, so the subscription is renewed.
-	Connections func() uint32
+	ClosedConns func() uint32
 
 	// Heartbeat is how often the connection is checked. Zero means 3 s.
 	Heartbeat time.Duration
@@ -115,7 +115,7 @@ func (s *Subscriber) run() {
 // waiter would get a message in between.
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
-	connections := s.Connections()
+	connections := s.ClosedConns()
 	ps := s.Redis.Subscribe(ctx, s.unasked()...) // receive logs and repeats it if it fails
 	endLast()
 	var heard atomic.Bool
@@ -142,7 +142,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 				_ = ps.Unsubscribe(ctx, idle...)
 			}
 			silent := !heard.Swap(false)
-			if pinged && silent || s.Connections() != connections {
+			if pinged && silent || s.ClosedConns() != connections {
 				return end, true // another server may answer at the address by now
 			}
 			if pinged = silent; silent {

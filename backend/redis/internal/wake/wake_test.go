@@ -26,7 +26,7 @@ func subscriber(t *testing.T) (*wake.Subscriber, *goredis.Client, <-chan wake.Me
 	c := redistest.NewClient(t, s.Addr)
 	sub := wake.New(wake.Config{
 		Redis: c, Name: s.Addr, Log: slog.New(slog.DiscardHandler), Inbox: inbox, Go: running.Go,
-		Undelivered: func(m wake.Message) { undelivered <- m }, Connections: func() uint32 { return c.PoolStats().StaleConns },
+		Undelivered: func(m wake.Message) { undelivered <- m }, ClosedConns: func() uint32 { return c.PoolStats().StaleConns },
 	})
 	t.Cleanup(func() {
 		sub.Close()
