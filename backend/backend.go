@@ -118,7 +118,7 @@ type Backend interface {
 	Release(ctx context.Context, held Lease) error
 }
 
-// Waiter is what a Backend may offer as well: waiting without polling.
+// Waiter is an optional interface of a Backend, for waiting without polling.
 type Waiter interface {
 	// Wait returns when an Acquire of want has a chance. This is only a hint, on
 	// which neither correctness nor progress depends: it may come for no reason,

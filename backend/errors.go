@@ -22,7 +22,7 @@ type splitError struct{}
 func (splitError) Error() string { return "split vote: no client won a majority" }
 func (splitError) Unwrap() error { return ErrHeld }
 
-// InvalidError reports input that was refused at the door: nothing was sent.
+// InvalidError reports bad input: nothing was sent.
 type InvalidError struct {
 	Field  string // the field or argument
 	Reason string // what is wrong with it, as the rest of a sentence

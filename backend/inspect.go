@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Inspector is what a Backend may offer as well: to say who has a key, for an operator in
+// Inspector is an optional interface of a Backend, to say who has a key, for an operator in
 // front of a job that is stuck. Call [Inspect], which finds it below layers.
 type Inspector interface {
-	// Inspect says how a key stands. It changes nothing, and takes no owner and tells none.
+	// Inspect returns the state of a key. It changes nothing, and takes no owner and tells none.
 	// What it says may have changed by the time it arrives, so no lock may rest on it.
 	//
 	// A backend that can't tell returns an error that is errors.ErrUnsupported.
 	Inspect(ctx context.Context, key string) (Inspection, error)
 }
 
-// Inspection is how a key stands.
+// Inspection is the state of a key.
 type Inspection struct {
 	Held    bool          // somebody has it
 	Revoked bool          // somebody had it: by Revoke it is nobody's now, for as long as Left says
@@ -36,7 +36,7 @@ type Holder struct {
 	Since   time.Time `json:"since,omitzero"`    // when the hold began, by the holder's clock
 }
 
-// Describer is what a Backend with an Inspector may offer as well: holders say who they
+// Describer is an optional interface beside Inspector, by which holders say who they
 // are. Call [Describe], which finds it below layers.
 type Describer interface {
 	// Describe notes who has a lease, and its token. Inspect tells that for as long as the

@@ -2,7 +2,7 @@ package backend
 
 import "time"
 
-// TTLLimiter is what a Backend may offer as well: a largest term of its own.
+// TTLLimiter is an optional interface of a Backend, for a largest term of its own.
 type TTLLimiter interface {
 	// MaxTTL is the largest term that Acquire, Renew and Wait take; a longer one is
 	// an *InvalidError of TTL. It does not change while the Backend is in use. That

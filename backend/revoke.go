@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Revoker is what a Backend may offer as well: to take a key from a holder that hangs,
+// Revoker is an optional interface of a Backend, to take a key from a holder that hangs,
 // without anybody else getting it while that holder may still rely on it. Call [Revoke],
 // which finds it below layers, or mutex.Session.Revoke, which waits until it is over too.
 type Revoker interface {

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// Transferrer is what a Backend may offer as well: to make another owner the holder of a
+// Transferrer is an optional interface of a Backend, to make another owner the holder of a
 // lease, so that a hold can go on in another process. Call [Transfer], which finds it below
 // layers.
 type Transferrer interface {

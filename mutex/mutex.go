@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Mutex is a lock as a program depends on it: what it takes as a parameter, and
-// what tests replace.
+// Mutex is the interface of a lock. Use it as the type of a parameter, so that
+// tests can replace the lock.
 type Mutex interface {
 	// Lock waits until the lock is held. ctx bounds the wait, not the hold:
 	// cancelling it after Lock has returned changes nothing.

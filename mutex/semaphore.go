@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Semaphore lets at most n be at work at once, over all processes. Its methods may be
+// Semaphore allows at most n holders at once, over all processes. Its methods may be
 // called at the same time.
 //
 // It has n slots, each of which is a lock of its own: a counter on the nodes of a quorum

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-// Session is what one process holds through one backend. Its methods may be
+// Session manages all locks of a process on one backend. Its methods may be
 // called at the same time.
 type Session struct {
 	b      backend.Backend
