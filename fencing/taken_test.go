@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // The key is deleted by hand, and another has it for a moment. The owner's raise is
@@ -39,26 +39,16 @@ func TestARaiseOfADeletedKeyGetsNoTokenOfAnother(t *testing.T) {
 	}
 }
 
-// renewing notes the term of the last renewal.
-type renewing struct {
-	backend.Backend
-	term time.Duration
-}
-
-func (r *renewing) Renew(ctx context.Context, held backend.Lease) error {
-	r.term = held.TTL
-	return r.Backend.Renew(ctx, held)
-}
-
 // A raise is a renewal to the backend, which may shorten a term: an Acquire must not.
 func TestARaiseShortensNoTerm(t *testing.T) {
-	store := &renewing{Backend: bareMemory()}
+	store := backendtest.New(bareMemory())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)
 	raised := acquire(t, b, want("a"))
 	raised.Token++
 	raised.TTL = term / 10
 	token(t, "raised", acquire(t, b, raised), raised.Token)
-	if store.term != term {
-		t.Errorf("renewed for %v, want the %v of the grant", store.term, term)
+	renewals := store.Calls(backendtest.Renew)
+	if got := renewals[len(renewals)-1].Lease.TTL; got != term {
+		t.Errorf("renewed for %v, want the %v of the grant", got, term)
 	}
 }

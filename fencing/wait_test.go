@@ -8,6 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 func TestAWaiterIsOfferedWhereThereIsOne(t *testing.T) {
@@ -24,7 +25,13 @@ func TestAWaiterIsOfferedWhereThereIsOne(t *testing.T) {
 
 // Wait need not say when it granted: then it counts from the call.
 func TestAGrantWithoutAnInstantCountsFromTheCall(t *testing.T) {
-	b := fencing.Middleware(fencing.NewCounter(0))(vague{memory.New(nil)})
+	store := memory.New(nil)
+	vague := backendtest.WithWait(store, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		got, err := store.Acquire(ctx, want)
+		got.Start = time.Time{}
+		return got, err
+	})
+	b := fencing.Middleware(fencing.NewCounter(0))(vague)
 	w, _ := backend.As[backend.Waiter](b)
 	asked := want("a")
 	if got, err := w.Wait(t.Context(), asked); err != nil || got.Token != 1 || !got.Start.Equal(asked.Start) {
@@ -32,25 +39,14 @@ func TestAGrantWithoutAnInstantCountsFromTheCall(t *testing.T) {
 	}
 }
 
-type vague struct{ backend.Backend }
-
-func (v vague) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	got, err := v.Acquire(ctx, want)
-	got.Start = time.Time{}
-	return got, err
-}
-
 func TestAHintHasNoToken(t *testing.T) {
-	b := fencing.Middleware(fencing.NewCounter(0))(hinting{memory.New(nil)})
+	hinting := backendtest.WithWait(memory.New(nil), func(context.Context, backend.Lease) (backend.Lease, error) {
+		return backend.Lease{Ticket: "7", Token: 5}, nil
+	})
+	b := fencing.Middleware(fencing.NewCounter(0))(hinting)
 	w, _ := backend.As[backend.Waiter](b)
 	got, err := w.Wait(t.Context(), want("a"))
 	if err != nil || got.TTL != 0 || got.Token != 0 || got.Ticket != "7" || fencing.Remembered(b) != 0 {
 		t.Errorf("Wait: term %v, token %d, ticket %q, %v; want a hint with the ticket alone", got.TTL, got.Token, got.Ticket, err)
 	}
-}
-
-type hinting struct{ backend.Backend }
-
-func (hinting) Wait(context.Context, backend.Lease) (backend.Lease, error) {
-	return backend.Lease{Ticket: "7", Token: 5}, nil
 }

@@ -49,7 +49,10 @@ func TestLockAfterAWait(t *testing.T) {
 // A wait that ends in a hint is the first part of an attempt.
 func TestLockAfterAHint(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.use(r.tel.Middleware(&hinting{server: r.server}), nil)
+		r.server.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
+			time.Sleep(time.Second)
+			return backend.Lease{}, nil
+		})
 		r.elsewhere(time.Second)
 		r.lock()
 		r.wantSpans(
@@ -59,14 +62,6 @@ func TestLockAfterAHint(t *testing.T) {
 			"acquire lock: 1s, ok, token 2, attempts 2")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 1s`, `acquire.attempts{outcome=ok} 1: 2`, `waiting{} 0`, `held{} 1`)
 	})
-}
-
-// hinting is a server that grants nothing to who waits.
-type hinting struct{ *server }
-
-func (h *hinting) Wait(context.Context, backend.Lease) (backend.Lease, error) {
-	time.Sleep(time.Second)
-	return backend.Lease{}, nil
 }
 
 func TestTryLockRefused(t *testing.T) {

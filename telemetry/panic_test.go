@@ -6,20 +6,14 @@ import (
 	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
-
-// panicking is a backend that does so in every call.
-type panicking struct{}
-
-func (panicking) Acquire(context.Context, backend.Lease) (backend.Lease, error) { panic("acquire") }
-func (panicking) Wait(context.Context, backend.Lease) (backend.Lease, error)    { panic("wait") }
-func (panicking) Renew(context.Context, backend.Lease) error                    { panic("renew") }
-func (panicking) Release(context.Context, backend.Lease) error                  { panic("release") }
 
 func TestSpansEndThoughTheBackendPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		b := r.tel.Middleware(panicking{}).(interface {
+		r.server.OnRequest(func(_ context.Context, c backendtest.Call) error { panic(c.Verb) })
+		b := r.tel.Middleware(r.server.Waiting).(interface {
 			backend.Backend
 			backend.Waiter
 		})

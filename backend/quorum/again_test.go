@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // What a node grants to a call that is repeated after its term has a new one there, and
@@ -41,21 +42,15 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 	})
 }
 
-// generous is a node that grants the key to who waits.
-type generous struct{ backend.Backend }
-
-func (g generous) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return g.Acquire(ctx, want)
-}
-
 // What a node grants to who waits is released in the end, though it answered nothing else.
 func TestGrantOfAWaitIsReleasedInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s server
 		var sick atomic.Bool
-		q, err := quorum.New([]backend.Backend{generous{newLink(t, &s, func(string, backend.Lease) fate {
+		node := newLink(t, &s, func(string, backend.Lease) fate {
 			return fate{there: ms, lost: sick.Load()}
-		})}}, nil)
+		})
+		q, err := quorum.New([]backend.Backend{backendtest.WithWait(node, node.Acquire)}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

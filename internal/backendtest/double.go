@@ -140,6 +140,13 @@ func (d *Double) Release(ctx context.Context, held backend.Lease) error {
 // Waiting is a Double that offers Wait.
 type Waiting struct{ *Double }
 
+// WithWait returns a Double of b whose Wait is answered by f.
+func WithWait(b backend.Backend, f Grant) Waiting {
+	d := New(b)
+	d.OnWait(f)
+	return Waiting{d}
+}
+
 // Wait implements backend.Waiter. Without a hook, Inner has to be a backend.Waiter.
 func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return w.call(ctx, Wait, want)
