@@ -21,7 +21,7 @@ func (p *page) write(context.Context, fencing.Token, string) error {
 }
 
 func nightly(ctx context.Context, b backend.Backend, report *page) error {
-	s, err := mutex.NewSession(b, &mutex.Options{MinHold: 10 * time.Second})
+	s, err := mutex.NewSession(b, &mutex.Options{MinHold: time.Minute})
 	if err != nil {
 		return err
 	}
