@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redis/go-redis/v9/logging"
+
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -35,6 +37,7 @@ type settings struct {
 // it starts, which are its binary again. The guests take part beside the peers of
 // this module.
 func Main(guests ...Guest) {
+	logging.Disable() // go-redis writes a line for each try to reach a node that was killed
 	invite(guests)
 	if os.Getenv(childEnv) != "" {
 		if err := child(os.Stdin, os.Stdout); err != nil {
