@@ -44,10 +44,17 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	}
 	again := c.attempt == repeated
 	h, err := c.begin(ctx, c.granted(got))
-	if again && errors.Is(err, errLate) { // its term began long before this call
+	if errors.Is(err, errLate) && (again || c.retryLateGrant()) { // the term of a repeated call began long before
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}
 	}
 	return h, err
+}
+
+// retryLateGrant says whether a grant that came after its term is worth another attempt. The first
+// one is: the process or the server may have stalled. A second one means that the term is too short.
+func (c *lockCall) retryLateGrant() bool {
+	c.lateGrants++
+	return c.lateGrants == 1 && c.s.o.Patience >= 0 && (!c.try || c.patient)
 }
 
 // prepare sets what the next Acquire asks for. If the last one got no answer, it is repeated with

@@ -63,6 +63,7 @@ type lockCall struct {
 	contended  bool  // another was seen to hold the lock
 	shortWaits int   // how often in a row the backend's Wait returned nearly at once
 	splits     int   // how many split votes there were
+	lateGrants int   // how many grants came after their term
 	failures   int   // how often the backend was unavailable
 	gaveUp     error // the last error, if Options.Patience is over
 	pace       backoff.BackOff

@@ -191,6 +191,7 @@ func TestLockOfADeadContext(t *testing.T) {
 
 func TestLockGrantedTooLate(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, r *rig) {
+		r.use(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // for one attempt
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := r.server.Inner.Acquire(ctx, want)
 			time.Sleep(ttl)

@@ -1,0 +1,40 @@
+package mutex_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// An overloaded machine lets a process read its grant only when the term is over.
+func TestLockOutlivesOneStall(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lock             func(*mutex.Leased, context.Context) error
+		patience         time.Duration
+		stalls, attempts int
+	}{
+		"once":             {(*mutex.Leased).Lock, 0, 1, 2},
+		"always":           {(*mutex.Leased).Lock, 0, 100, 2},
+		"TryLock":          {(*mutex.Leased).TryLock, 0, 1, 1},
+		"without patience": {(*mutex.Leased).Lock, -1, 1, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				n := newNetwork()
+				n.OnReply(func(_ context.Context, c backendtest.Call) error {
+					if c.Verb == backendtest.Acquire && len(n.Calls(c.Verb)) <= tc.stalls {
+						time.Sleep(11 * time.Second)
+					}
+					return nil
+				})
+				err := tc.lock(newMutex(t, n, &mutex.Options{Patience: tc.patience}), t.Context())
+				if got := len(n.Calls(backendtest.Acquire)); got != tc.attempts || (err == nil) != (got > tc.stalls) {
+					t.Errorf("%v after %d attempts, want %d", err, got, tc.attempts)
+				}
+			})
+		})
+	}
+}
