@@ -3,6 +3,7 @@ package endtoend
 import (
 	"context"
 	"flag"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
@@ -18,7 +20,10 @@ import (
 
 var crowd = flag.Int("crowd", 8, "how many processes TestCrowd starts; 1000 overload two cores")
 
-const crowdTime = 3 * time.Minute
+const (
+	crowdTime   = 3 * time.Minute
+	unconfirmed = "the release was not confirmed"
+)
 
 // Many processes connect to a quorum and lock at the same moment. If that
 // overloads the machine, their repeated calls and their polls must not keep it so.
@@ -51,10 +56,16 @@ func startCrowd(t *testing.T, key func(int) string) {
 		all = append(all, cmd)
 	}
 	begin.Close()
+	unknown := 0
 	for _, cmd := range all {
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("%v: %s", err, cmd.Stdout)
 		}
+		unknown += strings.Count(fmt.Sprint(cmd.Stdout), unconfirmed)
+	}
+	t.Logf("%s in %d of %d processes", unconfirmed, unknown, *crowd)
+	if unknown > *crowd/50 {
+		t.Error("that is more than 2 %")
 	}
 }
 
@@ -89,7 +100,14 @@ func lockOnce(t *testing.T, key string, urls []string) {
 		t.Fatal(err)
 	}
 	defer s.Close(t.Context())
-	if err := s.Mutex(key).Do(t.Context(), func(context.Context) error { return nil }); err != nil {
+	h, err := s.Mutex(key).Hold(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Unlock does not wait out an overload, so its outcome may be unknown.
+	if err := h.Unlock(t.Context()); backend.IsDefinite(err) {
 		t.Error(err)
+	} else if err != nil {
+		fmt.Println(unconfirmed)
 	}
 }
