@@ -75,6 +75,9 @@ func (c *Context) Value(key any) any {
 	return c.parent.Value(key)
 }
 
+// String keeps loggers and mocks that print a context from reading its fields without the mutex.
+func (c *Context) String() string { return "lazy.Context" }
+
 // make returns the ordinary context. c.mu is held.
 func (c *Context) make() context.Context {
 	if c.made != nil {

@@ -77,3 +77,11 @@ func TestNothingIsMadeUnlessSomebodyWaits(t *testing.T) {
 		t.Error("a context was made")
 	}
 }
+
+func TestPrintingReadsNoField(t *testing.T) {
+	c := WithCancel(t.Context())
+	go c.Cancel(nil)
+	if got := fmt.Sprint(c); got != "lazy.Context" {
+		t.Errorf("it is printed as %s", got)
+	}
+}
