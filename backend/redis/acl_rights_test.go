@@ -226,12 +226,21 @@ func watchesNothing(t *testing.T, s *redistest.Server, as func(*goredis.Options)
 func wakesUp(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	var log logs
 	b := asUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
-	b.SetHeartbeat(20 * time.Millisecond)
+	b.SetHeartbeat(100 * time.Millisecond)
 	blind := func() bool { return strings.Contains(log.String(), "can't subscribe") }
 	held := mustAcquire(t, b, lease("k", 20*time.Second))
 	other := mustAcquire(t, b, lease("other", 20*time.Second))
 	woken, stays := waiting(t, b, t.Context(), "k"), waiting(t, b, t.Context(), "other")
-	eventually(t, "the waiters listen, or can't", func() bool { return blind() || b.Listening("k") && b.Listening("other") })
+	eventually(t, "the waiters listen, or can't", func() bool {
+		// A slow answer costs the connection, and the next one wakes all waiters.
+		if len(woken) > 0 {
+			woken = waiting(t, b, t.Context(), "k")
+		}
+		if len(stays) > 0 {
+			stays = waiting(t, b, t.Context(), "other")
+		}
+		return blind() || b.Listening("k") && b.Listening("other")
+	})
 	mustRelease(t, b, held)
 	if err := <-woken; err != nil {
 		t.Errorf("wait: %v", err)

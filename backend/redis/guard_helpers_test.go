@@ -92,7 +92,12 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 // cycle makes a party know the servers: it holds another key for a moment.
 func (p *party) cycle(t *testing.T) {
 	t.Helper()
-	held := mustAcquire(t, p, lease("another", time.Second))
+	p.cycleOf(t, "another")
+}
+
+func (p *party) cycleOf(t *testing.T, key string) {
+	t.Helper()
+	held := mustAcquire(t, p, lease(key, time.Second))
 	time.Sleep(10 * time.Millisecond)                                                        // so all nodes are asked
 	if err := p.Release(t.Context(), held); err != nil && !errors.Is(err, backend.ErrLost) { // it may end before, on a busy machine
 		t.Fatal(err)

@@ -32,6 +32,7 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 				c.t.Errorf("released %v: the next was served after %v", released, took)
 			}
 			c.release(c.clients[1], next.Lease)
+			c.allExist("k", 0)                                     // Release waits for a majority only, and the others would refuse the next holder
 			c.each("del", redis.QueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
 		}
 	})

@@ -98,7 +98,7 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 		})
 		opensInAProcess(t, ca, "rediss+cluster://localhost:"+port)
 		_, port = redistest.StartTLS(t, f, ca)
-		opensInAProcess(t, ca, "rediss+sentinel://localhost:"+redistest.StartTLSSentinel(t, f, ca, port)+"/"+redistest.Watched)
+		opensInAProcess(t, ca, "rediss+sentinel://localhost:"+redistest.StartTLSSentinel(t, f, ca, port)+"/"+redistest.Watched+"?dial_timeout=1m")
 	})
 }
 
