@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
@@ -25,7 +26,7 @@ func behindProxies(t *testing.T, settings string, test func(t *testing.T, q back
 			p := redistest.NewProxy(t, s.Addr)
 			ps, urls = append(ps, p), append(urls, "redis://"+p.Addr+settings)
 		}
-		q, err := open(t, &redis.Options{Logger: slog.New(slog.DiscardHandler)}, urls...)
+		q, err := open(t, &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}, urls...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,13 +62,13 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 	for _, settings := range []string{"", "?max_retries=3"} {
 		t.Run(settings, func(t *testing.T) {
 			behindProxies(t, settings, func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, _ []*redistest.Server) {
-				for range 20 {
+				for round := range 20 {
 					for _, p := range ps {
 						p.Cut()
 					}
 					time.Sleep(5 * time.Millisecond)
-					for range 3 {
-						mustRelease(t, q, mustAcquire(t, q, lease("k", 20*time.Second)))
+					for range 3 { // a new key, since the cut may have hit the last release on its way to the third node
+						mustRelease(t, q, mustAcquire(t, q, lease(fmt.Sprint("k", round), 20*time.Second)))
 					}
 				}
 			})
