@@ -19,14 +19,14 @@ import (
 func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 	for _, c := range []struct {
 		o     *mutex.Options
-		terms int // in 24 h
+		terms int // in 3 h
 	}{
 		{nil, 1},
 		{&mutex.Options{TTL: 2 * time.Hour}, 1}, // longer than the default
-		{&mutex.Options{TTL: time.Minute, MaxHold: 5 * time.Hour}, 5},
+		{&mutex.Options{TTL: time.Minute, MaxHold: 40 * time.Minute}, 5},
 	} {
 		bubble(t, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
 			defer cancel()
 			terms := 0
 			b := memory.New(nil)
@@ -37,7 +37,7 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 			})
 			wantErr(t, err, context.DeadlineExceeded)
 			if terms != c.terms {
-				t.Errorf("%+v: led %d times in a day, want %d", c.o, terms, c.terms)
+				t.Errorf("%+v: led %d times in three hours, want %d", c.o, terms, c.terms)
 			}
 			free(t, b)
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -43,7 +44,7 @@ func TestOneOfManyWhoTryAtOnceHasTheLock(t *testing.T) {
 					stores[i] = memory.New(nil)
 				}
 				all := apart(t, stores, clients, nil)
-				for round := range rounds {
+				for round := range effort.Rounds(rounds) {
 					if won := tryAtOnce(t, all, fmt.Sprint("job ", round)); won != 1 {
 						t.Errorf("round %d: %d of %d have the lock", round, won, clients)
 					}

@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -79,7 +80,7 @@ func (w *witness) unlocked(h *mutex.Hold) {
 // Exclusion, rising tokens, prompt cancels and no orphans over a bad network, with waits,
 // cancels, unlocks that come too late, and Close in the middle of it.
 func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range uint64(effort.Rounds(40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				b := memory.New(nil)

@@ -10,12 +10,13 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 // Whatever else begins and ends, in whatever order, each hold ends in its time.
 func TestManyHoldsOfASessionEndEachInItsTime(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(effort.Rounds(20)) {
 		bubble(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			s, err := mutex.NewSession(memory.New(nil), &mutex.Options{RenewEvery: -1})

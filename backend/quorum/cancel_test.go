@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // A release whose context has ended says so, though the nodes' answers may be here
@@ -20,7 +21,7 @@ func TestReleaseWithADeadContextSaysSoHoweverQuickTheNodesAre(t *testing.T) {
 	}
 	dead, cancel := context.WithCancel(ctx)
 	cancel()
-	for range 3000 {
+	for range effort.Rounds(3000) {
 		other := backend.Lease{Key: "k", Owner: "another", TTL: time.Minute, Token: held.Token, Start: time.Now()}
 		if err := q.Release(dead, other); !errors.Is(err, context.Canceled) || errors.Is(err, backend.ErrLost) {
 			t.Fatalf("got %v, want an error that is context.Canceled alone", err)

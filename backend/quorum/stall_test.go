@@ -12,12 +12,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // Where nodes grant their keys to those who wait, as in memory, each could keep one from
 // the others for ever. So who has one waits for a majority, in the lines of the others.
 func TestWaitersDoNotShareOutTheNodes(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+*schedules && !t.Failed(); seed++ {
+	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*schedules) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) { takeTurns(t, seed) })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -41,7 +42,7 @@ func behindProxies(t *testing.T, settings string, test func(t *testing.T, q back
 // Answers that are late at any moment cost no error and no lock, and leave nothing behind.
 func TestQuorumSurvivesLateAnswers(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
-		for range 400 {
+		for range effort.Rounds(400) {
 			p := ps[rand.N(3)]
 			late := time.AfterFunc(rand.N(2*time.Millisecond), func() { p.Delay(0, 5*time.Millisecond) })
 			mustRelease(t, q, mustAcquire(t, q, lease("k", 30*time.Second)))

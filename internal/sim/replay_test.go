@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sim"
 )
 
@@ -22,12 +21,12 @@ const batch = 100 // seeds that a child runs
 // under the race detector the scheduler shuffles what it could run next, so whatever
 // depends on that shows.
 func TestReplay(t *testing.T) {
-	alone(t)
+	long(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := effort.Rounds(*replays)
+	n := *replays
 	all := shared(t, self, batch/10, "-twice", upTo(*first, n, batch/10))
 	if int64(all.Schedules) < n {
 		t.Errorf("%d seeds were run twice, want %d", all.Schedules, n)
