@@ -20,7 +20,7 @@ func crashClient(t *trial) {
 	key := t.key
 	var cuts []string
 	for _, verb := range []string{"Acquire", "Renew", "Release"} {
-		for answers := 0; t.cutOff(verb, answers); answers++ {
+		for answers := 0; t.cutOff(verb, answers, briefly); answers++ {
 			cuts = append(cuts, fmt.Sprintf("%s, after %d answers", verb, answers))
 			if t.key = key + fmt.Sprint(len(cuts)); answers == mostAnswers {
 				t.TB.Fatalf("nothing was checked: Faults.CutOff says that it cut off a client which got %d answers to one %s", answers, verb)
@@ -40,7 +40,7 @@ func crashClient(t *trial) {
 }
 
 // cutOff has a client of its own begin a verb, and says whether it was cut off in it.
-func (t *trial) cutOff(verb string, answers int) bool {
+func (t *trial) cutOff(verb string, answers int, wait time.Duration) bool {
 	t.Helper()
 	b := &recorded{t.h.Peer(t.TB, raw(t.b)), "victim", &t.history}
 	call := t.verbs(b)[verb]
@@ -53,10 +53,12 @@ func (t *trial) cutOff(verb string, answers int) bool {
 	}
 	t.fault(fmt.Sprintf("the victim is cut off after %d answers", answers))
 	cut := t.h.Faults.CutOff(t.TB, raw(b), answers)
-	ctx, cancel := context.WithTimeout(t.ctx, briefly)
+	ctx, cancel := context.WithTimeout(t.ctx, wait)
 	defer cancel()
 	_ = call(ctx, want) // what is left of it ends with its term
-	return cut()
+	unanswered := ctx.Err() != nil
+	// On a busy machine the store may not have answered yet, so there was nothing to cut.
+	return cut() || unanswered && wait < soon && t.cutOff(verb, answers, soon)
 }
 
 // freeAfter expects that others get the key of a client that has gone.
