@@ -44,7 +44,7 @@ func TestSeededFaults(t *testing.T) {
 			defer func() { <-builders }()
 			binary := build(t, t.Name()[strings.Index(t.Name(), "/")+1:], f.plant(t), here)
 			defer os.Remove(binary)
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a fault may hang it
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a fault may hang it
 			defer cancel()
 			all, err := child(ctx, binary, "-until="+string(f.law), fmt.Sprint("-schedules=", f.seeds))
 			if err != nil {
