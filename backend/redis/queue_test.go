@@ -49,6 +49,15 @@ func (c *crowd) release(q *redis.Quorum, l backend.Lease) {
 	}
 }
 
+// holdEverywhere has the first client hold "k" on all nodes. One that is still free would tell a
+// waiter that it is its turn.
+func (c *crowd) holdEverywhere() backend.Lease {
+	c.t.Helper()
+	held := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+	c.allExist("k", 1)
+	return held
+}
+
 // each sends a command to every server.
 func (c *crowd) each(args ...any) {
 	c.t.Helper()
@@ -257,7 +266,7 @@ func TestTurnIsToldToOneProcess(t *testing.T) {
 // had come, and those behind it move up.
 func TestPlaceInTheQueueIsGivenUp(t *testing.T) {
 	crowds(t, func(c *crowd) {
-		holder := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		holder := c.holdEverywhere()
 		got, gone := make(chan served, 2), make(chan served, 2)
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()

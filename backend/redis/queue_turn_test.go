@@ -3,7 +3,6 @@ package redis_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -20,7 +19,7 @@ import (
 // arrives after the Release of its owner takes no place.
 func TestTurnIsGivenUp(t *testing.T) {
 	crowds(t, func(c *crowd) {
-		holder := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		holder := c.holdEverywhere()
 		got := make(chan served, 1)
 		c.queue(c.t.Context(), 1, got)
 		c.each("set", redis.TurnKey("k"), c.clients[2].Entry("500-me"))
@@ -54,7 +53,7 @@ func TestTurnIsGivenUp(t *testing.T) {
 // One in the queue whose process is stopped costs the others a turn, once.
 func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 	crowds(t, func(c *crowd) {
-		holder := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		holder := c.holdEverywhere()
 		for _, s := range c.servers {
 			hears := s.Client().Subscribe(c.t.Context(), "1000-stopped")
 			defer hears.Close()
@@ -144,7 +143,7 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			"kept for one behind":   {me, "600-you", true},
 			"kept for the same one": {"600-you", me, true},
 		} {
-			c.each("del", redis.QueueKey("k"), redis.TurnKey("k"))
+			c.each("del", redis.QueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
 			score, _, _ := strings.Cut(x.queue, "-")
 			c.each("zadd", redis.QueueKey("k"), score, x.queue)
 			if x.turn != "" {
@@ -179,38 +178,9 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			if err := c.clients[0].Release(c.t.Context(), want); err != nil {
 				c.t.Error(err)
 			}
+			c.allExist(redis.TombsKey("k"), 1) // a release that came late would take the next case out of the queue
 		}
 		c.each("del", redis.QueueKey("k"), redis.TurnKey("k"))
-	})
-}
-
-// A ticket begins with the time, as most nodes have it, be the client's clock what
-// it may; and it is kept.
-func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
-	crowds(t, func(c *crowd) {
-		holder := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
-		ctx, cancel := context.WithTimeout(c.t.Context(), 300*time.Millisecond)
-		defer cancel()
-		want := lease("k", queueTerm)
-		_, _ = c.clients[1].Wait(ctx, want)
-		for _, s := range c.servers {
-			all := s.Client().ZRangeWithScores(c.t.Context(), redis.QueueKey("k"), 0, -1).Val()
-			if len(all) != 1 {
-				c.t.Fatalf("%d stand in the queue of %s", len(all), s.Addr)
-			}
-			ticket := fmt.Sprint(all[0].Member)
-			if !strings.HasPrefix(ticket, fmt.Sprintf("%.0f-", all[0].Score)) || strings.Contains(ticket, want.Owner) {
-				c.t.Errorf("ticket %q stands at %v", ticket, all[0].Score)
-			}
-			if ago := time.Since(time.UnixMicro(int64(all[0].Score))); ago < 0 || ago > 5*time.Second {
-				c.t.Errorf("it came %v ago", ago)
-			}
-		}
-		if err := c.clients[1].Release(c.t.Context(), want); err != nil {
-			c.t.Error(err)
-		}
-		c.release(c.clients[0], holder)
-		c.leftNothing()
 	})
 }
 
@@ -246,7 +216,7 @@ func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 // before, if nobody else does.
 func TestQueueTellsThoseBesideIt(t *testing.T) {
 	crowds(t, func(c *crowd) {
-		holder := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		holder := c.holdEverywhere()
 		holder.Ticket = "1 1-holder"
 		b := unordered(c.t, c.servers[0].Client())
 		woken := waiting(c.t, b, c.t.Context(), "k")

@@ -1,0 +1,47 @@
+package redis_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/redis"
+)
+
+// A ticket begins with the time, as most nodes have it, be the client's clock what
+// it may; and it is kept.
+func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		holder := c.holdEverywhere()
+		ctx, cancel := context.WithCancel(c.t.Context())
+		defer cancel()
+		want, waited := lease("k", queueTerm), make(chan struct{})
+		go func() {
+			defer close(waited)
+			_, _ = c.clients[1].Wait(ctx, want)
+		}()
+		c.allExist(redis.QueueKey("k"), 1)
+		cancel()
+		<-waited
+		for _, s := range c.servers {
+			all := s.Client().ZRangeWithScores(c.t.Context(), redis.QueueKey("k"), 0, -1).Val()
+			if len(all) != 1 {
+				c.t.Fatalf("%d stand in the queue of %s", len(all), s.Addr)
+			}
+			ticket := fmt.Sprint(all[0].Member)
+			if !strings.HasPrefix(ticket, fmt.Sprintf("%.0f-", all[0].Score)) || strings.Contains(ticket, want.Owner) {
+				c.t.Errorf("ticket %q stands at %v", ticket, all[0].Score)
+			}
+			if ago := time.Since(time.UnixMicro(int64(all[0].Score))); ago < 0 || ago > 5*time.Second {
+				c.t.Errorf("it came %v ago", ago)
+			}
+		}
+		if err := c.clients[1].Release(c.t.Context(), want); err != nil {
+			c.t.Error(err)
+		}
+		c.release(c.clients[0], holder)
+		c.leftNothing()
+	})
+}
