@@ -120,3 +120,11 @@ func TestPictureShowsWhatHappened(t *testing.T) {
 		t.Errorf("%d holds are red, want 2", n)
 	}
 }
+
+// A hold expires during a pause and is given up. Then the machine sleeps, and the loss is noted.
+func TestSleepAfterTheReleaseProlongsNoHold(t *testing.T) {
+	all, err := history.Read(strings.NewReader("1 invoke a k\n50 grant a 7 35\n54 release a 35\n199 lose a 174\n"))
+	if err != nil || all[0].End() != 35 {
+		t.Errorf("%+v, %v; want that it ended at 35", all, err)
+	}
+}

@@ -153,7 +153,11 @@ func (h *Hold) note(f []string) (err error) {
 	case Believe:
 		h.Believed, h.Until = at, number(arg)
 	case Lose:
-		h.Lost, h.Until = at, number(arg)
+		// The end of a hold that is over seems later after each sleep of the machine, and a
+		// holder relies on nothing that it is shown after its release.
+		if h.Lost = at; h.Released == 0 {
+			h.Until = number(arg)
+		}
 	case Release:
 		h.Released, h.Until = at, number(arg)
 	case Done:
