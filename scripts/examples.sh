@@ -55,6 +55,7 @@ for folder in "${folders[@]}"; do
 done
 
 cd "$work"
+gofmt -w . # pruning leaves gaps, and gofmt -l in the clone looks in here too
 export GOWORK=off
 go mod edit -module=released -require=github.com/distmutex/distmutex@v0.0.0 -replace=github.com/distmutex/distmutex="$top"
 go test -mod=mod -vet=off -count=1 "${folders[@]}" || {
