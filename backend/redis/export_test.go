@@ -74,3 +74,17 @@ func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend
 	l := newNodeLog(log, next)
 	return l.note, l.close
 }
+
+// Lua is the text of files in the folder lua.
+var Lua = lua
+
+// Scripts are the texts of all scripts that are the same for every server.
+func Scripts() (texts []string) {
+	for _, s := range []script{
+		acquireScript, renewScript, releaseScript, waitScript, passScript, standScript, yieldScript, queueScript,
+		describeScript, inspectScript, revokeScript, transferScript,
+	} {
+		texts = append(texts, s.text)
+	}
+	return texts
+}

@@ -145,8 +145,7 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 func TestLineWithoutSetRepl(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		lacking := make(map[string]string)
-		for _, files := range [][]string{{"holder", "line", "stand"}, {"holder", "free", "bury", "line", "pass"}} {
-			text := source(t, files)
+		for _, text := range redis.Scripts() {
 			lacking[goredis.NewScript(text).Hash()] = strings.ReplaceAll(text, "redis.set_repl", "redis.lacking")
 		}
 		client := func() *goredis.Client {

@@ -12,7 +12,7 @@ import (
 
 // guardedText is the acquire script of one server process.
 func guardedText(runID string) string {
-	return "-- For the process " + runID + " only.\n" + beforeLua + acquireLua
+	return "-- For the process " + runID + " only.\n" + guardedScript.text
 }
 
 // acquireGuarded runs the acquire script on a server that may have lost locks. The reply
@@ -40,7 +40,7 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 		case err != nil:
 			s.guard.Failed()
 			return reply{}, err
-		case r.status == unknown:
+		case r.outcome == serverChanged:
 			s.guard.Changed(p)
 			continue
 		}
@@ -68,9 +68,9 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, keys []string, va
 	case isNoScript(err):
 		value.answered()
 		s.ServerChanged()
-		return reply{status: unknown}, nil
+		return reply{outcome: serverChanged}, nil
 	case err != nil:
 		return reply{}, err
 	}
-	return guardedAnswers.read(values)
+	return guardedScript.forms.parse(values)
 }

@@ -36,7 +36,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	switch {
 	case err != nil:
 		return seen, err
-	case r.status == yes:
+	case r.outcome == succeeded:
 		return hint, nil
 	}
 	limit := jitter(poll)

@@ -54,7 +54,7 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	defer b.server.Done()
 	r, err := b.server.run(ctx, describeScript, []string{held.Key, holderKey(held.Key)}, b.protocol.value(held),
 		int64(held.Token), string(text), backend.DescribedFor.Milliseconds())
-	if err == nil && r.status != yes {
+	if err == nil && r.outcome != succeeded {
 		err = backend.ErrLost
 	}
 	if err != nil {
@@ -91,11 +91,11 @@ func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, err
 func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string) (backend.Inspection, error) {
 	keys := append([]string{key, counterKey(key), holderKey(key)}, waiters...)
 	r, err := s.run(ctx, inspectScript, keys, &secret{}, counterLife.Milliseconds())
-	if err != nil || r.status == gone {
+	if err != nil || r.outcome == lockFree {
 		return backend.Inspection{Waiting: int(r.position)}, err
 	}
 	seen := backend.Inspection{
-		Held: true, Revoked: r.status == unknown, Token: r.token,
+		Held: true, Revoked: r.outcome == lockRevoked, Token: r.token,
 		Left: max(r.left, 0), Endless: r.left < 0, Waiting: int(r.position),
 	}
 	var by backend.Holder

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"strings"
+	"time"
 )
 
 // side returns the name of a key beside a lock. It has a version, so that different releases
@@ -29,3 +30,8 @@ func wakeChannel(key string) string { return side("wake", key) }
 
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"
+
+// counterLife is how long a token counter outlives the last lease of its key.
+// Once it has gone, the clocks of the servers keep tokens increasing, as long
+// as they are not set back by this much less a quarter of MaxTTL.
+const counterLife = 24 * time.Hour

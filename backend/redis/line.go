@@ -47,31 +47,31 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 			l.owners.note(want, func(s *ownerState) { s.acquire = true })
 		}
 	}()
-	first, came := time.Now(), int64(0)
+	first, joinedAt := time.Now(), int64(0)
 	ask := func() (reply, error) {
 		if !w.Live() {
-			return l.stand(ctx, want, "", came) // the message of a grant would not arrive
+			return l.stand(ctx, want, "", joinedAt) // the message of a grant would not arrive
 		}
 		joined = true
-		return l.stand(ctx, want, entry, came)
+		return l.stand(ctx, want, entry, joinedAt)
 	}
 	for {
 		sent := time.Now()
 		r, err := ask()
-		if err != nil && came > 0 && ctx.Err() == nil {
+		if err != nil && joinedAt > 0 && ctx.Err() == nil {
 			r, err = ask() // or one lost reply would cost the position
 		}
 		switch {
 		case err != nil:
 			return seen, err
-		case r.status == otherwise:
+		case r.outcome == ownerReleased:
 			return seen, backend.ErrHeld
-		case r.status == yes:
+		case r.outcome == succeeded:
 			l.entries.remove(want)
 			want.Token, want.Start = r.token, sent
 			return want, nil
 		}
-		came, seen.Key = r.came, want.Key
+		joinedAt, seen.Key = r.joinedAt, want.Key
 		told, err := w.Wait(ctx, r.pause())
 		if err != nil {
 			return seen, r.inVain(ctx, err)
@@ -87,12 +87,12 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 }
 
 // stand asks for the lock, and joins the line if another holds it; not with an empty entry.
-func (l *line) stand(ctx context.Context, want backend.Lease, entry string, came int64) (reply, error) {
+func (l *line) stand(ctx context.Context, want backend.Lease, entry string, joinedAt int64) (reply, error) {
 	value := l.value(want)
 	return l.owners.doGrant(ctx, want, value, func() (reply, error) {
 		return l.run(ctx, standScript, lineKeys(want.Key), value,
 			want.TTL.Milliseconds(), int64(want.Token), (want.TTL + counterLife).Milliseconds(),
-			&secret{owner: entry}, came, passedTerm.Milliseconds(), lineLife.Milliseconds())
+			&secret{owner: entry}, joinedAt, passedTerm.Milliseconds(), lineLife.Milliseconds())
 	})
 }
 
@@ -156,7 +156,7 @@ func (l *line) release(ctx context.Context, held backend.Lease, value *secret, t
 	// out.
 	if held.Token == backend.Token(held.Start.UnixMicro()) && entry == "" {
 		if done, err := l.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
-			return reply{status: yes}, err
+			return reply{outcome: succeeded}, err
 		}
 	}
 	r, err := l.run(ctx, passScript, lineKeys(held.Key), value,

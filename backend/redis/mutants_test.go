@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -47,23 +46,23 @@ var mutants = map[string]mutant{
 	"a loss that is not told":           {"release", "status = -1", "status = 0", "release/spares-next"},
 	"no tombstones":                     {"release", "bury(KEYS[2], ARGV[1], ARGV[2])", "", "tombstone"},
 
-	"an owner who is not known once awaited": {"holder", "if value and mark .. value == ARGV[1] then", "if false then", "wait/grant"},
+	"an owner who is not known once awaited": {"lib/holder", "if value and mark .. value == ARGV[1] then", "if false then", "wait/grant"},
 	"a waiter whose Acquire is not known":    {"acquire", ".. holder == ARGV[1] then", "== holder then", "wait/grant"},
 
 	"passed on by whoever releases":          {"pass", "if holder == ARGV[1] then", "if holder then", "release/foreign"},
-	"nobody in line, and it is not released": {"free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
-	"freed by whoever releases":              {"free", "if holder == ARGV[1] and", "if holder and", "release/foreign"},
+	"nobody in line, and it is not released": {"lib/free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
+	"freed by whoever releases":              {"lib/free", "if holder == ARGV[1] and", "if holder and", "release/foreign"},
 	"a loss that is not told, in line":       {"pass", "status = -1", "status = 0", "release/spares-next"},
-	"no tombstones, in line":                 {"bury", "redis.call('ZADD', tombs, string.format('%.0f', now + ms), owner)", "", "tombstone"},
+	"no tombstones, in line":                 {"lib/tombstone", "redis.call('ZADD', tombs, string.format('%.0f', now + ms), owner)", "", "tombstone"},
 	"a place that is kept after all":         {"pass", "redis.call('ZREM', KEYS[4], ARGV[4])", "", "place"},
-	"passed on without a token":              {"line", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
-	"a waiter's floor that is ignored":       {"line", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
-	"passed on for ever":                     {"line", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
-	"told for longer than it is":             {"line", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
+	"passed on without a token":              {"lib/line", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
+	"a waiter's floor that is ignored":       {"lib/line", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
+	"passed on for ever":                     {"lib/line", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
+	"told for longer than it is":             {"lib/line", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
 	"had by whoever stands in line":          {"stand", "if not holder then\n  local token", "if true then\n  local token", "wait/grant"},
 
 	"described by whoever asks":      {"describe", "if holder ~= ARGV[1] then", "if not holder then", "inspect/holder"},
-	"described as the holder before": {"known", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
+	"described as the holder before": {"lib/description", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
 	"revoked for ever":               {"revoke", "nobody .. ARGV[3], 'KEEPTTL')", "nobody .. ARGV[3])", "revoke/term"},
 	"revoked by a DEL":               {"revoke", "redis.call('SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')", "redis.call('DEL', KEYS[1])", "revoke/term"},
 	"revoked without a tombstone":    {"revoke", "bury(KEYS[4], mark .. bare(value), ARGV[4])", "", "revoke/term"},
@@ -77,10 +76,10 @@ var mutants = map[string]mutant{
 	"a queue by the text of tickets":     {"queue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
 	"a place that nobody takes":          {"queue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
 	"whoever looks is the first":         {"queue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
-	"one who was told stays in front":    {"before", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
-	"a turn that is not kept":            {"before", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
-	"a turn that is kept for ever":       {"before", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
-	"a turn that is not told":            {"before", "tell(first, '') ~= 0", "true", "turns"},
+	"one who was told stays in front":    {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
+	"a turn that is not kept":            {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
+	"a turn that is kept for ever":       {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
+	"a turn that is not told":            {"lib/turn", "tell(first, '') ~= 0", "true", "turns"},
 	"yielded, and not released":          {"yield", "redis.call('DEL', KEYS[1])", "", "turns"},
 	"yielded by whoever releases":        {"yield", "if holder == ARGV[1] then", "if holder then", "turns"},
 	"a turn that is kept after all":      {"yield", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
@@ -150,37 +149,18 @@ func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	t.Helper()
 	texts := make(map[string]string)
-	for _, files := range [][]string{
-		{"acquire"}, {"renew"}, {"bury", "release"}, {"line", "stand"}, {"free", "bury", "line", "pass"}, {"before", "queue"}, {"bury", "before", "yield"},
-		{"known", "inspect"}, {"describe"}, {"bury", "known", "revoke"}, {"bury", "transfer"},
-	} {
-		if files[0] != "acquire" {
-			files = append([]string{"holder"}, files...)
-		}
-		if slices.Contains(files, m.script) {
-			sound := source(t, files)
-			if !strings.Contains(sound, m.text) {
-				t.Fatalf("%s.lua has no %q", m.script, m.text)
-			}
-			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, m.text, m.with, 1)
+	file := redis.Lua(m.script)
+	if !strings.Contains(file, m.text) {
+		t.Fatalf("%s.lua has no %q", m.script, m.text)
+	}
+	for _, sound := range redis.Scripts() {
+		if strings.Contains(sound, file) {
+			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, strings.Replace(file, m.text, m.with, 1), 1)
 		}
 	}
 	c := goredis.NewClient(&goredis.Options{Addr: addr})
 	c.AddHook(changed{texts: texts})
 	return c
-}
-
-// source is a script that is made of these files.
-func source(t testing.TB, files []string) (all string) {
-	t.Helper()
-	for _, name := range files {
-		text, err := os.ReadFile(filepath.Join("lua", name+".lua"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		all += string(text)
-	}
-	return all
 }
 
 // Each mutant is noticed, by who is named.

@@ -52,7 +52,7 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 	}
 	switch state = o.state(l); {
 	case state.release:
-		return reply{status: gone}, nil
+		return reply{outcome: ownerReleased}, nil
 	case state.shortRenewal > 0 && state.shortRenewal < l.TTL:
 		return reply{}, errShortRenewal
 	}

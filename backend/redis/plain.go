@@ -31,7 +31,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	err := wasSet(set)
 	switch {
 	case err == nil:
-		return reply{status: yes}, nil
+		return reply{outcome: succeeded}, nil
 	case !errors.Is(err, goredis.Nil):
 		return reply{}, err
 	}
@@ -40,7 +40,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	case err != nil:
 		return reply{}, err
 	case holder != want.Owner:
-		return reply{status: gone, left: left}, nil
+		return reply{outcome: lockTaken, left: left}, nil
 	}
 	// The rest of the term may be too short, or over by now. A renewal finds out, and must
 	// not shorten the term.
@@ -52,9 +52,9 @@ func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	if p.commands().renew {
 		switch err := p.setTerm(ctx, held, p.value(held), p.value(held)); {
 		case err == nil:
-			return reply{status: yes}, nil
+			return reply{outcome: succeeded}, nil
 		case errors.Is(err, goredis.Nil):
-			return reply{status: gone}, nil
+			return reply{outcome: notOwned}, nil
 		case !client.IsReply(err):
 			return reply{}, err
 		}
@@ -68,10 +68,10 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 		return goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), "")
 	}
 	if done, err := p.deleteNatively(ctx, held, value, wake()); done || err != nil {
-		return reply{status: yes}, err
+		return reply{outcome: succeeded}, err
 	}
 	r, err := p.ifOwned(ctx, held, "del", held.Key)
-	if r.status == yes {
+	if r.outcome == succeeded {
 		_ = p.Do(ctx, wake())
 	}
 	return r, err
@@ -85,9 +85,9 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		holder, left, err := look.result()
 		if err != nil || holder != "" && holder != want.Owner {
-			return reply{status: gone, left: left}, err
+			return reply{outcome: lockTaken, left: left}, err
 		}
-		return reply{status: yes}, nil
+		return reply{outcome: succeeded}, nil
 	})
 }
 
@@ -142,11 +142,11 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 	owner, err := get.Result()
 	switch {
 	case errors.Is(err, goredis.Nil):
-		return reply{status: gone}, nil
+		return reply{outcome: lockFree}, nil
 	case err != nil:
 		return reply{}, err
 	case owner != held.Owner:
-		return reply{status: otherwise}, nil
+		return reply{outcome: lockTaken}, nil
 	}
 	var did *goredis.Cmd
 	_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
@@ -154,7 +154,7 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 		return nil
 	})
 	if err == nil && did.Val() == int64(1) {
-		return reply{status: yes}, nil
+		return reply{outcome: succeeded}, nil
 	}
-	return reply{}, err
+	return reply{outcome: lockFree}, err
 }

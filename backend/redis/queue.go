@@ -75,7 +75,7 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease) (seen backen
 		switch {
 		case err != nil:
 			return seen, err
-		case r.status == yes:
+		case r.outcome == succeeded:
 			return backend.Lease{Ticket: want.Ticket}, nil
 		}
 		seen.Key = want.Key

@@ -19,7 +19,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	switch {
 	case err != nil:
 		return b.fail(ctx, "release", held.Key, err)
-	case r.status == yes, held.Token == 0, r.status == gone && !held.Ended(began):
+	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
 	}
 	return b.fail(ctx, "release", held.Key, backend.ErrLost)

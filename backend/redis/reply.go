@@ -3,20 +3,74 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
-// The status with which replies of scripts begin. The head of each script has the details.
+// outcome is what a reply means. The number by which a script says so differs from one script
+// to another: scripts.go translates them.
+type outcome uint8
+
 const (
-	asProposed = 2  // acquire: yes, with the token that was proposed
-	yes        = 1  // granted, or done
-	gone       = 0  // the lock is free; acquire, stand, wait and queue: another holds it
-	otherwise  = -1 // another holds it; acquire and stand: this owner was released before
-	unknown    = -2 // acquire: the marker has changed; inspect: the lock was revoked
+	succeeded     outcome = iota + 1 // granted, renewed, released; for a waiter, an attempt has a chance now
+	asProposed                       // granted, with the token that the client proposed
+	lockFree                         // nobody holds the lock
+	lockTaken                        // another owner holds it, or it is reserved for another waiter
+	lockRevoked                      // an operator took it from its holder, whose term is not over yet
+	notOwned                         // it is free or taken, and the reply does not say which
+	ownerReleased                    // refused, since this owner was released before
+	serverChanged                    // a guarded server has another process or other data than expected
 )
+
+// reply is what a server answered. Its form says which fields are set.
+type reply struct {
+	outcome  outcome
+	token    backend.Token // of the grant or the holder; else the last one of the key
+	first    backend.Token // the first of the tokens that the grant comprises
+	left     time.Duration // the rest of the holder's term; negative: it never ends
+	time     time.Time     // the server's clock
+	position int64         // how many waiters are before the caller; negative: it is not in line, or not known
+	joinedAt int64         // when the caller joined the line, in microseconds of the server's clock
+	text     string        // what the holder says of itself
+
+	uncounted error // why a guarded node's answer to an acquire does not count
+}
+
+// field names a field of a reply.
+type field uint8
+
+const (
+	tokenField field = iota
+	firstField
+	leftField
+	timeField
+	positionField
+	joinedAtField
+	textField
+)
+
+// forms are the replies that a script can give, by the status with which they begin. Any other
+// reply says nothing about the lock. It is errReply, and not a refusal or a loss, which are
+// definite.
+type forms map[int64]form
+
+// form is the meaning of a status, and the values that follow it.
+type form struct {
+	outcome outcome
+	fields  []field
+}
+
+func means(o outcome, fields ...field) form { return form{o, fields} }
+
+// with returns a copy of f that has one more status.
+func (f forms) with(status int64, more form) forms {
+	all := maps.Clone(f)
+	all[status] = more
+	return all
+}
 
 // errReply never contains the reply, which might be an owner.
 var errReply = errors.New("unexpected reply from the server")
@@ -24,81 +78,47 @@ var errReply = errors.New("unexpected reply from the server")
 // forever is longer than any lock lasts.
 const forever = 1000 * backend.MaxTTL
 
-// reply is the reply of a script.
-type reply struct {
-	status   int64
-	token    backend.Token // acquire: of the grant, or the last one of the key
-	first    backend.Token // acquire: the first of the tokens that the grant comprises
-	left     time.Duration // held by another: the rest of the term; negative: it has none
-	time     time.Time     // acquire, stand: the server's clock
-	position int64         // stand: how many waiters are before the caller; negative: it is not in the line
-	came     int64         // stand: when the caller joined, in microseconds of the server's clock
-	text     string        // inspect: what the holder says of itself
-
-	uncounted error // acquire: why a guarded node's answer does not count
-}
-
-// answers has the form of the values after each status:
-//
-//	t  a token
-//	f  the first token of the grant
-//	l  the rest of the term in milliseconds
-//	p  a position in the line, or the number of waiters
-//	a  when the caller joined the line
-//	c  the server's clock
-//	s  a text
-//
-// A reply in any other form says nothing about the lock. It is an error of its own, and not
-// a refusal or a loss, which are definite.
-type answers map[int64]string
-
-var (
-	acquireAnswers = answers{asProposed: "c", yes: "tcf", gone: "tlc", otherwise: "tc"}
-	guardedAnswers = answers{asProposed: "c", yes: "tcf", gone: "tlc", otherwise: "tc", unknown: ""}
-	statusAnswers  = answers{yes: "", gone: "", otherwise: ""}
-)
-
-func (a answers) read(vs []any) (r reply, err error) {
-	if len(vs) == 0 {
+func (f forms) parse(values []any) (reply, error) {
+	if len(values) == 0 {
 		return reply{}, fmt.Errorf("%w: it is empty", errReply)
 	}
-	status, ok := vs[0].(int64)
-	form, known := a[status]
-	if !ok || !known || len(form) != len(vs)-1 {
-		return reply{}, fmt.Errorf("%w: %d values after status %d", errReply, len(vs)-1, status)
+	status, ok := values[0].(int64)
+	form, known := f[status]
+	if !ok || !known || len(form.fields) != len(values)-1 {
+		return reply{}, fmt.Errorf("%w: %d values after status %d", errReply, len(values)-1, status)
 	}
-	r.status = status
-	for i, v := range vs[1:] {
-		if err := r.fill(form[i], v); err != nil {
+	r := reply{outcome: form.outcome}
+	for i, field := range form.fields {
+		if err := r.set(field, values[1+i]); err != nil {
 			return reply{}, err
 		}
 	}
-	if form != "" && status == yes && (r.token == 0 || r.first > r.token) {
+	if len(form.fields) > 0 && r.outcome == succeeded && (r.token == 0 || r.first > r.token) {
 		return reply{}, fmt.Errorf("%w: a grant without a token, or with one below its first", errReply)
 	}
 	return r, nil
 }
 
-// fill reads one value.
-func (r *reply) fill(kind byte, v any) error {
-	if kind == 'l' || kind == 'p' {
+// set parses the value of one field. Tokens come as text, which Lua does not round.
+func (r *reply) set(kind field, v any) error {
+	if kind == leftField || kind == positionField {
 		n, ok := v.(int64)
 		if !ok {
 			return fmt.Errorf("%w: %T in place of a number", errReply, v)
 		}
-		if kind == 'l' {
+		if kind == leftField {
 			r.left = time.Duration(min(max(n, -1), forever.Milliseconds())) * time.Millisecond
 		} else {
 			r.position = max(n, -1)
 		}
 		return nil
 	}
-	if n, ok := v.(int64); ok && kind == 'c' && n >= 0 && n <= int64(backend.MaxToken) {
+	if n, ok := v.(int64); ok && kind == timeField && n >= 0 && n <= int64(backend.MaxToken) {
 		r.time = time.UnixMicro(n)
 		return nil
 	}
 	text, ok := v.(string)
-	if kind == 's' && ok {
+	if kind == textField && ok {
 		r.text = text
 		return nil
 	}
@@ -107,12 +127,12 @@ func (r *reply) fill(kind byte, v any) error {
 		return fmt.Errorf("%w: %T in place of a number up to 2^53", errReply, v)
 	}
 	switch kind {
-	case 't':
+	case tokenField:
 		r.token = backend.Token(n)
-	case 'f':
+	case firstField:
 		r.first = backend.Token(n)
-	case 'a':
-		r.came = int64(n)
+	case joinedAtField:
+		r.joinedAt = int64(n)
 	default:
 		r.time = time.UnixMicro(int64(n))
 	}

@@ -28,7 +28,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	r, err := b.server.run(ctx, revokeScript, keys, &secret{}, counterLife.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
 	switch {
 	case err != nil:
-	case r.status == gone:
+	case r.outcome == notOwned:
 		err = fmt.Errorf("%w: no hold with token %d has the lock", backend.ErrLost, token)
 	case r.left < 0:
 		err = errNoExpiry

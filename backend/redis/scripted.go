@@ -42,8 +42,8 @@ func (s scripted) acquireAs(ctx context.Context, want backend.Lease, value *secr
 	} else {
 		r, err = s.run(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombsKey(want.Key)}, value, args...)
 	}
-	if r.status == asProposed {
-		r.status, r.token = yes, backend.Token(want.Start.UnixMicro())
+	if r.outcome == asProposed {
+		r.outcome, r.token = succeeded, backend.Token(want.Start.UnixMicro())
 	}
 	return r, err
 }
@@ -57,7 +57,7 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 		counter := goredis.NewStringCmd(ctx, "getex", counterKey(held.Key), "PX", life)
 		err := s.setTerm(ctx, held, s.value(held), s.value(held), counter)
 		if err == nil && s.asserted(counter, held.Token) {
-			return reply{status: yes}, nil
+			return reply{outcome: succeeded}, nil
 		}
 		if err != nil && !client.IsReply(err) {
 			return reply{}, err
@@ -69,7 +69,7 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 
 func (s scripted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
 	if done, err := s.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
-		return reply{status: yes}, err
+		return reply{outcome: succeeded}, err
 	}
 	return s.releaseByScript(ctx, held, value, tombstone)
 }

@@ -1,78 +1,83 @@
 package redis
 
 import (
-	_ "embed"
-	"strings"
-	"time"
+	"embed"
 
 	goredis "github.com/redis/go-redis/v9"
 )
 
+// The scripts: the files in the folder lua that each is made of, and what its replies mean.
+// The head of the last file lists KEYS and ARGV.
 var (
-	//go:embed lua/holder.lua
-	holderLua string
-	//go:embed lua/acquire.lua
-	acquireLua string
-	//go:embed lua/renew.lua
-	renewLua string
-	//go:embed lua/release.lua
-	releaseLua string
-	//go:embed lua/wait.lua
-	waitLua string
-	//go:embed lua/bury.lua
-	buryLua string
-	//go:embed lua/free.lua
-	freeLua string
-	//go:embed lua/line.lua
-	lineLua string
-	//go:embed lua/stand.lua
-	standLua string
-	//go:embed lua/pass.lua
-	passLua string
-	//go:embed lua/before.lua
-	beforeLua string
-	//go:embed lua/queue.lua
-	queueLua string
-	//go:embed lua/yield.lua
-	yieldLua string
-	//go:embed lua/known.lua
-	knownLua string
-	//go:embed lua/inspect.lua
-	inspectLua string
-	//go:embed lua/describe.lua
-	describeLua string
-	//go:embed lua/revoke.lua
-	revokeLua string
-	//go:embed lua/transfer.lua
-	transferLua string
+	acquireScript = newScript(lua("acquire"), forms{
+		2:  means(asProposed, timeField),
+		1:  means(succeeded, tokenField, timeField, firstField),
+		0:  means(lockTaken, tokenField, leftField, timeField),
+		-1: means(ownerReleased, tokenField, timeField),
+	})
+	renewScript   = newScript(lua("lib/holder", "renew"), doneIfOwned)
+	releaseScript = newScript(lua("lib/holder", "lib/tombstone", "release"), doneIfOwned)
+	waitScript    = newScript(lua("lib/holder", "wait"), forms{
+		1: means(succeeded),
+		0: means(lockTaken, leftField),
+	})
 
-	acquireScript = newScript(acquireAnswers, acquireLua)
-	renewScript   = newScript(statusAnswers, holderLua, renewLua)
-	releaseScript = newScript(statusAnswers, holderLua, buryLua, releaseLua)
-	waitScript    = newScript(answers{yes: "", gone: "l"}, holderLua, waitLua)
-	standScript   = newScript(answers{yes: "tc", gone: "lpac", otherwise: ""}, holderLua, lineLua, standLua)
-	passScript    = newScript(statusAnswers, holderLua, freeLua, buryLua, lineLua, passLua)
-	queueScript   = newScript(answers{yes: "", gone: "lp"}, holderLua, beforeLua, queueLua)
-	yieldScript   = newScript(statusAnswers, holderLua, buryLua, beforeLua, yieldLua)
+	// The line of one server.
+	passScript  = newScript(lua("lib/holder", "lib/free", "lib/tombstone", "lib/line", "pass"), doneIfOwned)
+	standScript = newScript(lua("lib/holder", "lib/line", "stand"), forms{
+		1:  means(succeeded, tokenField, timeField),
+		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
+		-1: means(ownerReleased),
+	})
 
-	inspectScript  = newScript(answers{gone: "p", otherwise: "ptls", unknown: "ptls"}, holderLua, knownLua, inspectLua)
-	describeScript = newScript(statusAnswers, holderLua, describeLua)
-	transferScript = newScript(answers{yes: "t", gone: ""}, holderLua, buryLua, transferLua)
-	revokeScript   = newScript(answers{gone: "", otherwise: "l"}, holderLua, buryLua, knownLua, revokeLua)
+	// A node of a guarded quorum, and its queue. Each server process gets an acquire script with
+	// a hash of its own: see guardedText.
+	guardedScript = newScript(lua("lib/turn", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
+	yieldScript   = newScript(lua("lib/holder", "lib/tombstone", "lib/turn", "yield"), doneIfOwned)
+	queueScript   = newScript(lua("lib/holder", "lib/turn", "queue"), forms{
+		1: means(succeeded),
+		0: means(lockTaken, leftField, positionField),
+	})
+
+	// The optional verbs.
+	describeScript = newScript(lua("lib/holder", "describe"), doneIfOwned)
+	inspectScript  = newScript(lua("lib/holder", "lib/description", "inspect"), forms{
+		0:  means(lockFree, positionField),
+		-1: means(lockTaken, positionField, tokenField, leftField, textField),
+		-2: means(lockRevoked, positionField, tokenField, leftField, textField),
+	})
+	revokeScript = newScript(lua("lib/holder", "lib/tombstone", "lib/description", "revoke"), forms{
+		0:  means(notOwned),
+		-1: means(lockRevoked, leftField),
+	})
+	transferScript = newScript(lua("lib/holder", "lib/tombstone", "transfer"), forms{
+		1: means(succeeded, tokenField),
+		0: means(notOwned),
+	})
 )
 
-// script is a script with the form of its replies.
+// doneIfOwned are the replies of the scripts that act only on the caller's own lock.
+var doneIfOwned = forms{1: means(succeeded), 0: means(lockFree), -1: means(lockTaken)}
+
+// script is a script with the forms of its replies.
 type script struct {
 	text, hash string
-	answers    answers
+	forms      forms
 }
 
-func newScript(a answers, parts ...string) script {
-	text := strings.Join(parts, "")
-	return script{text, goredis.NewScript(text).Hash(), a}
-}
+func newScript(text string, f forms) script { return script{text, goredis.NewScript(text).Hash(), f} }
 
-// counterLife is how long a token counter outlives the last lease of its key.
-// Once it has gone, the clocks of the servers keep tokens increasing, as long
-// as they are not set back by this much less a quarter of MaxTTL.
-const counterLife = 24 * time.Hour
+//go:embed lua
+var luaFiles embed.FS
+
+// lua joins files of the folder lua, since a script can't import another.
+func lua(names ...string) (text string) {
+	for _, name := range names {
+		part, err := luaFiles.ReadFile("lua/" + name + ".lua")
+		if err != nil {
+			panic(err) // a wrong name above
+		}
+		text += string(part)
+	}
+	return text
+}

@@ -9,7 +9,7 @@ import (
 )
 
 // unawaited stands before the owner in the value of a lock while it has no waiters: see
-// holder.lua. It begins with NUL, since servers print the arguments of unknown commands, each
+// lib/holder.lua. It begins with NUL, since servers print the arguments of unknown commands, each
 // up to a NUL.
 const unawaited = "\x00unawaited\x00"
 

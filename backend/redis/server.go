@@ -43,7 +43,7 @@ func (s *server) run(ctx context.Context, script script, keys []string, owner *s
 	if err != nil {
 		return reply{}, err
 	}
-	return script.answers.read(values)
+	return script.forms.parse(values)
 }
 
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }

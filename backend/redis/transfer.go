@@ -31,7 +31,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	switch {
 	case err != nil:
 		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, err)
-	case r.status != yes:
+	case r.outcome != succeeded:
 		b.cleanUp(to)
 		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, backend.ErrLost)
 	}

@@ -33,9 +33,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, failed
 	case r.uncounted != nil:
 		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, r.uncounted)
-	case r.status == yes && r.token < want.Token:
+	case r.outcome == succeeded && r.token < want.Token:
 		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
-	case r.status == yes:
+	case r.outcome == succeeded:
 		want.Token, want.First = r.token, r.first
 		return want, nil
 	}
@@ -55,7 +55,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	switch {
 	case err != nil:
 		return b.fail(ctx, "renew", held.Key, err)
-	case r.status != yes:
+	case r.outcome != succeeded:
 		return b.fail(ctx, "renew", held.Key, backend.ErrLost)
 	}
 	return nil
@@ -93,7 +93,7 @@ var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it
 // held is the error of a key that another owner has. One that never expires is logged too,
 // once, since its waiters see no error.
 func (b *Backend) held(ctx context.Context, key string, r reply) error {
-	if r.left >= 0 || r.status != gone {
+	if r.left >= 0 || r.outcome != lockTaken {
 		return backend.ErrHeld
 	}
 	if !b.warned.Swap(true) {

@@ -1,4 +1,4 @@
--- One attempt to hold a key. With a queue it follows before.lua.
+-- One attempt to hold a key. With a queue it follows lib/turn.lua.
 --
 -- KEYS[1]  the lock: a string, the owner with its mark; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
@@ -32,7 +32,7 @@
 -- before the lock is written.
 
 -- Each lock runs this script, so it reads each number once, by arithmetic (tonumber parses
--- twice), and does without the functions of holder.lua, which every call would make anew.
+-- twice), and does without the functions of lib/holder.lua, which every call would make anew.
 local KEYS, ARGV = KEYS, ARGV
 
 -- A server that followed another may have the same marker, but not its replication ID.

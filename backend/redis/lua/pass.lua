@@ -1,7 +1,7 @@
--- Releases a lease, and passes the lock to the first of the line. It follows free.lua,
--- which has read the holder and perhaps the line, bury.lua and line.lua.
+-- Releases a lease, and passes the lock to the first of the line. It follows lib/free.lua,
+-- which has read the holder and perhaps the line, lib/tombstone.lua and lib/line.lua.
 --
--- KEYS     as in line.lua
+-- KEYS     as in lib/line.lua
 -- ARGV[1]  the owner
 -- ARGV[2]  how long a tombstone is kept, in milliseconds; 0: none is needed
 -- ARGV[3]  the channel of the waiters that are not in the line

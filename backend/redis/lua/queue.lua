@@ -1,5 +1,5 @@
 -- Joins the queue for a lock of a quorum, unless it is the caller's turn. It follows
--- holder.lua and before.lua.
+-- lib/holder.lua and lib/turn.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the queue

@@ -1,5 +1,5 @@
 -- Takes a lock from its holder: it is nobody's for the rest of its term. It follows
--- holder.lua, bury.lua and known.lua.
+-- lib/holder.lua, lib/tombstone.lua and lib/description.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter

@@ -1,11 +1,11 @@
--- Acquires a lock, or joins the line for it. It follows holder.lua and line.lua.
+-- Acquires a lock, or joins the line for it. It follows lib/holder.lua and lib/line.lua.
 --
 -- KEYS     as there
 -- ARGV[1]  the owner
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the floor that the caller insists on: a token, 0 for none
 -- ARGV[4]  how long the counter outlives this call, in milliseconds
--- ARGV[5]  the caller's entry, as line.lua has it; empty: a grant could not reach it, and
+-- ARGV[5]  the caller's entry, as lib/line.lua has it; empty: a grant could not reach it, and
 --          it does not join
 -- ARGV[6]  when it joined, in microseconds of this server's clock; 0: now
 -- ARGV[7]  the longest term of a lock that is passed on, in milliseconds

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
 	"strconv"
@@ -16,15 +15,12 @@ import (
 	"github.com/distmutex/distmutex/internal/absent"
 )
 
-var (
-	//go:embed lua/tokens.lua
-	tokensLua    string
-	tokensScript = goredis.NewScript(tokensLua)
-)
+var sourceScript = goredis.NewScript(lua("source"))
 
 // Tokens draws fencing tokens from counters on a server: a fencing.Source for
 // locks that are kept elsewhere and have none. Its method may be called at the
-// same time, by any number of processes.
+// same time, by any number of processes. A Backend does not use it: its tokens come
+// with each grant.
 //
 // Each key has a counter, and a token is at least the server's clock in
 // microseconds. So a counter may expire, a day after the clock has reached it,
@@ -76,7 +72,7 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 		return t.drawPlainly(ctx, key, floor)
 	}
 	keys := []string{sourceKey(key)}
-	text, err := tokensScript.Run(ctx, t.client, keys, int64(floor), counterLife.Milliseconds()).Text()
+	text, err := sourceScript.Run(ctx, t.client, keys, int64(floor), counterLife.Milliseconds()).Text()
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"):
 		token, err := t.drawPlainly(ctx, key, floor)
