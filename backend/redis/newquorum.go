@@ -97,10 +97,10 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	}
 	for i, g := range guard.New(servers) {
 		b := nodes[i]
-		all := scripted{b.server, g}
-		b.guard, b.protocol = g, all
+		base := scripted{b.server, g}
+		b.guard, b.protocol = g, base
 		if queues && b.server.Single() {
-			b.protocol = queue{all}
+			b.protocol = queue{base}
 		}
 		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox // so that a ticket has the same text in all queues
 	}

@@ -5,22 +5,29 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// protocol is how locks are stored on a server, and how callers wait for them.
+// protocol is how locks are stored on a server, and how callers wait for them. New and guardAll
+// choose one:
 //
-//	scripted  a release wakes all waiters, and the fastest gets the lock
-//	line      a release passes the lock to the first of a line of waiters
-//	queue     the same for a quorum: each server has a queue, and a majority has to agree
-//	plain     no scripts, and nothing is stored but the lock
+//	line      one server: a release passes the lock to the first waiter (line.go)
+//	queue     a node of a guarded quorum: a release reserves it for the first waiter (queue.go)
+//	scripted  all others: a release wakes all waiters, and the fastest gets the lock
+//	plain     Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
 //
-// They send these scripts of the folder lua. Where a server has native commands for that,
-// they take the place of renew, release and pass while nobody waits (native.go).
+// They send these scripts of the folder lua, each by one EVALSHA:
 //
 //	          acquire  renew  wait   release
-//	scripted  acquire  renew  wait   release
 //	line      acquire  renew  stand  pass
 //	queue     acquire  renew  queue  yield; release if the holder has not waited
+//	scripted  acquire  renew  wait   release
+//
+// While nobody waits, native commands take the place of renew, release and pass on servers that
+// have them (native.go). So to lock and unlock a free key takes two round trips:
+//
+//	EVALSHA acquire       sets the lock to the owner, and the counter to the token
+//	DELEX key IFEQ owner  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
 type protocol interface {
 	// value is the string that the lock has while it is the lease's.
 	value(l backend.Lease) *secret
@@ -49,3 +56,15 @@ var (
 	_ protocol = queue{}
 	_ protocol = plain{}
 )
+
+// scripted keeps locks by scripts, and wakes all waiters when one is released. The protocols line
+// and queue embed it. Its verbs stand below those of Backend, in acquire.go, wait.go, renew.go and
+// release.go.
+type scripted struct {
+	*server
+	guard *guard.Guard // nil: the server always counts
+}
+
+func (s scripted) value(l backend.Lease) *secret {
+	return &secret{owner: l.Owner, mark: unawaited}
+}

@@ -34,7 +34,7 @@ func (q queue) entry(l backend.Lease) string {
 }
 
 func (q queue) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
-	return q.acquireAs(ctx, want, value, q.entry(want))
+	return q.runAcquire(ctx, want, value, q.entry(want))
 }
 
 // release notifies the next waiter. It also leaves the queue.

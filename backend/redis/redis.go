@@ -11,6 +11,10 @@
 // majority of several servers.
 package redis
 
+// To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
+// verb: acquire.go, wait.go, renew.go, release.go. Below them, internal/client carries requests,
+// internal/wake receives notifications, and internal/guard quarantines a node of a quorum.
+
 import (
 	"context"
 	"errors"
@@ -138,14 +142,14 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 		opts.Logger = slog.Default()
 	}
 	b := &Backend{server: newServer(client.New(c), opts), log: opts.Logger}
-	all := scripted{server: b.server}
+	base := scripted{server: b.server}
 	switch {
 	case opts.Plain:
 		b.protocol = plain{b.server}
 	case opts.Unordered || !b.server.Single():
-		b.protocol = all
+		b.protocol = base
 	default:
-		l := &line{scripted: all, undo: b.undo}
+		l := &line{scripted: base, undo: b.undo}
 		b.server.subscribers.all.Undelivered = l.decline
 		b.protocol = l
 	}

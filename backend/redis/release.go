@@ -58,6 +58,8 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	if err := client.WaitFor(ctx, last); err != nil {
 		return reply{}, err
 	}
+	// An acquire that arrives after this release would leave a lock that nobody holds. One may if
+	// the caller knows of no grant, or a request got no reply. A tombstone makes the server refuse it.
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).acquire {
 		tombstone = owners.life(held)
@@ -73,15 +75,29 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	return r, err
 }
 
-// cleanUp follows an attempt that was refused. A repeated request of it may still be
-// granted, which is undone here, since callers do not release what was refused.
-func (b *Backend) cleanUp(want backend.Lease) {
-	if !b.server.owners.state(want).acquire {
-		b.server.owners.drop(want)
-		return
+func (s scripted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+	if done, err := s.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
+		return reply{outcome: succeeded}, err
 	}
-	want.Token, want.Ticket = 0, "" // without a ticket, its entry in the queue stays
-	b.undo(want)
+	return s.releaseByScript(ctx, held, value, tombstone)
+}
+
+// releaseUnawaited releases a lock without waiters by a native command, unless a tombstone
+// is needed. It reports whether it did; otherwise it has changed nothing.
+func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (bool, error) {
+	if tombstone > 0 {
+		return false, nil
+	}
+	done, err := s.deleteNatively(ctx, held, value)
+	if !done && err == nil && value.written.Load() > 0 {
+		value.answered() // a script follows
+	}
+	return done, err
+}
+
+func (s scripted) releaseByScript(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+	return s.run(ctx, releaseScript, []string{held.Key, tombsKey(held.Key)}, value,
+		tombstone.Milliseconds(), wakeChannel(held.Key))
 }
 
 // undo releases in the background. If that fails, the term ends the lease.

@@ -2,12 +2,45 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
+
+// Wait joins the line of waiters and returns with a grant: the release of a key passes
+// it to the one that has waited longest, in the same step. Waiters poll seldom, unless
+// the server's notifications don't arrive.
+//
+// With Options.Unordered, on a node of a quorum, and where the client reaches
+// several servers, Wait returns with a hint instead: when the key is free or was
+// released, when its holder's term has ended, or after two seconds at the latest. In
+// the queue of a quorum, the hint is that it is the turn of want.Ticket.
+//
+// It uses the caller's goroutine alone: one connection serves all waiters of the
+// Backend.
+func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if err := b.check(want); err != nil {
+		return backend.Lease{}, err
+	}
+	got, err := b.protocol.wait(ctx, want)
+	if err != nil {
+		failed := b.fail(ctx, "wait", want.Key, err)
+		if errors.Is(err, errNoExpiry) { // fail keeps only the end of ctx
+			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
+		}
+		return got, failed
+	}
+	return got, nil
+}
+
+func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return s.waitForHint(ctx, want, func() (reply, error) {
+		return s.run(ctx, waitScript, []string{want.Key}, s.value(want))
+	})
+}
 
 // Waiters poll besides, since no notification is sent when a term ends, or when a plain
 // client deletes the lock.

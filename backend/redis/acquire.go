@@ -1,0 +1,99 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Acquire makes one attempt, in one round trip. Plain takes a second one if the
+// key is this owner's already.
+//
+// With ErrHeld, the lease returned describes the holder: TTL is the rest of its term
+// (zero: it never ends), Token the last token of the key.
+func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if err := b.check(want); err != nil {
+		return backend.Lease{}, err
+	}
+	b.checkOnce(ctx)
+	value := b.protocol.value(want)
+	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return b.protocol.acquire(ctx, want, value) })
+	switch {
+	case err != nil:
+		failed := b.fail(ctx, "acquire", want.Key, err)
+		failed.Unsent = value.unsent(err)
+		return backend.Lease{}, failed
+	case r.uncounted != nil:
+		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, r.uncounted)
+	case r.outcome == succeeded && r.token < want.Token:
+		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
+	case r.outcome == succeeded:
+		want.Token, want.First = r.token, r.first
+		return want, nil
+	}
+	b.cleanUp(want)
+	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token}
+	return seen, b.fail(ctx, "acquire", want.Key, b.held(ctx, want.Key, r))
+}
+
+func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+	return s.runAcquire(ctx, want, value, "")
+}
+
+// runAcquire runs lua/acquire.lua, for a caller with this entry in the queue of a quorum; empty:
+// it has none.
+//
+// The client proposes the start of the attempt as the token. The script takes it if it is above
+// the key's last token and near the server's clock, so the nodes of a quorum usually grant the
+// same token at once.
+func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
+	if want.Start.IsZero() {
+		want.Start = time.Now()
+	}
+	proposed := want.Start.UnixMicro()
+	args := []any{
+		want.TTL.Milliseconds(),
+		proposed,
+		int64(want.Token),                       // the floor
+		(s.maxTTL / 4).Microseconds(),           // how far from the server's clock the proposal may be
+		(want.TTL + counterLife).Milliseconds(), // when the counter expires
+	}
+	if s.guard != nil {
+		r, err = s.acquireGuarded(ctx, want, value, args, entry)
+	} else {
+		r, err = s.run(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombsKey(want.Key)}, value, args...)
+	}
+	if r.outcome == asProposed {
+		r.outcome, r.token = succeeded, backend.Token(proposed)
+	}
+	return r, err
+}
+
+// cleanUp follows an attempt that was refused. A repeated request of it may still be
+// granted, which is undone here, since callers do not release what was refused.
+func (b *Backend) cleanUp(want backend.Lease) {
+	if !b.server.owners.state(want).acquire {
+		b.server.owners.drop(want)
+		return
+	}
+	want.Token, want.Ticket = 0, "" // without a ticket, its entry in the queue stays
+	b.undo(want)
+}
+
+// errNoExpiry is for a key that another program wrote, since locks expire.
+var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it, or use another name")
+
+// held is the error of a key that another owner has. One that never expires is logged too,
+// once, since its waiters see no error.
+func (b *Backend) held(ctx context.Context, key string, r reply) error {
+	if r.left >= 0 || r.outcome != lockTaken {
+		return backend.ErrHeld
+	}
+	if !b.warned.Swap(true) {
+		b.log.WarnContext(ctx, "distmutex: a lock can't be acquired", "key", key, "server", b.Name(), "error", errNoExpiry)
+	}
+	return fmt.Errorf("%w: %w", backend.ErrHeld, errNoExpiry)
+}

@@ -1,0 +1,51 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+// check refuses leases that are never sent.
+func (b *Backend) check(l backend.Lease) error {
+	if err := l.Validate(); err != nil {
+		return err
+	}
+	if strings.HasPrefix(l.Owner, unawaited) {
+		return &backend.InvalidError{Field: "Owner", Reason: fmt.Sprintf("begins with %q, which is reserved", unawaited)}
+	}
+	if l.TTL > b.server.maxTTL {
+		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than the MaxTTL of %v (a lock is renewed while it is held, so a long job needs no long TTL)", l.TTL, b.server.maxTTL)}
+	}
+	return nil
+}
+
+// fail names the verb, the key and the server of an error, and marks one that is likely to
+// pass.
+func (b *Backend) fail(ctx context.Context, op, key string, err error) *backend.Error {
+	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: marked(client.Cause(ctx, err))}
+	if uncounted, ok := errors.AsType[*quorum.UncountedError](err); ok {
+		failed.For = uncounted.Left
+	}
+	if goredis.HasErrorPrefix(err, "MOVED") && b.server.Single() {
+		failed.Err = fmt.Errorf("%w: %w", client.ErrClusterNode, err)
+	}
+	return failed
+}
+
+// marked adds backend.ErrUnavailable to an error that is likely to pass.
+func marked(err error) error {
+	_, quarantined := errors.AsType[*quorum.UncountedError](err)
+	if quarantined || errors.Is(err, guard.ErrSwitched) || errors.Is(err, guard.ErrUnsettled) || client.IsTemporary(err) {
+		return fmt.Errorf("%w: %w", backend.ErrUnavailable, err)
+	}
+	return err
+}
