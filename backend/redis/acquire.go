@@ -15,28 +15,28 @@ import (
 // With ErrHeld, the lease returned describes the holder: TTL is the rest of its term
 // (zero: it never ends), Token the last token of the key.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := b.check(want); err != nil {
+	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	b.checkOnce(ctx)
+	b.warnIfUnfit(ctx)
 	value := b.protocol.value(want)
 	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return b.protocol.acquire(ctx, want, value) })
 	switch {
 	case err != nil:
-		failed := b.fail(ctx, "acquire", want.Key, err)
+		failed := b.wrap(ctx, "acquire", want.Key, err)
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, failed
 	case r.uncounted != nil:
-		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, r.uncounted)
+		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.uncounted)
 	case r.outcome == succeeded && r.token < want.Token:
-		return backend.Lease{}, b.fail(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
+		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
 	case r.outcome == succeeded:
 		want.Token, want.First = r.token, r.first
 		return want, nil
 	}
-	b.cleanUp(want)
+	b.undoStrayAcquire(want)
 	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token}
-	return seen, b.fail(ctx, "acquire", want.Key, b.held(ctx, want.Key, r))
+	return seen, b.wrap(ctx, "acquire", want.Key, b.heldError(ctx, want.Key, r))
 }
 
 func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
@@ -64,7 +64,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	if s.guard != nil {
 		r, err = s.acquireGuarded(ctx, want, value, args, entry)
 	} else {
-		r, err = s.run(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombsKey(want.Key)}, value, args...)
+		r, err = s.runScript(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key)}, value, args...)
 	}
 	if r.outcome == asProposed {
 		r.outcome, r.token = succeeded, backend.Token(proposed)
@@ -72,23 +72,23 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	return r, err
 }
 
-// cleanUp follows an attempt that was refused. A repeated request of it may still be
+// undoStrayAcquire follows an attempt that was refused. A repeated request of it may still be
 // granted, which is undone here, since callers do not release what was refused.
-func (b *Backend) cleanUp(want backend.Lease) {
-	if !b.server.owners.state(want).acquire {
+func (b *Backend) undoStrayAcquire(want backend.Lease) {
+	if !b.server.owners.state(want).strayAcquire {
 		b.server.owners.drop(want)
 		return
 	}
 	want.Token, want.Ticket = 0, "" // without a ticket, its entry in the queue stays
-	b.undo(want)
+	b.releaseInBackground(want)
 }
 
 // errNoExpiry is for a key that another program wrote, since locks expire.
 var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it, or use another name")
 
-// held is the error of a key that another owner has. One that never expires is logged too,
+// heldError is the error of a key that another owner has. One that never expires is logged too,
 // once, since its waiters see no error.
-func (b *Backend) held(ctx context.Context, key string, r reply) error {
+func (b *Backend) heldError(ctx context.Context, key string, r reply) error {
 	if r.left >= 0 || r.outcome != lockTaken {
 		return backend.ErrHeld
 	}

@@ -28,12 +28,12 @@ type commands struct {
 
 // commands returns what the server has, as far as that is known. The zero value is nothing.
 func (s *server) commands() commands {
-	c := s.known.Load()
+	c := s.native.Load()
 	switch {
 	case c == nil || c.stale:
 		return commands{}
 	case c.connections != s.ClosedConns():
-		s.known.Store(&commands{release: c.release, stale: true})
+		s.native.Store(&commands{release: c.release, stale: true})
 		return commands{}
 	}
 	return *c
@@ -43,7 +43,7 @@ func (s *server) commands() commands {
 // has, one call at a time tries them out in the same request. So none takes longer for that,
 // or needs a connection of its own.
 func (s *server) doAndProbe(ctx context.Context, key string, cmds ...goredis.Cmder) error {
-	c := s.known.Load()
+	c := s.native.Load()
 	_, single := s.Redis.(*goredis.Client)
 	if !single || c != nil && !c.stale || !s.probing.CompareAndSwap(false, true) {
 		return s.Do(ctx, cmds...)
@@ -53,9 +53,9 @@ func (s *server) doAndProbe(ctx context.Context, key string, cmds ...goredis.Cmd
 	if err := s.Do(ctx, append(cmds, probes...)...); err != nil {
 		return err
 	}
-	if found, ok := probed(probes); ok {
+	if found, ok := parseProbes(probes); ok {
 		found.connections = connections
-		s.known.Store(&found)
+		s.native.Store(&found)
 	}
 	return nil
 }
@@ -65,14 +65,14 @@ func (s *server) doAndProbe(ctx context.Context, key string, cmds ...goredis.Cmd
 func (s *server) probes(ctx context.Context, key string) []goredis.Cmder {
 	nobody := crand.Text()
 	all := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
-	if s.scripted {
+	if s.hasScripts {
 		all = append(all, goredis.NewCmd(ctx, "getex", counterKey(key)))
 	}
 	return all
 }
 
-// probed returns what the replies to probes show, unless that is nothing for certain.
-func probed(all []goredis.Cmder) (c commands, ok bool) {
+// parseProbes returns what the replies to probes show, unless that is nothing for certain.
+func parseProbes(all []goredis.Cmder) (c commands, ok bool) {
 	has := func(cmd goredis.Cmder) bool { return cmd.Err() == nil || errors.Is(cmd.Err(), goredis.Nil) }
 	switch {
 	case has(all[1]): // Valkey, which has SET … IFEQ for longer
@@ -91,18 +91,18 @@ func isMissing(err error) bool {
 		!slices.ContainsFunc([]string{"WRONGTYPE", "OOM", "MISCONF"}, passing)
 }
 
-// refused notes that the server refused a command which it seemed to have. After a closed
+// noteRefusal notes that the server refused a command which it seemed to have. After a closed
 // connection another server answers, and is tried out anew; else the command is not used any
 // more.
-func (s *server) refused(err error, without func(*commands)) {
-	c := s.known.Load()
+func (s *server) noteRefusal(err error, without func(*commands)) {
+	c := s.native.Load()
 	if c == nil || !isMissing(err) {
 		return
 	}
 	next := *c
 	without(&next)
 	next.stale = next.stale || next.connections != s.ClosedConns()
-	s.known.Store(&next)
+	s.native.Store(&next)
 }
 
 func withoutRenew(c *commands)   { c.renew = false }

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// check refuses leases that are never sent.
-func (b *Backend) check(l backend.Lease) error {
+// validate refuses leases that are never sent.
+func (b *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
@@ -28,10 +28,10 @@ func (b *Backend) check(l backend.Lease) error {
 	return nil
 }
 
-// fail names the verb, the key and the server of an error, and marks one that is likely to
+// wrap names the verb, the key and the server of an error, and marks one that is likely to
 // pass.
-func (b *Backend) fail(ctx context.Context, op, key string, err error) *backend.Error {
-	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: marked(client.Cause(ctx, err))}
+func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.Error {
+	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: markTemporary(client.Cause(ctx, err))}
 	if uncounted, ok := errors.AsType[*quorum.UncountedError](err); ok {
 		failed.For = uncounted.Left
 	}
@@ -41,8 +41,8 @@ func (b *Backend) fail(ctx context.Context, op, key string, err error) *backend.
 	return failed
 }
 
-// marked adds backend.ErrUnavailable to an error that is likely to pass.
-func marked(err error) error {
+// markTemporary adds backend.ErrUnavailable to an error that is likely to pass.
+func markTemporary(err error) error {
 	_, quarantined := errors.AsType[*quorum.UncountedError](err)
 	if quarantined || errors.Is(err, guard.ErrSwitched) || errors.Is(err, guard.ErrUnsettled) || client.IsTemporary(err) {
 		return fmt.Errorf("%w: %w", backend.ErrUnavailable, err)

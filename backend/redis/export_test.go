@@ -33,7 +33,7 @@ func (b *Backend) Listening(key string) bool {
 // What tests look for on a server.
 var (
 	CounterKey  = counterKey
-	TombsKey    = tombsKey
+	TombsKey    = tombstonesKey
 	WakeChannel = wakeChannel
 	LineKey     = lineKey
 	QueueKey    = queueKey
@@ -57,7 +57,7 @@ func (b *Backend) CopyOf(a *Backend) {
 
 // Passed reads a message that passes a lock on, and says what it is worth.
 func Passed(message string, want backend.Lease, sent, read time.Time) (backend.Lease, bool) {
-	return passed([]wake.Message{{Text: message}}).lease(want, sent, read)
+	return parseGrant([]wake.Message{{Text: message}}).lease(want, sent, read)
 }
 
 // StandInQueues makes b a node of a quorum as far as queues go. Before its first

@@ -19,14 +19,14 @@ func guardedText(runID string) string {
 // says whether it counts. A server process that was not identified before, or whose data
 // have changed, does not run the script.
 func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, args []any, entry string) (reply, error) {
-	keys := []string{want.Key, counterKey(want.Key), tombsKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
+	keys := []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
 	for range 4 {
 		p, err := s.process(ctx)
 		switch {
 		case err != nil:
 			return reply{}, err
 		case p.Unguarded():
-			return s.run(ctx, acquireScript, keys[:3], value, args...)
+			return s.runScript(ctx, acquireScript, keys[:3], value, args...)
 		}
 		// A quarantined server grants nothing new. Else a call that is repeated later would
 		// count, with a token from the time of the quarantine.
@@ -58,12 +58,12 @@ func (s scripted) process(ctx context.Context) (*guard.Process, error) {
 	if p := s.guard.Known(); p != nil {
 		return p, nil
 	}
-	return client.Await(ctx, s.Client, s.guard.Look)
+	return client.Await(ctx, s.Client, s.guard.Identify)
 }
 
 // runOn runs the acquire script of one server process. Another one does not know it.
 func (s scripted) runOn(ctx context.Context, p *guard.Process, keys []string, value *secret, args []any) (reply, error) {
-	values, err := s.call(ctx, "evalsha", p.Script, keys, value, args)
+	values, err := s.sendScript(ctx, "evalsha", p.Script, keys, value, args)
 	switch {
 	case isNoScript(err):
 		value.answered()

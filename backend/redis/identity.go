@@ -27,7 +27,7 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("identify %s: %w", b.Name(), marked(client.Cause(ctx, err)))
+	return "", fmt.Errorf("identify %s: %w", b.Name(), markTemporary(client.Cause(ctx, err)))
 }
 
 func (b *Backend) identity(ctx context.Context) (string, error) {
@@ -38,7 +38,7 @@ func (b *Backend) identity(ctx context.Context) (string, error) {
 	p := b.guard.Fresh()
 	if p == nil {
 		var err error
-		if p, err = client.Await(ctx, b.server.Client, b.guard.Look); err != nil {
+		if p, err = client.Await(ctx, b.server.Client, b.guard.Identify); err != nil {
 			return "", err
 		}
 	}
@@ -84,8 +84,8 @@ func (b *Backend) Queues() bool {
 // Deprecated: nothing asks for it.
 func (b *Backend) Shares() bool { return false }
 
-// checkOnce logs, once and beside the first acquire, if the server may lose locks.
-func (b *Backend) checkOnce(ctx context.Context) {
+// warnIfUnfit logs, once and beside the first acquire, if the server may lose locks.
+func (b *Backend) warnIfUnfit(ctx context.Context) {
 	if b.checked.Load() || !b.checked.CompareAndSwap(false, true) || b.server.Begin() != nil {
 		return
 	}

@@ -25,12 +25,12 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	if err := b.server.Begin(); err != nil {
-		return backend.Inspection{}, b.fail(ctx, "inspect", key, err)
+		return backend.Inspection{}, b.wrap(ctx, "inspect", key, err)
 	}
 	defer b.server.Done()
 	seen, err := b.protocol.inspect(ctx, key)
 	if err != nil {
-		return backend.Inspection{}, b.fail(ctx, "inspect", key, err)
+		return backend.Inspection{}, b.wrap(ctx, "inspect", key, err)
 	}
 	return seen, nil
 }
@@ -38,27 +38,27 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 // Describe notes who has a lease, in a key beside the lock. With Plain it is
 // errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if err := b.check(held); err != nil {
+	if err := b.validate(held); err != nil {
 		return err
 	}
-	if !b.server.scripted {
-		return b.fail(ctx, "describe", held.Key, errors.ErrUnsupported)
+	if !b.server.hasScripts {
+		return b.wrap(ctx, "describe", held.Key, errors.ErrUnsupported)
 	}
 	text, err := json.Marshal(by)
 	if err != nil { // the year is beyond 9999
 		return &backend.InvalidError{Field: "Holder", Reason: err.Error()}
 	}
 	if err := b.server.Begin(); err != nil {
-		return b.fail(ctx, "describe", held.Key, err)
+		return b.wrap(ctx, "describe", held.Key, err)
 	}
 	defer b.server.Done()
-	r, err := b.server.run(ctx, describeScript, []string{held.Key, holderKey(held.Key)}, b.protocol.value(held),
+	r, err := b.server.runScript(ctx, describeScript, []string{held.Key, holderKey(held.Key)}, b.protocol.value(held),
 		int64(held.Token), string(text), backend.DescribedFor.Milliseconds())
 	if err == nil && r.outcome != succeeded {
 		err = backend.ErrLost
 	}
 	if err != nil {
-		return b.fail(ctx, "describe", held.Key, err)
+		return b.wrap(ctx, "describe", held.Key, err)
 	}
 	return nil
 }
@@ -76,11 +76,11 @@ func (q queue) inspect(ctx context.Context, key string) (backend.Inspection, err
 }
 
 func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	look := lookAt(ctx, key)
-	if err := p.Do(ctx, look.pttl, look.get); err != nil {
+	query := queryLock(ctx, key)
+	if err := p.Do(ctx, query.pttl, query.get); err != nil {
 		return backend.Inspection{}, err
 	}
-	holder, left, err := look.result()
+	holder, left, err := query.result()
 	if err != nil {
 		return backend.Inspection{}, err
 	}
@@ -90,7 +90,7 @@ func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, err
 // inspectWith asks for a lock with a line or a queue of waiters, if it has one.
 func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string) (backend.Inspection, error) {
 	keys := append([]string{key, counterKey(key), holderKey(key)}, waiters...)
-	r, err := s.run(ctx, inspectScript, keys, &secret{}, counterLife.Milliseconds())
+	r, err := s.runScript(ctx, inspectScript, keys, &secret{}, counterLife.Milliseconds())
 	if err != nil || r.outcome == lockFree {
 		return backend.Inspection{Waiting: int(r.position)}, err
 	}

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// side returns the name of a key beside a lock. It has a version, so that different releases
+// sideKey returns the name of a key beside a lock. It has a version, so that different releases
 // of this package can run at the same time, and a NUL, which no lock's key has. It has the
 // hash tag of the lock's key, or the whole key as its tag, so that a cluster stores both in
 // one slot. A key with '}' but without a tag can't be a tag; a number of the same slot is
 // used in its place.
-func side(kind, key string) string {
+func sideKey(kind, key string) string {
 	tag, rest := key, ""
 	if t, ok := hashTag(key); ok {
 		tag, rest = t, key
@@ -20,13 +20,13 @@ func side(kind, key string) string {
 	return "distmutex:1:" + kind + "\x00{" + tag + "}\x00" + rest
 }
 
-func counterKey(key string) string  { return side("token", key) }
-func tombsKey(key string) string    { return side("dead", key) }
-func lineKey(key string) string     { return side("line", key) }
-func queueKey(key string) string    { return side("queue", key) }
-func turnKey(key string) string     { return side("turn", key) }
-func holderKey(key string) string   { return side("holder", key) }
-func wakeChannel(key string) string { return side("wake", key) }
+func counterKey(key string) string    { return sideKey("token", key) }
+func tombstonesKey(key string) string { return sideKey("dead", key) }
+func lineKey(key string) string       { return sideKey("line", key) }
+func queueKey(key string) string      { return sideKey("queue", key) }
+func turnKey(key string) string       { return sideKey("turn", key) }
+func holderKey(key string) string     { return sideKey("holder", key) }
+func wakeChannel(key string) string   { return sideKey("wake", key) }
 
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"

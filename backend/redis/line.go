@@ -25,8 +25,8 @@ const (
 // has waited longest, in the same step.
 type line struct {
 	scripted
-	entries entries
-	undo    func(backend.Lease) // releases in the background
+	entries             entries
+	releaseInBackground func(backend.Lease) // releases in the background
 }
 
 // wait joins the line and waits for a grant, which arrives as a message. Its term counts from
@@ -44,7 +44,7 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 	defer func() {
 		if err != nil && joined { // the Release that follows removes the entry
 			l.entries.add(want, id, entry)
-			l.owners.note(want, func(s *ownerState) { s.acquire = true })
+			l.owners.update(want, func(s *ownerState) { s.strayAcquire = true })
 		}
 	}()
 	first, joinedAt := time.Now(), int64(0)
@@ -72,11 +72,11 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 			return want, nil
 		}
 		joinedAt, seen.Key = r.joinedAt, want.Key
-		told, err := w.Wait(ctx, r.pause())
+		told, err := w.Wait(ctx, r.pollDelay())
 		if err != nil {
-			return seen, r.inVain(ctx, err)
+			return seen, r.explainEndless(ctx, err)
 		}
-		if got, ok := passed(told).lease(want, sent, r.time); ok {
+		if got, ok := parseGrant(told).lease(want, sent, r.time); ok {
 			if got.Start.Before(first) {
 				got.Start = first // the grant can't be older than the first request
 			}
@@ -90,7 +90,7 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 func (l *line) stand(ctx context.Context, want backend.Lease, entry string, joinedAt int64) (reply, error) {
 	value := l.value(want)
 	return l.owners.doGrant(ctx, want, value, func() (reply, error) {
-		return l.run(ctx, standScript, lineKeys(want.Key), value,
+		return l.runScript(ctx, standScript, lineKeys(want.Key), value,
 			want.TTL.Milliseconds(), int64(want.Token), (want.TTL + counterLife).Milliseconds(),
 			&secret{owner: entry}, joinedAt, passedTerm.Milliseconds(), lineLife.Milliseconds())
 	})
@@ -106,7 +106,7 @@ func newWaiterID() string {
 }
 
 func lineKeys(key string) []string {
-	return []string{key, counterKey(key), tombsKey(key), lineKey(key)}
+	return []string{key, counterKey(key), tombstonesKey(key), lineKey(key)}
 }
 
 // grant is a lock that was passed to a waiter. The zero value is none.
@@ -116,9 +116,9 @@ type grant struct {
 	at    int64 // by the server's clock, in microseconds
 }
 
-// passed parses the last message of a grant: the waiter, the token, the term in milliseconds
+// parseGrant parses the last message of a grant: the waiter, the token, the term in milliseconds
 // and the time of the grant.
-func passed(told []wake.Message) (g grant) {
+func parseGrant(told []wake.Message) (g grant) {
 	for _, m := range told {
 		words := strings.Fields(m.Text)
 		if len(words) != 4 {
@@ -159,7 +159,7 @@ func (l *line) release(ctx context.Context, held backend.Lease, value *secret, t
 			return reply{outcome: succeeded}, err
 		}
 	}
-	r, err := l.run(ctx, passScript, lineKeys(held.Key), value,
+	r, err := l.runScript(ctx, passScript, lineKeys(held.Key), value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), &secret{owner: entry},
 		passedTerm.Milliseconds(), (l.maxTTL + counterLife).Milliseconds(), lineLife.Milliseconds())
 	if err != nil && strings.Contains(err.Error(), "WRONGTYPE") { // Redis 6 has other words before it
@@ -175,11 +175,11 @@ func (l *line) release(ctx context.Context, held backend.Lease, value *secret, t
 	return r, err
 }
 
-// decline releases a lock that was passed to a waiter which has left, but could not be removed
+// releaseUnclaimed releases a lock that was passed to a waiter which has left, but could not be removed
 // from the line. Otherwise all others would wait until its term ends.
-func (l *line) decline(m wake.Message) {
+func (l *line) releaseUnclaimed(m wake.Message) {
 	id, _, _ := strings.Cut(m.Text, " ")
 	if stray, ok := l.entries.kept(id); ok {
-		l.undo(stray)
+		l.releaseInBackground(stray)
 	}
 }

@@ -26,13 +26,13 @@ func (s *server) setTerm(ctx context.Context, held backend.Lease, value, same *s
 		err = wasSet(set)
 	}
 	if value.mayArrive(err) {
-		s.owners.note(held, func(o *ownerState) {
+		s.owners.update(held, func(o *ownerState) {
 			if o.shortRenewal == 0 || held.TTL < o.shortRenewal {
 				o.shortRenewal = held.TTL
 			}
 		})
 	}
-	s.refused(err, withoutRenew)
+	s.noteRefusal(err, withoutRenew)
 	return err
 }
 
@@ -44,11 +44,11 @@ func wasSet(set *goredis.Cmd) error {
 	return set.Err()
 }
 
-// asserted reports whether the counter makes the next grant exceed token.
-func (s *server) asserted(counter *goredis.StringCmd, token backend.Token) bool {
+// counterCovers reports whether the counter makes the next grant exceed token.
+func (s *server) counterCovers(counter *goredis.StringCmd, token backend.Token) bool {
 	text, err := counter.Result()
 	if err != nil {
-		s.refused(err, withoutRenew)
+		s.noteRefusal(err, withoutRenew)
 		return false
 	}
 	last, err := strconv.ParseUint(text, 10, 63)
@@ -59,13 +59,13 @@ func (s *server) asserted(counter *goredis.StringCmd, token backend.Token) bool 
 // returns false if the lock has another value, or if the server has no command for that.
 func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *secret, others ...goredis.Cmder) (bool, error) {
 	// A command that the server had before may be tried: if it refuses, nothing changes.
-	c := s.known.Load()
+	c := s.native.Load()
 	if c == nil || c.release == "" {
 		return false, nil
 	}
-	del := discreet{goredis.NewCmd(ctx, "delex", held.Key, "IFEQ", owner)}
+	del := redactedCmd{goredis.NewCmd(ctx, "delex", held.Key, "IFEQ", owner)}
 	if c.release == "delifeq" {
-		del = discreet{goredis.NewCmd(ctx, "delifeq", held.Key, owner)}
+		del = redactedCmd{goredis.NewCmd(ctx, "delifeq", held.Key, owner)}
 	}
 	if err := s.Do(ctx, append([]goredis.Cmder{del}, others...)...); err != nil {
 		return false, err
@@ -73,6 +73,6 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 	if err := del.Err(); err != nil && !client.IsReply(err) {
 		return false, err
 	}
-	s.refused(del.Err(), withoutRelease)
+	s.noteRefusal(del.Err(), withoutRelease)
 	return del.Err() == nil && del.Val() == int64(1), nil
 }

@@ -98,7 +98,7 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 // requests that arrive late.
 func (b *Backend) own(url string) {
 	b.server.Own()
-	if b.server.scripted {
+	if b.server.hasScripts {
 		b.server.DedicateConn(url)
 	}
 }

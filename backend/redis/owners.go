@@ -26,15 +26,15 @@ func idOf(l backend.Lease) ownerID { return ownerID{l.Key, l.Owner} }
 // ownerState says which requests of an owner may still reach the server.
 type ownerState struct {
 	abandoned    <-chan struct{} // closed when the last abandoned request has ended
-	acquire      bool            // an acquire
-	release      bool            // a release without a reply
+	strayAcquire bool            // an acquire
+	strayRelease bool            // a release without a reply
 	shortRenewal time.Duration   // a renewal for this term, which would shorten a longer one; zero: none
-	forget       *time.Timer
+	expiry       *time.Timer
 }
 
-// life is how long a lease may still appear on the server: by a request that was delayed,
+// lateWindow is how long a lease may still appear on the server: by a request that was delayed,
 // and for the term that it would start.
-func (o *owners) life(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
+func (o *owners) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do runs a call of an owner after its abandoned requests. It sends nothing if ctx has
 // ended, nor after a release without a reply: the key is not the owner's any more then.
@@ -51,14 +51,14 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 		return reply{}, err
 	}
 	switch state = o.state(l); {
-	case state.release:
+	case state.strayRelease:
 		return reply{outcome: ownerReleased}, nil
 	case state.shortRenewal > 0 && state.shortRenewal < l.TTL:
 		return reply{}, errShortRenewal
 	}
 	r, err := call()
 	if ended := client.Abandoned(err); ended != nil {
-		o.note(l, func(s *ownerState) { s.abandoned = ended })
+		o.update(l, func(s *ownerState) { s.abandoned = ended })
 	}
 	return r, err
 }
@@ -69,7 +69,7 @@ func (o *owners) doGrant(ctx context.Context, want backend.Lease, owner *secret,
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
 		if owner.mayArrive(err) {
-			o.note(want, func(s *ownerState) { s.acquire = true })
+			o.update(want, func(s *ownerState) { s.strayAcquire = true })
 		}
 		return r, err
 	})
@@ -85,20 +85,20 @@ func (o *owners) state(l backend.Lease) ownerState {
 	return ownerState{}
 }
 
-// note changes the state of an owner. It is kept until the owner's release, or until no
+// update changes the state of an owner. It is kept until the owner's release, or until no
 // request can arrive any more.
-func (o *owners) note(l backend.Lease, change func(*ownerState)) {
+func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	id, life := idOf(l), o.life(l)
+	id, life := idOf(l), o.lateWindow(l)
 	s := o.m[id]
 	if s != nil {
-		s.forget.Reset(life)
+		s.expiry.Reset(life)
 		change(s)
 		return
 	}
 	s = new(ownerState)
-	s.forget = time.AfterFunc(life, func() {
+	s.expiry = time.AfterFunc(life, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.m[id] == s {
@@ -117,7 +117,7 @@ func (o *owners) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if s := o.m[idOf(l)]; s != nil {
-		s.forget.Stop()
+		s.expiry.Stop()
 		delete(o.m, idOf(l))
 	}
 }
@@ -126,7 +126,7 @@ func (o *owners) dropAll() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, s := range o.m {
-		s.forget.Stop()
+		s.expiry.Stop()
 	}
 	clear(o.m)
 }

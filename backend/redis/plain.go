@@ -24,8 +24,8 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
 	}
 	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", want.TTL.Milliseconds())
-	look := lookAt(ctx, want.Key)
-	if err := p.doAndProbe(ctx, want.Key, set, look.pttl, look.get); err != nil {
+	query := queryLock(ctx, want.Key)
+	if err := p.doAndProbe(ctx, want.Key, set, query.pttl, query.get); err != nil {
 		return reply{}, err
 	}
 	err := wasSet(set)
@@ -35,7 +35,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	case !errors.Is(err, goredis.Nil):
 		return reply{}, err
 	}
-	holder, left, err := look.result()
+	holder, left, err := query.result()
 	switch {
 	case err != nil:
 		return reply{}, err
@@ -79,11 +79,11 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 
 func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return p.waitForHint(ctx, want, func() (reply, error) {
-		look := lookAt(ctx, want.Key)
-		if err := p.Do(ctx, look.pttl, look.get); err != nil {
+		query := queryLock(ctx, want.Key)
+		if err := p.Do(ctx, query.pttl, query.get); err != nil {
 			return reply{}, err
 		}
-		holder, left, err := look.result()
+		holder, left, err := query.result()
 		if err != nil || holder != "" && holder != want.Owner {
 			return reply{outcome: lockTaken, left: left}, err
 		}
@@ -91,19 +91,19 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 	})
 }
 
-// look reads the rest of a key's term, and its holder after that. In this order, a change of
+// lockQuery reads the rest of a key's term, and its holder after that. In this order, a change of
 // the holder in between can't make the rest too long.
-type look struct {
+type lockQuery struct {
 	pttl *goredis.DurationCmd
-	get  holder
+	get  redactedGet
 }
 
-func lookAt(ctx context.Context, key string) look {
-	return look{goredis.NewDurationCmd(ctx, time.Millisecond, "pttl", key), holder{goredis.NewStringCmd(ctx, "get", key)}}
+func queryLock(ctx context.Context, key string) lockQuery {
+	return lockQuery{goredis.NewDurationCmd(ctx, time.Millisecond, "pttl", key), redactedGet{goredis.NewStringCmd(ctx, "get", key)}}
 }
 
 // result returns an empty holder if there is none, and a negative rest if there is no end.
-func (l look) result() (holder string, left time.Duration, err error) {
+func (l lockQuery) result() (holder string, left time.Duration, err error) {
 	holder, err = l.get.Result()
 	if errors.Is(err, goredis.Nil) {
 		return "", 0, nil
@@ -137,7 +137,7 @@ func (p plain) ifOwned(ctx context.Context, held backend.Lease, command ...any) 
 }
 
 func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, command []any) (reply, error) {
-	get := holder{goredis.NewStringCmd(ctx, "get", held.Key)}
+	get := redactedGet{goredis.NewStringCmd(ctx, "get", held.Key)}
 	_ = tx.Process(ctx, get)
 	owner, err := get.Result()
 	switch {

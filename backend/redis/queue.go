@@ -14,9 +14,9 @@ import (
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
-// firstMayTake is how long the first waiter may take to try for a lock that is free, before
+// firstWaiterGrace is how long the first waiter may take to try for a lock that is free, before
 // the second asks whose turn it is: the first may have died or stopped.
-const firstMayTake = 50 * time.Millisecond
+const firstWaiterGrace = 50 * time.Millisecond
 
 // queue keeps a queue of the waiters on each server of a quorum, ordered by tickets that the
 // quorum makes. A release notifies the first waiter, and the lock is reserved for it for a
@@ -42,8 +42,8 @@ func (q queue) release(ctx context.Context, held backend.Lease, value *secret, t
 	if held.Ticket == "" {
 		return q.scripted.release(ctx, held, value, tombstone)
 	}
-	keys := []string{held.Key, tombsKey(held.Key), queueKey(held.Key), turnKey(held.Key)}
-	r, err := q.run(ctx, yieldScript, keys, value,
+	keys := []string{held.Key, tombstonesKey(held.Key), queueKey(held.Key), turnKey(held.Key)}
+	r, err := q.runScript(ctx, yieldScript, keys, value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), turnLife.Milliseconds())
 	if err != nil && client.IsReply(err) { // a user without rights for the queue can still release
 		value.answered()
@@ -83,7 +83,7 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease) (seen backen
 		if !w.Live() {
 			r.position = -1 // without notifications, it polls often
 		}
-		switch turn, err := turnComes(ctx, w, &r, max(earliest, min(r.pause(), jitter(poll)))); {
+		switch turn, err := awaitTurn(ctx, w, &r, max(earliest, min(r.pollDelay(), jitter(pollInterval)))); {
 		case err != nil:
 			return seen, err
 		case turn:
@@ -98,22 +98,22 @@ func earliestTurn(position int, roundTrip time.Duration) time.Duration {
 	if position < 2 {
 		return 0 // the first notices a holder that has died, and the second a first that has
 	}
-	return jitter(min(time.Duration(min(position, 10_000))*max(2*roundTrip, spread), lineLife/3))
+	return jitter(min(time.Duration(min(position, 10_000))*max(2*roundTrip, expirySpread), lineLife/3))
 }
 
 // stand asks whether it is the caller's turn, and joins the queue if not.
 func (q queue) stand(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
-		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombsKey(want.Key)}
-		return q.run(ctx, queueScript, keys, value,
+		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombstonesKey(want.Key)}
+		return q.runScript(ctx, queueScript, keys, value,
 			q.entry(want), turnLife.Milliseconds(), lineLife.Milliseconds())
 	})
 }
 
-// turnComes returns true when it is the waiter's turn, and false when it is time to ask
+// awaitTurn returns true when it is the waiter's turn, and false when it is time to ask
 // again.
-func turnComes(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duration) (bool, error) {
+func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duration) (bool, error) {
 	for end := time.Now().Add(pause); ; {
 		told, err := w.Wait(ctx, time.Until(end))
 		if err != nil {
@@ -134,7 +134,7 @@ func turnComes(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duratio
 		case !free:
 			return false, nil
 		case r.position == 1:
-			end = earlier(end, time.Now().Add(firstMayTake))
+			end = earlier(end, time.Now().Add(firstWaiterGrace))
 		}
 	}
 }

@@ -149,8 +149,8 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	case opts.Unordered || !b.server.Single():
 		b.protocol = base
 	default:
-		l := &line{scripted: base, undo: b.undo}
-		b.server.subscribers.all.Undelivered = l.decline
+		l := &line{scripted: base, releaseInBackground: b.releaseInBackground}
+		b.server.subscribers.all.Undelivered = l.releaseUnclaimed
 		b.protocol = l
 	}
 	return b, nil

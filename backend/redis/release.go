@@ -11,18 +11,18 @@ import (
 // Release gives a lease up. It is carried out even if ctx has ended: in the background
 // then, and after the requests that earlier calls left in progress.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
-	if err := b.check(held); err != nil {
+	if err := b.validate(held); err != nil {
 		return err
 	}
 	began := time.Now()
 	r, err := b.release(ctx, held)
 	switch {
 	case err != nil:
-		return b.fail(ctx, "release", held.Key, err)
+		return b.wrap(ctx, "release", held.Key, err)
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
 	}
-	return b.fail(ctx, "release", held.Key, backend.ErrLost)
+	return b.wrap(ctx, "release", held.Key, backend.ErrLost)
 }
 
 // release gives a lease up. If ctx ends, it repeats that in the background, which
@@ -44,7 +44,7 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 		}
 	}
 	done := make(chan struct{})
-	owners.note(held, func(s *ownerState) { s.abandoned = done })
+	owners.update(held, func(s *ownerState) { s.abandoned = done })
 	b.server.Go(func() {
 		defer close(done)
 		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last) // if that fails, the term ends the lease
@@ -61,8 +61,8 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	// An acquire that arrives after this release would leave a lock that nobody holds. One may if
 	// the caller knows of no grant, or a request got no reply. A tombstone makes the server refuse it.
 	var tombstone time.Duration
-	if held.Token == 0 || owners.state(held).acquire {
-		tombstone = owners.life(held)
+	if held.Token == 0 || owners.state(held).strayAcquire {
+		tombstone = owners.lateWindow(held)
 	}
 	value := b.protocol.value(held)
 	r, err := b.protocol.release(ctx, held, value, tombstone)
@@ -70,7 +70,7 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	case err == nil:
 		owners.drop(held)
 	case value.mayArrive(err):
-		owners.note(held, func(s *ownerState) { s.release = true })
+		owners.update(held, func(s *ownerState) { s.strayRelease = true })
 	}
 	return r, err
 }
@@ -96,12 +96,12 @@ func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, valu
 }
 
 func (s scripted) releaseByScript(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
-	return s.run(ctx, releaseScript, []string{held.Key, tombsKey(held.Key)}, value,
+	return s.runScript(ctx, releaseScript, []string{held.Key, tombstonesKey(held.Key)}, value,
 		tombstone.Milliseconds(), wakeChannel(held.Key))
 }
 
-// undo releases in the background. If that fails, the term ends the lease.
-func (b *Backend) undo(l backend.Lease) {
+// releaseInBackground releases in the background. If that fails, the term ends the lease.
+func (b *Backend) releaseInBackground(l backend.Lease) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_, _ = b.release(ctx, l)

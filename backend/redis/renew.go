@@ -13,15 +13,15 @@ import (
 // scripts, or in two where it has SET … IFEQ and somebody waits. A term that has more
 // left than held.TTL may be shortened to that.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
-	if err := b.check(held); err != nil {
+	if err := b.validate(held); err != nil {
 		return err
 	}
 	r, err := b.server.owners.do(ctx, held, func() (reply, error) { return b.protocol.renew(ctx, held) })
 	switch {
 	case err != nil:
-		return b.fail(ctx, "renew", held.Key, err)
+		return b.wrap(ctx, "renew", held.Key, err)
 	case r.outcome != succeeded:
-		return b.fail(ctx, "renew", held.Key, backend.ErrLost)
+		return b.wrap(ctx, "renew", held.Key, backend.ErrLost)
 	}
 	return nil
 }
@@ -34,13 +34,13 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	if s.commands().renew {
 		counter := goredis.NewStringCmd(ctx, "getex", counterKey(held.Key), "PX", life)
 		err := s.setTerm(ctx, held, s.value(held), s.value(held), counter)
-		if err == nil && s.asserted(counter, held.Token) {
+		if err == nil && s.counterCovers(counter, held.Token) {
 			return reply{outcome: succeeded}, nil
 		}
 		if err != nil && !client.IsReply(err) {
 			return reply{}, err
 		}
 	}
-	return s.run(ctx, renewScript, []string{held.Key, counterKey(held.Key)}, s.value(held),
+	return s.runScript(ctx, renewScript, []string{held.Key, counterKey(held.Key)}, s.value(held),
 		held.TTL.Milliseconds(), int64(held.Token), life)
 }

@@ -17,15 +17,15 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
 	}
-	if !b.server.scripted {
-		return 0, b.fail(ctx, "revoke", key, errors.ErrUnsupported)
+	if !b.server.hasScripts {
+		return 0, b.wrap(ctx, "revoke", key, errors.ErrUnsupported)
 	}
 	if err := b.server.Begin(); err != nil {
-		return 0, b.fail(ctx, "revoke", key, err)
+		return 0, b.wrap(ctx, "revoke", key, err)
 	}
 	defer b.server.Done()
-	keys := []string{key, counterKey(key), holderKey(key), tombsKey(key)}
-	r, err := b.server.run(ctx, revokeScript, keys, &secret{}, counterLife.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
+	keys := []string{key, counterKey(key), holderKey(key), tombstonesKey(key)}
+	r, err := b.server.runScript(ctx, revokeScript, keys, &secret{}, counterLife.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
 	switch {
 	case err != nil:
 	case r.outcome == notOwned:
@@ -35,5 +35,5 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	default:
 		return r.left, nil
 	}
-	return 0, b.fail(ctx, "revoke", key, err)
+	return 0, b.wrap(ctx, "revoke", key, err)
 }

@@ -46,11 +46,11 @@ func (s *secret) unsent(err error) bool {
 	return s.written.Load() == 0 && !client.IsReply(err) && client.Abandoned(err) == nil
 }
 
-// discreet is a command with an owner. A server that does not know the command repeats its
+// redactedCmd is a command with an owner. A server that does not know the command repeats its
 // arguments in the error, which hooks would see.
-type discreet struct{ *goredis.Cmd }
+type redactedCmd struct{ *goredis.Cmd }
 
-func (c discreet) SetErr(err error) {
+func (c redactedCmd) SetErr(err error) {
 	if err != nil && goredis.HasErrorPrefix(err, "unknown command") {
 		err = refusal("ERR unknown command '" + c.Name() + "'")
 	}
@@ -63,10 +63,10 @@ type refusal string
 func (r refusal) Error() string { return string(r) }
 func (refusal) RedisError()     {}
 
-// holder is a GET of a lock. Hooks that log replies do not see the owner.
-type holder struct{ *goredis.StringCmd }
+// redactedGet is a GET of a lock. Hooks that log replies do not see the owner.
+type redactedGet struct{ *goredis.StringCmd }
 
-func (h holder) String() string {
+func (h redactedGet) String() string {
 	if h.Err() != nil {
 		return h.StringCmd.String()
 	}

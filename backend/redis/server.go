@@ -18,13 +18,13 @@ type server struct {
 	maxTTL      time.Duration
 	owners      owners
 	subscribers subscribers
-	scripted    bool                     // scripts run there, so it has token counters
-	known       atomic.Pointer[commands] // nil: not known
+	hasScripts  bool                     // scripts run there, so it has token counters
+	native      atomic.Pointer[commands] // nil: not known
 	probing     atomic.Bool              // a request that finds out is in progress
 }
 
 func newServer(c *client.Client, o Options) *server {
-	s := &server{Client: c, maxTTL: o.MaxTTL, scripted: !o.Plain}
+	s := &server{Client: c, maxTTL: o.MaxTTL, hasScripts: !o.Plain}
 	s.owners.client, s.owners.maxTTL = c, o.MaxTTL
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
@@ -32,13 +32,13 @@ func newServer(c *client.Client, o Options) *server {
 	return s
 }
 
-// run runs a script, and sends its text if the server does not have it, as after SCRIPT
+// runScript runs a script, and sends its text if the server does not have it, as after SCRIPT
 // FLUSH, a restart, or on another node of a cluster.
-func (s *server) run(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
-	values, err := s.call(ctx, "evalsha", script.hash, keys, owner, args)
+func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
+	values, err := s.sendScript(ctx, "evalsha", script.hash, keys, owner, args)
 	if isNoScript(err) {
 		owner.answered()
-		values, err = s.call(ctx, "eval", script.text, keys, owner, args)
+		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args)
 	}
 	if err != nil {
 		return reply{}, err
@@ -48,12 +48,12 @@ func (s *server) run(ctx context.Context, script script, keys []string, owner *s
 
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
-// call sends a script: by EVALSHA its hash, by EVAL its text.
+// sendScript sends a script: by EVALSHA its hash, by EVAL its text.
 //
 // After a planned failover the old primary is a replica, and keeps its connections, while its
 // name leads to the new primary. go-redis closes the connection on which a server refuses a
 // write as a replica. So the call is repeated until all old connections are closed.
-func (s *server) call(ctx context.Context, by, script string, keys []string, owner *secret, args []any) ([]any, error) {
+func (s *server) sendScript(ctx context.Context, by, script string, keys []string, owner *secret, args []any) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, by, script, len(keys))
 	for _, k := range keys {
@@ -62,7 +62,7 @@ func (s *server) call(ctx context.Context, by, script string, keys []string, own
 	all = append(append(all, owner), args...)
 	for old := -1; ; old-- {
 		cmd := goredis.NewCmd(ctx, all...)
-		if err := s.doAndProbe(ctx, keys[0], discreet{cmd}); err != nil {
+		if err := s.doAndProbe(ctx, keys[0], redactedCmd{cmd}); err != nil {
 			return nil, err
 		}
 		switch {

@@ -129,4 +129,4 @@ func (t *Tokens) drawPlainly(ctx context.Context, key string, floor backend.Toke
 	}
 }
 
-func sourceKey(key string) string { return side("source", key) }
+func sourceKey(key string) string { return sideKey("source", key) }

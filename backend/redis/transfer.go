@@ -12,28 +12,28 @@ var _ backend.Transferrer = (*Backend)(nil)
 // Transfer makes to.Owner the holder in place of from.Owner, in one round trip. With Plain it
 // is errors.ErrUnsupported: without tokens, the holder before could still write.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if !b.server.scripted {
-		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, errors.ErrUnsupported)
+	if !b.server.hasScripts {
+		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, errors.ErrUnsupported)
 	}
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
 	}
 	for _, l := range []backend.Lease{from, to} {
-		if err := b.check(l); err != nil {
+		if err := b.validate(l); err != nil {
 			return backend.Lease{}, err
 		}
 	}
 	value := b.protocol.value(to)
 	r, err := b.server.owners.doGrant(ctx, to, value, func() (reply, error) {
-		return b.server.run(ctx, transferScript, []string{to.Key, counterKey(to.Key), tombsKey(to.Key)}, value, b.protocol.value(from),
+		return b.server.runScript(ctx, transferScript, []string{to.Key, counterKey(to.Key), tombstonesKey(to.Key)}, value, b.protocol.value(from),
 			to.TTL.Milliseconds(), int64(max(to.Token, from.Token+1)), (to.TTL + counterLife).Milliseconds(), (2 * b.server.maxTTL).Milliseconds())
 	})
 	switch {
 	case err != nil:
-		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, err)
+		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, err)
 	case r.outcome != succeeded:
-		b.cleanUp(to)
-		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, backend.ErrLost)
+		b.undoStrayAcquire(to)
+		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, backend.ErrLost)
 	}
 	to.Token, to.First = r.token, r.token
 	return to, nil

@@ -22,13 +22,13 @@ import (
 // It uses the caller's goroutine alone: one connection serves all waiters of the
 // Backend.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := b.check(want); err != nil {
+	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
 	got, err := b.protocol.wait(ctx, want)
 	if err != nil {
-		failed := b.fail(ctx, "wait", want.Key, err)
-		if errors.Is(err, errNoExpiry) { // fail keeps only the end of ctx
+		failed := b.wrap(ctx, "wait", want.Key, err)
+		if errors.Is(err, errNoExpiry) { // wrap keeps only the end of ctx
 			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
 		}
 		return got, failed
@@ -38,16 +38,16 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return s.waitForHint(ctx, want, func() (reply, error) {
-		return s.run(ctx, waitScript, []string{want.Key}, s.value(want))
+		return s.runScript(ctx, waitScript, []string{want.Key}, s.value(want))
 	})
 }
 
 // Waiters poll besides, since no notification is sent when a term ends, or when a plain
 // client deletes the lock.
 const (
-	poll      = time.Second            // while notifications arrive; up to twice that
-	blindPoll = 200 * time.Millisecond // while they don't; up to twice that
-	spread    = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
+	pollInterval = time.Second            // while notifications arrive; up to twice that
+	fallbackPoll = 200 * time.Millisecond // while they don't; up to twice that
+	expirySpread = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
 )
 
 func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
@@ -72,49 +72,48 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	case r.outcome == succeeded:
 		return hint, nil
 	}
-	limit := jitter(poll)
+	limit := jitter(pollInterval)
 	if !w.Live() {
-		limit = jitter(blindPoll)
+		limit = jitter(fallbackPoll)
 	}
 	if r.left >= 0 {
-		limit = min(limit, r.left+time.Millisecond+rand.N(spread))
+		limit = min(limit, r.left+time.Millisecond+rand.N(expirySpread))
 	}
 	if _, err := w.Wait(ctx, limit); err != nil {
 		seen.Key = want.Key
-		return seen, r.inVain(ctx, err)
+		return seen, r.explainEndless(ctx, err)
 	}
 	return hint, nil
 }
 
-// inVain adds to the error of a wait whose context has ended that it had no end: the key has no
-// expiry.
-func (r *reply) inVain(ctx context.Context, err error) error {
+// explainEndless adds errNoExpiry to the error of a cancelled wait, if the key never expires.
+func (r *reply) explainEndless(ctx context.Context, err error) error {
 	if r.left >= 0 || ctx.Err() == nil {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, errNoExpiry)
 }
 
-// The polls of a waiter get longer with its position, up to 1+slowest times as long from
+// The polls of a waiter get longer with its position, up to 1+maxSlowdown times as long from
 // farPosition on.
 const (
 	farPosition = 32
-	slowest     = 4
+	maxSlowdown = 4
 )
 
-// pause is how long a waiter in a line or a queue sleeps before it asks again: until the
+// pollDelay is how long a waiter in a line or a queue sleeps before it asks again: until the
 // holder's term has ended, the first waiter first, or until it is time to poll.
-func (r *reply) pause() time.Duration {
+func (r *reply) pollDelay() time.Duration {
 	if r.position < 0 {
 		if r.left < 0 {
-			return jitter(blindPoll)
+			return jitter(fallbackPoll)
 		}
-		return min(jitter(blindPoll), r.left+time.Millisecond+rand.N(spread))
+		return min(jitter(fallbackPoll), r.left+time.Millisecond+rand.N(expirySpread))
 	}
 	position := time.Duration(min(r.position, farPosition))
-	d := jitter(poll + poll*slowest*position/farPosition)
+	d := jitter(pollInterval + pollInterval*maxSlowdown*position/farPosition)
 	if r.left >= 0 {
-		d = min(d, r.left+time.Millisecond+rand.N(spread)+time.Duration(r.position)*spread)
+		d = min(d, r.left+time.Millisecond+rand.N(expirySpread)+time.Duration(r.position)*expirySpread)
 	}
 	return d
 }

@@ -60,12 +60,12 @@ func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	if by <= 0 {
 		return func() {}
 	}
-	g.aheadTo = got.Add(Quarantine(length))
+	g.skewedUntil = got.Add(Quarantine(length))
 	return func() {
-		for _, well := range g.clocks.ranAhead(g, by, got) {
-			well.mu.Lock()
-			well.aheadTo = time.Time{}
-			well.mu.Unlock()
+		for _, accurate := range g.clocks.ranAhead(g, by, got) {
+			accurate.mu.Lock()
+			accurate.skewedUntil = time.Time{}
+			accurate.mu.Unlock()
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Durat
 // ranAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by
 // the same amount, it was ours that had stopped, as when a machine is suspended. Then it
 // returns the guards of those servers, whose clocks are right.
-func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (well []*Guard) {
+func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ahead[g] = step{by, now}
@@ -122,11 +122,11 @@ func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (well
 		case now.Sub(s.at) > Quarantine(length):
 			delete(c.ahead, other)
 		case (s.by - by).Abs() <= 2*backend.Drift(length):
-			well = append(well, other)
+			accurate = append(accurate, other)
 		}
 	}
-	if len(well) < c.need {
+	if len(accurate) < c.need {
 		return nil
 	}
-	return well
+	return accurate
 }

@@ -40,7 +40,7 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		if err != nil || s.unguardable != "" {
 			return err
 		}
-		m := s.forgotAt(time.Time{}, time.Time{})
+		m := s.newGeneration(time.Time{}, time.Time{})
 		m.maxTTL = g.MaxTTL
 		written, err := wasWritten(conn.Eval(ctx, markerLua, []string{MarkerKey}, "", m.String(), "1"))
 		if err == nil && !written {

@@ -25,7 +25,7 @@ func (f Group) See(server int, ahead time.Duration) {
 // Ahead lists the servers that do not count for their clocks.
 func (f Group) Ahead() (servers []int) {
 	for i, g := range f.all {
-		if time.Now().Before(g.aheadTo) {
+		if time.Now().Before(g.skewedUntil) {
 			servers = append(servers, i)
 		}
 	}
@@ -49,7 +49,7 @@ func Judge(s Snapshot, birth string, seen, local time.Time, maxTTL time.Duration
 	got, intact := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, durable: s.Durable, uptime: s.Uptime,
 		server: s.Server, local: s.Local, text: s.Marker, marker: parseMarker(s.Marker),
-	}.judge(knowledge{birth, seen, local}, maxTTL)
+	}.judge(lastSeen{birth, seen, local}, maxTTL)
 	return got.String(), max(0, Quarantine(got.maxTTL)-intact)
 }
 
@@ -59,7 +59,7 @@ func Mark(runID, replID, birth string, server, client time.Time, maxTTL time.Dur
 }
 
 // Birth is drawn anew whenever something may have been forgotten.
-func Birth(m string) string { return parseMarker(m).birth }
+func Birth(m string) string { return parseMarker(m).generation }
 
 // ClockWatch follows a server's clock.
 type ClockWatch struct{ w clockWatch }

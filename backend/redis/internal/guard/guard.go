@@ -38,19 +38,19 @@ type Config struct {
 // same time.
 type Guard struct {
 	Config
-	clocks *quorumClocks
-	looks  singleflight.Group // one look at a time
+	clocks      *quorumClocks
+	identifying singleflight.Group // one check at a time
 
-	mu      sync.Mutex
-	current *Process  // nil: look first
-	used    time.Time // when Name first returned the result of the last look; zero: not yet
-	stale   bool      // a call has failed since the last look
-	named   string    // the run_id that was last returned to the quorum
-	known   knowledge
-	intact  time.Time // since when the server has kept all locks, by our clock
-	clock   clockWatch
-	aheadTo time.Time // its clock ran ahead: it is quarantined until then
-	warned  bool      // the log says that it is not guarded
+	mu          sync.Mutex
+	current     *Process  // nil: not identified
+	used        time.Time // when Name first returned the result of the last check; zero: not yet
+	stale       bool      // a call has failed since the last check
+	reportedID  string    // the run_id that was last returned to the quorum
+	known       lastSeen
+	intactSince time.Time // since when the server has kept all locks, by our clock
+	clock       clockWatch
+	skewedUntil time.Time // its clock ran ahead: it is quarantined until then
+	warned      bool      // the log says that it is not guarded
 }
 
 // Process is a server process with its data.
@@ -58,8 +58,8 @@ type Process struct {
 	Marker string // of the data
 	Script string // the hash of the script for this process; empty: it can't be guarded
 
-	runID string // empty: the server has none
-	birth string // of the marker
+	runID      string // empty: the server has none
+	generation string // of the marker
 }
 
 // Unguarded reports whether all replies of the process count, since it can't be guarded.
@@ -82,10 +82,10 @@ func (g *Guard) Known() *Process {
 	return g.current
 }
 
-// Look identifies the process that answers and prepares it. Calls at the same time share
-// one look.
-func (g *Guard) Look(ctx context.Context) (*Process, error) {
-	v, err, _ := g.looks.Do("", func() (any, error) { return g.look(context.WithoutCancel(ctx)) })
+// Identify identifies the process that answers and prepares it. Calls at the same time share
+// one check.
+func (g *Guard) Identify(ctx context.Context) (*Process, error) {
+	v, err, _ := g.identifying.Do("", func() (any, error) { return g.identify(context.WithoutCancel(ctx)) })
 	if err != nil {
 		return nil, err
 	}
@@ -127,14 +127,14 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 func (g *Guard) Uncounted(p *Process, now time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	recovering, ahead := g.intact.Add(Quarantine(g.clocks.longest())).Sub(now), g.aheadTo.Sub(now)
+	recovering, ahead := g.intactSince.Add(Quarantine(g.clocks.longest())).Sub(now), g.skewedUntil.Sub(now)
 	switch {
 	case ahead > 0 && ahead > recovering:
 		return &quorum.UncountedError{Reason: quorum.ClockAhead, Left: ahead}
 	case recovering > 0:
 		return &quorum.UncountedError{Reason: quorum.Recovering, Left: recovering}
-	case g.current == nil || g.current.birth != p.birth || g.current.runID != p.runID,
-		g.named != "" && g.named != p.runID: // it may be the server of another node too
+	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
+		g.reportedID != "" && g.reportedID != p.runID: // it may be the server of another node too
 		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
 	return nil
@@ -150,13 +150,13 @@ func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
 	return (c.low + c.high) / 2, (c.high-c.low)/2 + slack, c.known
 }
 
-// freshFor is for how long Fresh returns the result of a look.
+// freshFor is for how long Fresh returns the result of a check.
 const freshFor = time.Second
 
-// Fresh returns the process that answers, if the last look was used a moment ago and no call has
+// Fresh returns the process that answers, if the last check was used a moment ago and no call has
 // failed since; else nil. A quorum asks for the identity with each lock while a node does
-// not count, and that need not take a look each time: replies are bound to the process that
-// was named. A look that took longer than its caller waited is kept for the next call, or a slow
+// not count, and that need not take a check each time: replies are bound to the process that
+// was named. A check that took longer than its caller waited is kept for the next call, or a slow
 // server would never be identified.
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
@@ -172,7 +172,7 @@ func (g *Guard) Fresh() *Process {
 func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.named = p.runID
+	g.reportedID = p.runID
 	if g.used.IsZero() {
 		g.used = time.Now()
 	}

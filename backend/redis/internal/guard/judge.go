@@ -26,7 +26,7 @@ func Quarantine(maxTTL time.Duration) time.Duration {
 	return maxTTL + backend.Drift(maxTTL) + time.Second + allowedSkew
 }
 
-// snapshot is the state of a server at one look.
+// snapshot is the state of a server at one check.
 type snapshot struct {
 	unguardable   string // why the server can't be guarded; empty: it can
 	runID, replID string
@@ -51,11 +51,11 @@ func snapshotOf(info Info, durable bool) snapshot {
 	return s
 }
 
-// knowledge is what this process remembers of a server.
-type knowledge struct {
-	birth string    // of the last marker; empty: none was seen
-	seen  time.Time // when that was seen last, by the server's clock
-	local time.Time // and by ours
+// lastSeen is what this process remembers of a server.
+type lastSeen struct {
+	generation string    // of the last marker; empty: none was seen
+	seen       time.Time // when that was seen last, by the server's clock
+	local      time.Time // and by ours
 }
 
 // judge returns the marker that the server should have, and for how long it has kept all
@@ -66,15 +66,15 @@ type knowledge struct {
 // a marker that claims to be older than the one seen before. But a marker that only seems
 // older, since the server's clock was set back, is kept: if each client that returns
 // replaced it, the server would be quarantined again each time.
-func (s snapshot) judge(known knowledge, maxTTL time.Duration) (m marker, intact time.Duration) {
+func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)
-	older := m.birth != known.birth && known.birth != "" && m.server.Add(markerDelay).Before(known.seen)
+	older := m.generation != known.generation && known.generation != "" && m.server.Add(markerDelay).Before(known.seen)
 	switch {
-	case s.text == "" && known.birth == "" && s.isOld(maxTTL):
-		m = s.forgotAt(time.Time{}, time.Time{})
-	case !s.continues() || older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
-		m = s.forgotAt(s.server, s.local)
+	case s.text == "" && known.generation == "" && s.isOld(maxTTL):
+		m = s.newGeneration(time.Time{}, time.Time{})
+	case !s.hasSameData() || older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
+		m = s.newGeneration(s.server, s.local)
 	}
 	m.runID, m.replID, m.maxTTL = s.runID, s.replID, maxTTL
 	if older {
@@ -83,13 +83,13 @@ func (s snapshot) judge(known knowledge, maxTTL time.Duration) (m marker, intact
 	return m, s.age(m)
 }
 
-// continues reports whether the data are the ones into which the marker was written: by the
+// hasSameData reports whether the data are the ones into which the marker was written: by the
 // same server process or, with Options.Durable, by one that restarted since. A replication
 // ID may change without a promotion too, when the first replica connects or the last one
 // disconnects.
-func (s snapshot) continues() bool {
+func (s snapshot) hasSameData() bool {
 	samePrimary := s.marker.replID == s.replID || !s.promoted
-	return s.marker.birth != "" && samePrimary && (s.marker.runID == s.runID || s.durable)
+	return s.marker.generation != "" && samePrimary && (s.marker.runID == s.runID || s.durable)
 }
 
 // isOld reports whether the server has run for longer than any lock lasts. Its uptime is a

@@ -16,22 +16,22 @@ const MarkerKey = "distmutex:1:node\x00"
 // marker is stored by guarded clients in a database. By it each of them notices when the
 // data were lost, replaced by older ones, or are another server's.
 type marker struct {
-	runID  string        // of the server process into which it was written
-	replID string        // its replication ID, which a promotion changes
-	birth  string        // random, and new whenever locks may have been lost
-	server time.Time     // when that was, by the server's clock; zero: never
-	client time.Time     // the same by the clock of the client that wrote this
-	maxTTL time.Duration // the largest of all clients'
+	runID      string        // of the server process into which it was written
+	replID     string        // its replication ID, which a promotion changes
+	generation string        // random, and new whenever locks may have been lost
+	server     time.Time     // when that was, by the server's clock; zero: never
+	client     time.Time     // the same by the clock of the client that wrote this
+	maxTTL     time.Duration // the largest of all clients'
 }
 
-// forgotAt returns a marker of data that may have lost locks at that time.
-func (s snapshot) forgotAt(server, client time.Time) marker {
-	return marker{runID: s.runID, replID: s.replID, birth: crand.Text(), server: server, client: client}
+// newGeneration returns a marker of data that may have lost locks at that time.
+func (s snapshot) newGeneration(server, client time.Time) marker {
+	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), server: server, client: client}
 }
 
 func (m marker) String() string {
 	return strings.Join([]string{
-		m.runID, m.replID, m.birth, micros(m.server), micros(m.client), strconv.FormatInt(m.maxTTL.Milliseconds(), 10),
+		m.runID, m.replID, m.generation, micros(m.server), micros(m.client), strconv.FormatInt(m.maxTTL.Milliseconds(), 10),
 	}, " ")
 }
 
@@ -53,7 +53,7 @@ func parseMarker(text string) marker {
 		return marker{}
 	}
 	return marker{
-		runID: f[0], replID: f[1], birth: f[2],
+		runID: f[0], replID: f[1], generation: f[2],
 		server: instant(n[0]), client: instant(n[1]), maxTTL: time.Duration(n[2]) * time.Millisecond,
 	}
 }

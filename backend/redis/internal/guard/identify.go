@@ -26,17 +26,17 @@ var (
 	ErrUnsettled = errors.New("the server was replaced or emptied each time it was checked")
 )
 
-// look identifies the server process and prepares it: it writes the marker if needed, and
+// identify identifies the server process and prepares it: it writes the marker if needed, and
 // loads the script that is bound to the process. All of it uses one connection, and so
 // reaches one process.
-func (g *Guard) look(ctx context.Context) (p *Process, err error) {
+func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 	if _, ok := g.Redis.(*goredis.Client); !ok {
 		return g.unguarded(snapshot{unguardable: "the client reaches several servers"}), nil // marker and lock may be on two
 	}
 	err = g.onConn(ctx, func(conn *goredis.Tx) error {
 		for range 10 {
 			var settled bool
-			if p, settled, err = g.lookOver(ctx, conn); settled || err != nil {
+			if p, settled, err = g.identifyOn(ctx, conn); settled || err != nil {
 				return err
 			}
 		}
@@ -55,7 +55,7 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) error {
 	return nil
 }
 
-func (g *Guard) lookOver(ctx context.Context, conn *goredis.Tx) (p *Process, settled bool, err error) {
+func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, settled bool, err error) {
 	s, err := g.snapshot(ctx, conn)
 	if err != nil {
 		return nil, false, err
@@ -64,13 +64,13 @@ func (g *Guard) lookOver(ctx context.Context, conn *goredis.Tx) (p *Process, set
 	known := g.known
 	g.mu.Unlock()
 	switch {
-	case s.unguardable != "" && known.birth != "":
+	case s.unguardable != "" && known.generation != "":
 		return nil, false, fmt.Errorf("%w: %s", ErrSwitched, s.unguardable) // a guarded one was here before
 	case s.unguardable != "":
 		return g.unguarded(s), true, nil
 	}
 	m, intact := s.judge(known, g.MaxTTL)
-	p = &Process{runID: s.runID, birth: m.birth, Marker: m.String(), Script: goredis.NewScript(g.Script(s.runID)).Hash()}
+	p = &Process{runID: s.runID, generation: m.generation, Marker: m.String(), Script: goredis.NewScript(g.Script(s.runID)).Hash()}
 	if settled, err = g.prepare(ctx, conn, s, p); settled {
 		g.adopt(s, m, intact, p)
 	}
@@ -144,17 +144,17 @@ func wasWritten(cmd *goredis.Cmd) (bool, error) {
 	return status[0] == 1, nil
 }
 
-// adopt stores the result of a look. It never shortens a quarantine.
+// adopt stores the result of a check. It never shortens a quarantine.
 func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
 	g.clocks.raise(m.maxTTL)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if m.birth != g.known.birth {
-		if since := time.Now().Add(-intact); since.After(g.intact) {
-			g.intact = since
+	if m.generation != g.known.generation {
+		if since := time.Now().Add(-intact); since.After(g.intactSince) {
+			g.intactSince = since
 		}
 	}
-	g.known = knowledge{birth: m.birth, seen: s.server, local: s.local}
+	g.known = lastSeen{generation: m.generation, seen: s.server, local: s.local}
 	g.current, g.used, g.stale = p, time.Time{}, false
 }
 
