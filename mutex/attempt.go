@@ -3,11 +3,13 @@ package mutex
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/cenkalti/backoff/v4"
+
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // attemptState is what a server may have of an attempt.
@@ -17,45 +19,8 @@ const (
 	fresh    attemptState = iota // no lease; perhaps a place in line
 	noAnswer                     // perhaps the lease: an Acquire got no answer, and can be repeated
 	repeated                     // the same, after the Acquire was repeated
-	spent                        // a lease that can't be used, and has to be released before the next attempt
+	unusable                     // a lease that can't be used, and has to be released before the next attempt
 )
-
-// acquire makes one attempt.
-func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
-	if err := c.over(); err != nil {
-		return nil, err // nothing more is sent
-	}
-	c.called = time.Since(c.s.meter.base)
-	if t := c.bound(ctx); t != nil {
-		defer t.Stop()
-	}
-	if err := c.prepare(ctx); err != nil {
-		return nil, err
-	}
-	got, err := c.s.b.Acquire(ctx, c.want)
-	if err != nil {
-		c.noteFailure(err)
-		return nil, named("acquire", c.key, err)
-	}
-	c.answered()
-	c.owed = true
-	if got.Start.After(c.want.Start) {
-		got.Start = c.want.Start
-	}
-	again := c.attempt == repeated
-	h, err := c.begin(ctx, c.granted(got))
-	if errors.Is(err, errLate) && (again || c.retryLateGrant()) { // the term of a repeated call began long before
-		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}
-	}
-	return h, err
-}
-
-// retryLateGrant says whether a grant that came after its term is worth another attempt. The first
-// one is: the process or the server may have stalled. A second one means that the term is too short.
-func (c *lockCall) retryLateGrant() bool {
-	c.lateGrants++
-	return c.lateGrants == 1 && c.s.o.Patience >= 0 && (!c.try || c.patient)
-}
 
 // prepare sets what the next Acquire asks for. If the last one got no answer, it is repeated with
 // the same owner and Start, as long as enough of its term is left: with a new owner, it could find
@@ -63,39 +28,39 @@ func (c *lockCall) retryLateGrant() bool {
 func (c *lockCall) prepare(ctx context.Context) error {
 	switch c.attempt {
 	case noAnswer, repeated:
-		t, now := term{c.want, c.start}, c.s.meter.now()
-		if c.s.lasts(t, t.until(now)-now.at) {
+		t, now := term{c.want, c.start}, c.s.clock.now()
+		if c.s.worthHolding(t, t.validUntil(now)-now.at) {
 			c.attempt = repeated
 			return nil
 		}
 		fallthrough
-	case spent:
-		if err := c.giveBack(ctx); err != nil {
+	case unusable:
+		if err := c.releaseAttempt(ctx); err != nil {
 			return err
 		}
 	}
 	if c.want.Owner == "" {
-		c.want = backend.Lease{Key: c.key, TTL: c.s.o.TTL, Owner: newOwner(), Ticket: c.want.Ticket}
+		c.want = backend.Lease{Key: c.key, TTL: c.s.opts.TTL, Owner: newOwner(), Ticket: c.want.Ticket}
 	}
 	c.startTerm()
 	return nil
 }
 
-// giveBack releases want, unless its term is over, so that the next attempt has a new owner.
-func (c *lockCall) giveBack(ctx context.Context) error {
-	if time.Since(c.s.meter.base) < c.expires {
-		err := c.s.b.Release(ctx, c.want)
+// releaseAttempt releases want, unless its term is over, so that the next attempt has a new owner.
+func (c *lockCall) releaseAttempt(ctx context.Context) error {
+	if time.Since(c.s.clock.base) < c.expires {
+		err := c.s.backend.Release(ctx, c.want)
 		if err != nil && !errors.Is(err, ErrLost) {
-			return named("unlock", c.key, err)
+			return withKey("unlock", c.key, err)
 		}
-		c.waited, c.want.Ticket = false, ""
+		c.inLine, c.want.Ticket = false, ""
 	}
-	c.attempt, c.owed, c.want.Owner = fresh, c.waited, ""
+	c.attempt, c.needsRelease, c.want.Owner = fresh, c.inLine, ""
 	return nil
 }
 
-// over is why no more attempts are made, if so.
-func (c *lockCall) over() error {
+// cancelled returns an error if the session is closed or the caller's context has ended.
+func (c *lockCall) cancelled() error {
 	if c.s.closed.Load() {
 		return ErrClosed
 	}
@@ -105,19 +70,72 @@ func (c *lockCall) over() error {
 // startTerm sets the moment from which a grant counts: before anything is sent.
 func (c *lockCall) startTerm() {
 	c.want.Start = time.Now()
-	c.start = c.s.meter.moment(c.want.Start)
-	c.called = c.start.at
+	c.start = c.s.clock.moment(c.want.Start)
+	c.calledAt = c.start.at
 }
 
 // noteFailure notes what an Acquire that failed may have left on a server.
 func (c *lockCall) noteFailure(err error) {
 	switch {
 	case errors.Is(err, ErrHeld):
-		c.answered()
+		c.endOutage()
 		c.attempt = fresh
 	case !isInvalid(err) && !backend.Unsent(err):
 		c.attempt = max(c.attempt, noAnswer)
-		c.expires = time.Since(c.s.meter.base) + c.want.TTL
+		c.expires = time.Since(c.s.clock.base) + c.want.TTL
 	}
-	c.owed = c.waited || c.attempt != fresh
+	c.needsRelease = c.inLine || c.attempt != fresh
+}
+
+// noteGrant notes that want is granted, and has to be given back if no hold comes of it.
+func (c *lockCall) noteGrant(t term) {
+	c.want, c.start, c.attempt, c.needsRelease = t.lease, t.start, unusable, true
+	c.expires = c.s.clock.now().at + t.lease.TTL
+}
+
+// retryLateGrant says whether a grant that came after its term is worth another attempt. The first
+// one is: the process or the server may have stalled. A second one means that the term is too short.
+func (c *lockCall) retryLateGrant() bool {
+	c.lateGrants++
+	return c.lateGrants == 1 && c.s.opts.Patience >= 0 && (!c.try || c.waitForServer)
+}
+
+const (
+	maxSplits    = 4                     // split votes after which TryLock asks again; TryDo does after twice as many
+	maxRoundTrip = 50 * time.Millisecond // an attempt that took longer waited for a silent node
+)
+
+// retrySplitVote says whether a TryLock makes another attempt, with a new owner: when clients that
+// try at the same moment share out the nodes of a quorum, nobody has the lock. So that one of
+// them gets it, each pauses first, for a random time that grows.
+func (c *lockCall) retrySplitVote(ctx context.Context, err error) bool {
+	most := maxSplits
+	if c.waitForServer {
+		most *= 2
+	}
+	if c.splits == most || !errors.Is(err, backend.ErrSplit) {
+		return false
+	}
+	c.splits++
+	took := min(time.Since(c.want.Start), maxRoundTrip)
+	if !sleep.For(ctx, jitter.Of(c.want.Owner, c.splits, took<<min(c.splits, maxSplits))) {
+		return false
+	}
+	c.want.Owner = newOwner()
+	return true
+}
+
+// pause sleeps as Options.Wait says.
+func (c *lockCall) pause(ctx context.Context) error {
+	if c.backOff == nil {
+		c.backOff = c.s.opts.Wait()
+	}
+	d := c.backOff.NextBackOff()
+	if d == backoff.Stop {
+		return &backend.Error{Op: "acquire", Key: c.key, Err: ErrHeld}
+	}
+	if !sleep.For(ctx, max(d, time.Millisecond)) {
+		return ctx.Err()
+	}
+	return nil
 }

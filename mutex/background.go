@@ -16,23 +16,22 @@ import (
 // collecting a goroutine for each of ten thousand holds.
 const maxCalls = 256
 
-// bounded has work done, maxCalls pieces of it at a time, in the order in which
-// it came. What waits has no goroutine.
-type bounded[T any] struct {
+// workQueue runs jobs in order, maxCalls at a time. Jobs that wait have no goroutine.
+type workQueue[T any] struct {
 	mu      sync.Mutex
 	active  int
 	waiting []T
 }
 
-// serve does work, and then what has come meanwhile. If maxCalls others are at it
-// already, it leaves the work to them.
-func (b *bounded[T]) serve(work T, do func(T)) {
+// serve runs a job, and then those that have come meanwhile. If maxCalls are running already, it
+// only queues the job.
+func (b *workQueue[T]) serve(work T, do func(T)) {
 	for ok := b.enter(work); ok; work, ok = b.next() {
 		do(work)
 	}
 }
 
-func (b *bounded[T]) enter(work T) bool {
+func (b *workQueue[T]) enter(work T) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.active == maxCalls {
@@ -43,7 +42,7 @@ func (b *bounded[T]) enter(work T) bool {
 	return true
 }
 
-func (b *bounded[T]) next() (work T, ok bool) {
+func (b *workQueue[T]) next() (work T, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.waiting) == 0 {
@@ -56,8 +55,8 @@ func (b *bounded[T]) next() (work T, ok bool) {
 	return work, true
 }
 
-// leftLease is a lease whose release nobody waits for.
-type leftLease struct {
+// orphan is a lease whose release nobody waits for.
+type orphan struct {
 	ctx   context.Context // for its values
 	lease backend.Lease
 	ends  time.Time                   // when nothing is left to be released
@@ -66,18 +65,18 @@ type leftLease struct {
 
 // releaseLater releases a lease in the background: one that may have been granted to
 // nobody, or that its holder has lost. It waits for ready first, if there is one.
-// The caller has begun work of its own (see begin), or Close might not wait for this.
+// The caller has called startWork, or Close might not wait for this.
 func (s *Session) releaseLater(ctx context.Context, l backend.Lease, ready func(context.Context) error) {
 	s.mu.Lock()
 	s.work++
 	s.mu.Unlock()
-	go s.releases.serve(leftLease{ctx, l, time.Now().Add(l.TTL), ready}, s.releaseUntilAnswered)
+	go s.releases.serve(orphan{ctx, l, time.Now().Add(l.TTL), ready}, s.releaseUntilAnswered)
 }
 
 // releaseUntilAnswered repeats the release until it is answered, or a whole term
 // has passed.
-func (s *Session) releaseUntilAnswered(left leftLease) {
-	defer s.end()
+func (s *Session) releaseUntilAnswered(left orphan) {
+	defer s.finishWork()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(left.ctx), left.ends)
 	defer cancel()
 	if ctx.Err() != nil {
@@ -88,7 +87,7 @@ func (s *Session) releaseUntilAnswered(left leftLease) {
 		return
 	}
 	for n := 0; ; n++ {
-		err := s.b.Release(ctx, left.lease)
+		err := s.backend.Release(ctx, left.lease)
 		pause := 5 * time.Millisecond << min(n, 6)
 		if err == nil || errors.Is(err, ErrLost) || isInvalid(err) || !sleep.For(ctx, pause/2+jitter.Of(left.lease.Owner, n, pause)) {
 			return

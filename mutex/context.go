@@ -30,7 +30,7 @@ func (c *lockCall) untilClosed() *lazy.Context {
 	ctx := lazy.WithCancel(c.ctx)
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	c.gate.calls = ctx
+	c.gate.backendCtx = ctx
 	if c.s.closed.Load() {
 		ctx.Cancel(ErrClosed)
 	}
@@ -40,10 +40,10 @@ func (c *lockCall) untilClosed() *lazy.Context {
 // grace is how long a release waits for its answer though the caller's context has ended.
 const grace = time.Second
 
-// outliving returns a context for what has to be done though ctx may have ended: it has ctx's
-// values and ends at the later of ctx's end and the grace since begun, but lasts for no more
-// than most.
-func outliving(ctx context.Context, begun time.Time, most time.Duration) (context.Context, context.CancelFunc) {
+// withGrace returns a context for work that has to be done even if ctx has ended. It has the
+// values of ctx, and ends when ctx has ended and grace has passed since begun; after most at the
+// latest.
+func withGrace(ctx context.Context, begun time.Time, most time.Duration) (context.Context, context.CancelFunc) {
 	if ctx.Done() == nil {
 		c := lazy.WithDeadline(ctx, begun.Add(most))
 		return c, func() { c.Cancel(nil) }

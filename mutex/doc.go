@@ -72,3 +72,5 @@
 // Locks are not reentrant. An idle hold takes no goroutine, and an unused key no
 // memory.
 package mutex
+
+// To read the code, begin with lock.go, and go on with unlock.go.

@@ -71,16 +71,16 @@ type lateError struct{}
 func (lateError) Error() string     { return "granted too late: it took longer than the term" }
 func (lateError) ErrorType() string { return "late" }
 
-// named wraps an error that does not say which key it is about.
-func named(op, key string, err error) error {
+// withKey wraps an error that does not say which key it is about.
+func withKey(op, key string, err error) error {
 	if err == nil || isInvalid(err) || is[*backend.Error](err) || is[*backend.QuorumError](err) {
 		return err
 	}
 	return &backend.Error{Op: op, Key: key, Err: err}
 }
 
-// unanswered is the error of a call that was ended by ours, not the caller's
-// context: that our deadline passed is nothing the caller should see as its own.
+// unanswered is the error of a call that a context of this package ended. It wraps a context's
+// error only if the caller's ctx has ended too.
 func unanswered(op, key string, ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnknown, ctx.Err())}
@@ -88,21 +88,21 @@ func unanswered(op, key string, ctx context.Context, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", errUnknown, err)}
 }
 
-// ownTime makes err, which came while the caller's context lasted, not the end of it:
-// a backend may have deadlines of its own.
-func ownTime(err error) error {
+// hideContextError keeps a time-out of the backend from being taken for the end of the caller's
+// context.
+func hideContextError(err error) error {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-		return timeError{err}
+		return hiddenContextError{err}
 	}
 	return err
 }
 
-// timeError is all that its error is, but the end of a context.
-type timeError struct{ error }
+// hiddenContextError matches all that its error matches, except the errors of package context.
+type hiddenContextError struct{ error }
 
-func (e timeError) As(target any) bool { return errors.As(e.error, target) }
+func (e hiddenContextError) As(target any) bool { return errors.As(e.error, target) }
 
-func (e timeError) Is(target error) bool {
+func (e hiddenContextError) Is(target error) bool {
 	return target != context.Canceled && target != context.DeadlineExceeded && errors.Is(e.error, target)
 }
 
@@ -113,14 +113,14 @@ func is[T error](err error) bool {
 	return errors.As(err, &t)
 }
 
-// failure makes the error that the caller of Lock sees.
-func (c *lockCall) failure(err error) error {
+// callerError makes the error that the caller of Lock sees.
+func (c *lockCall) callerError(err error) error {
 	why := c.ctx.Err()
 	if why == nil && c.s.closed.Load() {
 		why, err = ErrClosed, ErrClosed // not the cancellation that we made of it
 	}
 	if why == nil {
-		return named("lock", c.key, ownTime(err))
+		return withKey("lock", c.key, hideContextError(err))
 	}
 	all := []error{why, err}
 	if errors.Is(err, why) {

@@ -63,45 +63,45 @@ func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 // After an error the hold goes on as before. It is errors.ErrUnsupported if the backend
 // can't do it (backend.Transferrer).
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, until time.Time, err error) {
-	if !backend.CanTransfer(h.s.b) {
-		return "", until, named("export", h.Key(), errors.ErrUnsupported)
+	if !backend.CanTransfer(h.s.backend) {
+		return "", until, withKey("export", h.Key(), errors.ErrUnsupported)
 	}
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	if err := h.lasting("export"); err != nil {
 		return "", until, err
 	}
-	bound, cancel := context.WithTimeout(ctx, h.term.until(h.s.meter.now())-h.s.meter.now().at)
+	bound, cancel := context.WithTimeout(ctx, h.term.validUntil(h.s.clock.now())-h.s.clock.now().at)
 	defer cancel()
 	h.exporting = true // so no renewal begins
 	defer func() {
 		h.exporting = false
 		if err != nil && h.state == held {
-			now := h.s.meter.now()
-			valid := h.term.until(now)
-			if h.s.o.RenewEvery >= 0 {
+			now := h.s.clock.now()
+			valid := h.term.validUntil(now)
+			if h.s.opts.RenewEvery >= 0 {
 				h.planRetry(now.at, valid)
 			}
-			h.schedule(h.next(valid) - now.at)
+			h.schedule(h.nextTick(valid) - now.at)
 		}
 	}()
-	if err := h.turn(bound); err != nil {
+	if err := h.beginCall(bound); err != nil {
 		return "", until, unanswered("export", h.Key(), ctx, err)
 	}
-	defer h.endTurn()
+	defer h.endCall()
 	if err := h.lasting("export"); err != nil {
 		return "", until, err
 	}
 	t, clock := h.term, time.Now()
-	t.lease.Start, t.start = clock, h.s.meter.moment(clock)
-	t.lease.TTL = min(max(travel.Truncate(time.Millisecond), h.s.o.TTL), backend.MaxTTLOf(h.s.b))
-	h.cancel = cancel
-	err = h.call(ctx, bound, OpRenew, h.s.b.Renew, t.lease)
-	h.cancel = nil
+	t.lease.Start, t.start = clock, h.s.clock.moment(clock)
+	t.lease.TTL = min(max(travel.Truncate(time.Millisecond), h.s.opts.TTL), backend.MaxTTLOf(h.s.backend))
+	h.cancelRenewal = cancel
+	err = h.call(ctx, bound, OpRenew, h.s.backend.Renew, t.lease)
+	h.cancelRenewal = nil
 	if err != nil {
 		if errors.Is(err, ErrLost) {
-			h.lose(h.s.meter.now().at, Taken, err)
-			err = h.reason()
+			h.lose(h.s.clock.now().at, Taken, err)
+			err = h.lostError()
 		}
 		return "", until, err
 	}
@@ -109,15 +109,15 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, 
 		return "", until, err
 	}
 	h.leaseState = exported
-	h.end(unlocked, h.s.meter.now().at)
+	h.end(unlocked, h.s.clock.now().at)
 	return newCredential(t.lease), t.lease.Until(), nil
 }
 
 // lasting says why the hold has ended, if it has. h.mu is held.
 func (h *Hold) lasting(op string) error {
-	h.expire(h.s.meter.now())
+	h.checkExpiry(h.s.clock.now())
 	if h.state == unlocked {
-		return named(op, h.Key(), ErrNotLocked)
+		return withKey(op, h.Key(), ErrNotLocked)
 	}
-	return h.reason()
+	return h.lostError()
 }

@@ -5,7 +5,7 @@ import "time"
 // SetSlept makes the session believe that the machine has slept as long as
 // read says.
 func (l *Leased) SetSlept(read func() time.Duration) {
-	m := l.s.meter
+	m := l.s.clock
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.read = func(time.Duration) time.Duration {
@@ -25,7 +25,7 @@ func (s *Session) Gates() int {
 func (l *Leased) Session() *Session { return l.s }
 
 // Suspended is what the kernel says.
-func Suspended() time.Duration { return suspended(0) }
+func Suspended() time.Duration { return suspendedSinceBoot(0) }
 
 // StepWallClock makes the session believe that the wall clock was set ahead by d.
 func (s *Session) StepWallClock(d time.Duration) {

@@ -16,28 +16,28 @@ import (
 // All of it is under Session.mu.
 type gate struct {
 	key      string
-	users    int       // callers and holds that refer to it
+	refs     int       // callers and holds that refer to it
 	shut     bool      // a goroutine has passed: it asks the backend, or has the lock
-	callers  list.List // of *caller: goroutines that wait for it to open, in order
+	waiters  list.List // of *gateWaiter: goroutines that wait for it to open, in order
 	holder   *Hold     // the hold for which the gate is shut; nil while the backend is asked
 	locked   *Hold     // the hold that Unlock and Current of a Leased refer to
 	reusable *Hold     // the gate is open, and the next one to pass takes over this hold's lease
 	yield    bool      // the next one to pass lets other processes have the key first
 
-	calls  *lazy.Context // of the caller that has passed and has no hold yet; Close ends it
-	outage outage        // that of this key; not under mu
+	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; Close cancels it
+	outage     outage        // of this key; not under Session.mu
 }
 
-// caller is a goroutine that waits at a gate.
-type caller struct {
-	since  time.Duration // when it came
-	behind *Hold         // the holder at that time; nil if there was none yet
-	news   chan struct{} // has an element when the caller has to look at the gate again
-	place  *list.Element
-	passed bool  // it has passed: the one before handed the gate over, which stayed shut
-	failed error // the wait has ended with this error
+// gateWaiter is a goroutine that waits at a gate.
+type gateWaiter struct {
+	since   time.Duration // when it came
+	behind  *Hold         // the holder at that time; nil if there was none yet
+	wakeUp  chan struct{} // has an element when the caller has to look at the gate again
+	element *list.Element
+	passed  bool  // it has passed: the one before handed the gate over, which stayed shut
+	failed  error // the wait has ended with this error
 
-	deadline bool // its context has one
+	hasDeadline bool // its context has one
 	passage
 }
 
@@ -47,27 +47,27 @@ type passage struct {
 	yield bool  // let other processes have the key first
 }
 
-// enter passes the gate of the key, or says why not: the end of the caller's
+// enterGate passes the gate of the key, or says why not: the end of the caller's
 // context or of the session, or ErrHeld if the caller only tries.
-func (c *lockCall) enter() error {
-	me, err := c.arrive()
+func (c *lockCall) enterGate() error {
+	me, err := c.passOrQueue()
 	if me == nil {
 		return err
 	}
-	if me.behind.belongs(c.ctx) {
-		if passed, _ := c.look(me, errNested); passed {
-			c.leave()
+	if me.behind.ownsContext(c.ctx) {
+		if passed, _ := c.recheckGate(me, errNested); passed {
+			c.leaveGate()
 		}
 		return errNested
 	}
 	for {
 		select {
-		case <-me.news:
+		case <-me.wakeUp:
 		case <-c.ctx.Done():
 		}
-		passed, err := c.look(me, c.over())
+		passed, err := c.recheckGate(me, c.cancelled())
 		if passed && err != nil {
-			c.leave()
+			c.leaveGate()
 		}
 		if passed || err != nil {
 			return err
@@ -75,8 +75,8 @@ func (c *lockCall) enter() error {
 	}
 }
 
-// arrive passes the gate if it is open. If it returns a caller, that waits in the line.
-func (c *lockCall) arrive() (*caller, error) {
+// passOrQueue passes the gate if it is open. Otherwise it joins the line, and returns the waiter.
+func (c *lockCall) passOrQueue() (*gateWaiter, error) {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,28 +85,28 @@ func (c *lockCall) arrive() (*caller, error) {
 		g = &gate{key: c.key}
 		s.gates[c.key] = g
 	}
-	g.users++
+	g.refs++
 	c.gate = g
 	switch {
 	case c.try && (g.shut || g.first() != nil): // TryLock never barges
-		s.drop(g)
+		s.unrefGate(g)
 		return nil, ErrHeld
 	case !g.shut:
-		c.pass()
+		c.passGate()
 		return nil, nil
-	case s.closed.Load(): // nobody would be told any more
-		s.drop(g)
+	case s.closed.Load(): // Close has woken the waiters already
+		s.unrefGate(g)
 		return nil, ErrClosed
 	}
-	me := &caller{since: time.Since(s.meter.base), behind: g.holder, news: make(chan struct{}, 1)}
-	_, me.deadline = c.ctx.Deadline()
-	me.place = g.callers.PushBack(me)
+	me := &gateWaiter{since: time.Since(s.clock.base), behind: g.holder, wakeUp: make(chan struct{}, 1)}
+	_, me.hasDeadline = c.ctx.Deadline()
+	me.element = g.waiters.PushBack(me)
 	return me, nil
 }
 
-// look passes the gate if it is open, or was kept shut for me. Else the caller waits on in
+// recheckGate passes the gate if it is open, or was kept shut for me. Else the caller waits on in
 // the line, or leaves it if there is an error.
-func (c *lockCall) look(me *caller, err error) (passed bool, _ error) {
+func (c *lockCall) recheckGate(me *gateWaiter, err error) (passed bool, _ error) {
 	s, g := c.s, c.gate
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,75 +115,75 @@ func (c *lockCall) look(me *caller, err error) (passed bool, _ error) {
 		c.passage = me.passage
 		return true, err
 	case me.failed != nil:
-		s.drop(g)
+		s.unrefGate(g)
 		return false, cmp.Or(err, me.failed)
 	case !g.shut:
-		g.callers.Remove(me.place)
-		c.pass()
+		g.waiters.Remove(me.element)
+		c.passGate()
 		return true, err
 	case err != nil:
-		g.callers.Remove(me.place)
-		s.drop(g)
+		g.waiters.Remove(me.element)
+		s.unrefGate(g)
 	}
 	return false, err
 }
 
-// pass passes the gate, which is open, with the lease that is kept there.
-func (c *lockCall) pass() {
+// passGate passes the gate, which is open, with the lease that is kept there.
+func (c *lockCall) passGate() {
 	c.gate.shut = true
-	c.passage = c.gate.passageFrom(c.s.unkeep(c.gate))
+	c.passage = c.gate.passageFrom(c.s.takeKept(c.gate))
 }
 
-// leave lets the next caller pass in place of this one, which got no hold.
-func (c *lockCall) leave() {
+// leaveGate lets the next caller pass in place of this one, which got no hold.
+func (c *lockCall) leaveGate() {
 	s := c.s
 	s.mu.Lock()
 	if c.gaveUp != nil {
-		c.gate.giveUp(c.called, c.gaveUp)
+		c.gate.failWaiters(c.calledAt, c.gaveUp)
 	}
 	left := c.from
-	if c.gate.next(left) {
+	if c.gate.admitNext(left) {
 		left = nil
 	}
-	s.drop(c.gate)
+	s.unrefGate(c.gate)
 	s.mu.Unlock()
 	if left != nil {
 		s.releaseLater(c.ctx, left.term.lease, nil)
 	}
 }
 
-// first is who has waited longest, or nil.
-func (g *gate) first() *caller {
-	if front := g.callers.Front(); front != nil {
-		return front.Value.(*caller)
+// first returns the waiter that came first, or nil.
+func (g *gate) first() *gateWaiter {
+	if front := g.waiters.Front(); front != nil {
+		return front.Value.(*gateWaiter)
 	}
 	return nil
 }
 
-// wake tells a caller that there is something to see.
-func (c *caller) wake() {
+// wake makes the waiter check the gate again.
+func (w *gateWaiter) wake() {
 	select {
-	case c.news <- struct{}{}:
-	default: // it was told, and has not looked yet
+	case w.wakeUp <- struct{}{}:
+	default: // it is being woken already
 	}
 }
 
-// next lets the first in line pass, and leaves it the lease of from, which
+// admitNext lets the first in line pass, and leaves it the lease of from, which
 // may be nil; or it opens the gate, and returns false.
-func (g *gate) next(from *Hold) bool {
-	g.holder, g.calls = nil, nil
+func (g *gate) admitNext(from *Hold) bool {
+	g.holder, g.backendCtx = nil, nil
 	first := g.first()
 	if first == nil {
 		g.shut = false
 		return false
 	}
-	g.callers.Remove(first.place)
+	g.waiters.Remove(first.element)
 	first.passed, first.passage = true, g.passageFrom(from)
 	first.wake()
 	return true
 }
 
-// passageFrom is what the next caller finds who passes.
+// passageFrom returns what the next goroutine gets when it passes.
 func (g *gate) passageFrom(from *Hold) passage {
 	p := passage{from, g.yield}
 	g.yield = false
@@ -198,29 +198,30 @@ func (g *gate) keep(h *Hold) {
 	}
 }
 
-// giveUp ends the wait of those in the line whose patience is over too: they have no deadline,
+// failWaiters ends the wait of those in the line whose patience is over too: they have no deadline,
 // and came before the last call began, so a call of their own would only take as long again.
-func (g *gate) giveUp(called time.Duration, err error) {
-	for place, next := g.callers.Front(), (*list.Element)(nil); place != nil; place = next {
-		next = place.Next()
-		if c := place.Value.(*caller); !c.deadline && c.since <= called {
-			g.callers.Remove(place)
+func (g *gate) failWaiters(called time.Duration, err error) {
+	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
+		next = e.Next()
+		if c := e.Value.(*gateWaiter); !c.hasDeadline && c.since <= called {
+			g.waiters.Remove(e)
 			c.failed = err
 			c.wake()
 		}
 	}
 }
 
-// sendHome ends the wait of all in the line, since the session is closed.
-func (g *gate) sendHome() {
+// wakeAll ends the wait of all in the line, since the session is closed.
+func (g *gate) wakeAll() {
 	for first := g.first(); first != nil; first = g.first() {
-		g.callers.Remove(first.place)
+		g.waiters.Remove(first.element)
 		first.wake()
 	}
 }
 
-// unkeep takes what the gate keeps off it: its release is up to whoever does so.
-func (s *Session) unkeep(g *gate) *Hold {
+// takeKept removes the hold whose lease is kept at the gate, if there is one. The caller has to
+// use or release that lease.
+func (s *Session) takeKept(g *gate) *Hold {
 	h := g.reusable
 	if h != nil {
 		g.reusable = nil
@@ -230,9 +231,9 @@ func (s *Session) unkeep(g *gate) *Hold {
 	return h
 }
 
-// drop says that a caller or a hold does not need the gate any more.
-func (s *Session) drop(g *gate) {
-	if g.users--; g.users == 0 {
+// unrefGate deletes the gate when no caller or hold refers to it any more.
+func (s *Session) unrefGate(g *gate) {
+	if g.refs--; g.refs == 0 {
 		delete(s.gates, g.key)
 	}
 }

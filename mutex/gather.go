@@ -44,7 +44,7 @@ func (hs *Holds) keep(h *Hold) {
 // begin says whether all locks are still held, of which the caller is told now.
 func (hs *Holds) begin() bool {
 	for _, h := range hs.parts {
-		if !h.restart(h.s.o.MaxHold) {
+		if !h.restart(h.s.opts.MaxHold) {
 			return false
 		}
 	}
@@ -55,8 +55,8 @@ func (hs *Holds) begin() bool {
 // attach has end called with the reason when the hold ends. ctx, which end ends, is its name.
 func (h *Hold) attach(ctx context.Context, end context.CancelCauseFunc) {
 	h.mu.Lock()
-	defer h.unlockMu()
-	h.expire(h.s.meter.now())
+	defer h.unlockAndReport()
+	h.checkExpiry(h.s.clock.now())
 	if h.state != held {
 		end(h.cause())
 		return
@@ -79,17 +79,17 @@ const unbounded = math.MaxInt64 / 2
 // restart has MaxHold and MinHold count from now, if the hold lasts.
 func (h *Hold) restart(maxHold time.Duration) bool {
 	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.now()
-	valid := h.expire(now)
+	defer h.unlockAndReport()
+	now := h.s.clock.now()
+	valid := h.checkExpiry(now)
 	if h.state != held {
 		return false
 	}
-	last := h.term.start.at+validityOf(h.term.lease.TTL) >= h.limit // so no renewal was planned
-	h.since, h.limit = now.at, now.at+maxHold
+	last := h.term.start.at+validityOf(h.term.lease.TTL) >= h.maxHoldEnd // so no renewal was planned
+	h.since, h.maxHoldEnd = now.at, now.at+maxHold
 	if last {
 		h.planRenewal()
-		h.schedule(h.next(valid) - now.at)
+		h.schedule(h.nextTick(valid) - now.at)
 	}
 	return true
 }
@@ -107,9 +107,9 @@ func (hs *Holds) giveBack(ctx context.Context) {
 
 func (h *Hold) giveBack(ctx context.Context) {
 	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.now()
-	valid := h.expire(now)
+	defer h.unlockAndReport()
+	now := h.s.clock.now()
+	valid := h.checkExpiry(now)
 	if h.state == held {
 		h.end(unlocked, now.at)
 		h.handOff(now.at, valid, 0)
@@ -117,7 +117,7 @@ func (h *Hold) giveBack(ctx context.Context) {
 	if h.state == unlocked && h.settled() {
 		return
 	}
-	defer h.s.open(h)
+	defer h.s.openGate(h)
 	if h.state == unlocked && ctx.Err() == nil {
 		bound, cancel := context.WithTimeout(ctx, valid-now.at)
 		defer cancel()

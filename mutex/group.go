@@ -42,7 +42,7 @@ func (g *Group) Do(ctx context.Context, f func(ctx context.Context, hs *Holds) e
 	if err != nil {
 		return err
 	}
-	return within(ctx, hs, func(ctx context.Context) error { return f(ctx, hs) })
+	return runAndUnlock(ctx, hs, func(ctx context.Context) error { return f(ctx, hs) })
 }
 
 func (g *Group) hold(ctx context.Context, try bool) (*Holds, error) {
@@ -53,8 +53,8 @@ func (g *Group) hold(ctx context.Context, try bool) (*Holds, error) {
 		if err := backend.ValidateKey(key); err != nil {
 			return nil, err
 		}
-		if g.s.holder(key).belongs(ctx) {
-			return nil, named("lock", key, errNested)
+		if g.s.holder(key).ownsContext(ctx) {
+			return nil, withKey("lock", key, errNested)
 		}
 	}
 	return g.s.gather(ctx, func(ctx context.Context, hs *Holds) error {

@@ -46,28 +46,28 @@ func (c *cohort) nextToken() backend.Token {
 // time. If it does neither, h.leaseState stays owed, and Unlock releases it. h.mu is held.
 func (h *Hold) handOff(now, valid, linger time.Duration) {
 	s := h.s
-	if s.o.HandOver < 0 || s.o.MinHold > 0 || h.calling || h.described { // the next holder is another
+	if s.opts.HandOver < 0 || s.opts.MinHold > 0 || h.calling || h.described { // the next holder is another
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := h.gate
-	first, left, turn := g.first(), valid-now, s.o.HandOver-(now-h.cohort.since)
+	first, left, turn := g.first(), valid-now, s.opts.HandOver-(now-h.cohort.since)
 	switch {
-	case s.closed.Load() || first == nil && linger == 0 || !s.lasts(h.term, left):
+	case s.closed.Load() || first == nil && linger == 0 || !s.worthHolding(h.term, left):
 	case turn <= 0:
 		g.yield = true
 	case first == nil:
 		h.leaseState = kept
 		g.keep(h)
-		h.schedule(min(linger, turn, left-s.least(h.term)))
+		h.schedule(min(linger, turn, left-s.minValidity(h.term)))
 	case now-first.since < bargingWindow:
 		h.leaseState = kept
 		g.keep(h)
 		first.wake()
 	default:
 		h.leaseState = done
-		g.next(h)
+		g.admitNext(h)
 		s.forgetLocked(h)
 	}
 }
@@ -79,14 +79,14 @@ func (h *Hold) endLinger() {
 	s.mu.Lock()
 	mine := h.gate != nil && h.gate.reusable == h
 	if mine {
-		s.unkeep(h.gate)
+		s.takeKept(h.gate)
 		s.work++ // before Close looks
 	}
 	s.mu.Unlock()
 	if mine {
 		h.leaseState = inBackground
-		s.releaseLater(h.base(), h.term.lease, nil)
-		s.end()
+		s.releaseLater(h.baseContext(), h.term.lease, nil)
+		s.finishWork()
 	}
 }
 
@@ -95,30 +95,30 @@ func (h *Hold) endLinger() {
 func (c *lockCall) takeOver() (*Hold, error) {
 	t, all := c.from.term, c.from.cohort // they don't change after the end of a hold
 	c.from = nil
-	c.spend(t)
-	good := all.next <= t.lease.Token || c.raise(&t, &all)
-	now := c.s.meter.now()
-	if !good || t.until(now)-now.at <= lossMargin {
-		return nil, c.over()
+	c.noteGrant(t)
+	good := all.next <= t.lease.Token || c.reserveTokens(&t, &all)
+	now := c.s.clock.now()
+	if !good || t.validUntil(now)-now.at <= lossMargin {
+		return nil, c.cancelled()
 	}
-	return c.hold(now, now.at+c.s.o.MaxHold, t, all)
+	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)
 }
 
-// raise gets the lease more tokens, four times as many each time, up to 4096.
+// reserveTokens gets the lease more tokens, four times as many each time, up to 4096.
 //
 // If the key was lost, the same call is granted it anew, and tokens below may be
 // another's: within the old validity too, where somebody deleted the key by hand.
 // So got.First is the lowest token that is safe to use.
-func (c *lockCall) raise(t *term, all *cohort) bool {
+func (c *lockCall) reserveTokens(t *term, all *cohort) bool {
 	ctx := c.untilClosed()
 	defer ctx.Cancel(nil)
-	c.called = time.Since(c.s.meter.base)
-	if t := c.bound(ctx); t != nil {
+	c.calledAt = time.Since(c.s.clock.base)
+	if t := c.startPatienceTimer(ctx); t != nil {
 		defer t.Stop()
 	}
 	want := t.lease
 	want.Token += 16 << min(2*all.raises, 8)
-	got, err := c.s.b.Acquire(ctx, want)
+	got, err := c.s.backend.Acquire(ctx, want)
 	if err != nil || got.Token < want.Token {
 		return false
 	}

@@ -12,12 +12,12 @@ import (
 // Hold is one critical section: a lock that was got and is to be unlocked. Its
 // methods may be called at the same time, and still after its end.
 type Hold struct {
-	s     *Session
-	token backend.Token
-	link  context.Context // for the observer; nil without one
-	since time.Duration   // when the caller was told: this and all below by the session's clock
-	limit time.Duration   // where MaxHold ends
-	gate  *gate           // under Session.mu; nil when no Unlock of a Leased leads here any more
+	s          *Session
+	token      backend.Token
+	link       context.Context // for the observer; nil without one
+	since      time.Duration   // when the caller was told: this and all below by the session's clock
+	maxHoldEnd time.Duration   // where MaxHold ends
+	gate       *gate           // under Session.mu; nil when no Unlock of a Leased leads here any more
 
 	mu         sync.Mutex
 	state      state
@@ -28,7 +28,7 @@ type Hold struct {
 
 	ended    time.Duration                               // when the hold ended
 	err      *LostError                                  // why it was lost
-	told     chan struct{}                               // for Lost; made when somebody asks for it
+	lostCh   chan struct{}                               // for Lost; made when somebody asks for it
 	ctxs     map[context.Context]context.CancelCauseFunc // for Context, likewise
 	reported bool                                        // the observer knows of the end
 
@@ -41,11 +41,11 @@ type Hold struct {
 	exporting  bool          // Export is under way, and nothing else is to be renewed
 	described  bool          // the backend may know who has the lock
 
-	renewAt time.Duration      // when the next renewal is due; zero: none is planned
-	cancel  context.CancelFunc // ends the renewal under way
-	draws   int16              // random times drawn so far; it may wrap
-	misses  int16              // how many renewals failed in a row
-	miss    error              // what the last one failed with
+	renewAt       time.Duration      // when the next renewal is due; zero: none is planned
+	cancelRenewal context.CancelFunc // ends the renewal under way
+	draws         int16              // random times drawn so far; it may wrap
+	renewFailures int16              // how many renewals failed in a row
+	renewErr      error              // what the last one failed with
 }
 
 // state is what became of a hold.
@@ -88,10 +88,10 @@ func (h *Hold) Token() backend.Token {
 // hold has ended, it is when that was.
 func (h *Hold) Until() time.Time {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	clock := time.Now()
-	now := h.s.meter.moment(clock)
-	end := h.within(h.expire(now))
+	now := h.s.clock.moment(clock)
+	end := h.capToMaxHold(h.checkExpiry(now))
 	if h.state != held {
 		end = h.ended
 	}
@@ -102,13 +102,13 @@ func (h *Hold) Until() time.Time {
 // lost, it is a *LostError, which is ErrLost.
 func (h *Hold) Err() error {
 	h.mu.Lock()
-	defer h.unlockMu()
-	h.expire(h.s.meter.now())
-	return h.reason()
+	defer h.unlockAndReport()
+	h.checkExpiry(h.s.clock.now())
+	return h.lostError()
 }
 
-// reason is why it was lost, if it was.
-func (h *Hold) reason() error {
+// lostError returns why the hold was lost, or nil.
+func (h *Hold) lostError() error {
 	if h.err == nil {
 		return nil
 	}
@@ -119,15 +119,15 @@ func (h *Hold) reason() error {
 // millisecond before Until. It is not closed by Unlock.
 func (h *Hold) Lost() <-chan struct{} {
 	h.mu.Lock()
-	defer h.unlockMu()
-	h.expire(h.s.meter.now())
-	if h.told == nil {
-		h.told = make(chan struct{})
+	defer h.unlockAndReport()
+	h.checkExpiry(h.s.clock.now())
+	if h.lostCh == nil {
+		h.lostCh = make(chan struct{})
 		if h.state == lost {
-			close(h.told)
+			close(h.lostCh)
 		}
 	}
-	return h.told
+	return h.lostCh
 }
 
 // Context returns a copy of ctx that ends with the hold: if it is lost, with the
@@ -143,14 +143,14 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 	}
 }
 
-// belongs says whether ctx ends no later than h, since it ends with one of its contexts: who
-// waits with it for the end of h waits in vain.
-func (h *Hold) belongs(ctx context.Context) bool {
+// ownsContext reports whether ctx ends with h. A Lock that waits for h with such a context can
+// never succeed.
+func (h *Hold) ownsContext(ctx context.Context) bool {
 	if h == nil || ctx.Done() == nil {
 		return false
 	}
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	for own := range h.ctxs {
 		if own.Done() == ctx.Done() {
 			return true
@@ -160,26 +160,24 @@ func (h *Hold) belongs(ctx context.Context) bool {
 }
 
 // cause is why the contexts end.
-func (h *Hold) cause() error { return cmp.Or(h.reason(), context.Canceled) }
+func (h *Hold) cause() error { return cmp.Or(h.lostError(), context.Canceled) }
 
-// within is the end of the hold, if nothing more is renewed and its lease is
-// valid until then.
-func (h *Hold) within(valid time.Duration) time.Duration { return min(valid, h.limit) }
+// capToMaxHold returns when the hold ends if its lease is valid until then.
+func (h *Hold) capToMaxHold(valid time.Duration) time.Duration { return min(valid, h.maxHoldEnd) }
 
-// expire ends the hold if its time is over, and returns the end of its lease's
-// validity as of now. The timer has the same done, but a machine that slept may
-// be back before its timers.
-func (h *Hold) expire(now moment) (valid time.Duration) {
-	valid = h.term.until(now)
-	end := h.within(valid)
+// checkExpiry ends the hold if its time is over, and returns the end of its lease's validity. The
+// timer does the same, but fires late after the machine was suspended.
+func (h *Hold) checkExpiry(now moment) (valid time.Duration) {
+	valid = h.term.validUntil(now)
+	end := h.capToMaxHold(valid)
 	if h.state != held || now.at < end-lossMargin {
 		return valid
 	}
 	at := min(now.at, end) // it may be noticed late
-	if end == h.limit {
+	if end == h.maxHoldEnd {
 		h.lose(at, MaxHold, nil)
 	} else {
-		h.lose(at, Expired, h.miss)
+		h.lose(at, Expired, h.renewErr)
 	}
 	return valid
 }
@@ -199,8 +197,8 @@ func (h *Hold) lose(now time.Duration, why Reason, cause error) {
 // setLost notes a loss, and tells those who listen to Lost.
 func (h *Hold) setLost(why Reason, cause error) {
 	h.state, h.err = lost, &LostError{Key: h.Key(), Reason: why, Err: cause}
-	if h.told != nil {
-		close(h.told)
+	if h.lostCh != nil {
+		close(h.lostCh)
 	}
 }
 
@@ -209,8 +207,8 @@ func (h *Hold) end(as state, now time.Duration) {
 	h.state, h.ended, h.renewAt = as, now, 0
 	h.timer.Stop()
 	h.s.leaps.holds.Add(-1)
-	if h.cancel != nil {
-		h.cancel()
+	if h.cancelRenewal != nil {
+		h.cancelRenewal()
 	}
 	for _, end := range h.ctxs {
 		end(h.cause())
@@ -218,9 +216,9 @@ func (h *Hold) end(as state, now time.Duration) {
 	h.ctxs = nil
 }
 
-// unlockMu unlocks mu. If it is clear how the hold ended, it then tells the observer, which may
+// unlockAndReport unlocks mu. If it is clear how the hold ended, it then tells the observer, which may
 // take its time.
-func (h *Hold) unlockMu() {
+func (h *Hold) unlockAndReport() {
 	clear := h.state == lost || h.state == unlocked && h.leaseState != releasing
 	report := clear && !h.reported
 	h.reported = h.reported || report
@@ -232,7 +230,7 @@ func (h *Hold) unlockMu() {
 
 // report tells the observer of the end.
 func (h *Hold) report() {
-	if h.s.obs == nil {
+	if h.s.observer == nil {
 		return
 	}
 	e := h.event(OpEnded)
@@ -241,15 +239,15 @@ func (h *Hold) report() {
 	if h.err != nil {
 		e.Why, err = h.err.Reason, h.err
 	}
-	h.s.happened(h.base(), e, err)
+	h.s.happened(h.baseContext(), e, err)
 }
 
 func (h *Hold) event(op Op) Event {
 	return Event{Op: op, Key: h.Key(), Token: h.token, Link: h.link}
 }
 
-// base is the context of what the hold does by itself.
-func (h *Hold) base() context.Context {
+// baseContext is the parent of the contexts of background calls.
+func (h *Hold) baseContext() context.Context {
 	if h.link == nil {
 		return context.Background()
 	}

@@ -95,9 +95,9 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 	return oneLine(failed)
 }
 
-func (hs *Holds) letGo(ctx context.Context) {
+func (hs *Holds) retryInBackground(ctx context.Context) {
 	for _, h := range hs.parts {
-		h.letGo(ctx)
+		h.retryInBackground(ctx)
 	}
 }
 
@@ -113,10 +113,10 @@ func (hs *Holds) noticeLoss(why error) {
 func (hs *Holds) loseAll() {
 	for _, h := range hs.parts {
 		h.mu.Lock()
-		now := h.s.meter.now()
-		h.expire(now)
+		now := h.s.clock.now()
+		h.checkExpiry(now)
 		h.lose(now.at, Together, context.Cause(hs.lost))
-		h.unlockMu()
+		h.unlockAndReport()
 	}
 }
 

@@ -18,40 +18,40 @@ import (
 // another's. After other errors Import can be called again, which may find that an earlier
 // call has used the credential up.
 func (s *Session) Import(ctx context.Context, c Credential) (h *Hold, err error) {
-	from, err := c.lease(s.o.TTL)
+	from, err := c.lease(s.opts.TTL)
 	if err != nil {
 		return nil, err
 	}
-	if !s.begin() {
-		return nil, named("import", from.Key, ErrClosed)
+	if !s.startWork() {
+		return nil, withKey("import", from.Key, ErrClosed)
 	}
-	defer s.end()
+	defer s.finishWork()
 	ctx, end := s.observe(ctx, Event{Op: OpLock, Key: from.Key, Try: true})
 	defer func() { end(err) }()
 	err = errUnknown // if the backend panics
 	call := lockCall{request: request{key: from.Key, try: true}, s: s, ctx: ctx}
-	call.want = backend.Lease{Key: from.Key, Owner: newOwner(), TTL: s.o.TTL}
+	call.want = backend.Lease{Key: from.Key, Owner: newOwner(), TTL: s.opts.TTL}
 	call.gate = s.ownGate(call.want.Owner)
 	defer func() {
 		if h == nil {
-			call.leave()
+			call.leaveGate()
 		}
 	}()
 	h, err = call.takeFrom(from)
 	if err == nil {
 		return h, nil
 	}
-	if call.owed {
+	if call.needsRelease {
 		s.releaseLater(ctx, call.want, nil)
 	}
-	return nil, call.failure(err)
+	return nil, call.callerError(err)
 }
 
 // ownGate is a gate for one hold that did not pass that of its key. No key has a NUL byte.
 func (s *Session) ownGate(owner string) *gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g := &gate{key: "\x00" + owner, users: 1, shut: true}
+	g := &gate{key: "\x00" + owner, refs: 1, shut: true}
 	s.gates[g.key] = g
 	return g
 }
@@ -63,19 +63,19 @@ func (c *lockCall) takeFrom(from backend.Lease) (*Hold, error) {
 	defer ctx.Cancel(nil)
 	c.startTerm()
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
-		if err := c.over(); err != nil {
+		if err := c.cancelled(); err != nil {
 			return nil, err
 		}
-		got, err := backend.Transfer(ctx, c.s.b, from, c.want)
+		got, err := backend.Transfer(ctx, c.s.backend, from, c.want)
 		if err == nil {
-			return c.begin(ctx, c.granted(got))
+			return c.acceptGrant(ctx, c.termOf(got))
 		}
 		if backend.IsDefinite(err) || errors.Is(err, errors.ErrUnsupported) {
 			return nil, err
 		}
-		c.owed = c.owed || !backend.Unsent(err)
-		t, now := term{c.want, c.start}, c.s.meter.now()
-		if !errors.Is(err, backend.ErrUnavailable) || !c.s.lasts(t, t.until(now)-now.at) || !sleep.For(ctx, pause) {
+		c.needsRelease = c.needsRelease || !backend.Unsent(err)
+		t, now := term{c.want, c.start}, c.s.clock.now()
+		if !errors.Is(err, backend.ErrUnavailable) || !c.s.worthHolding(t, t.validUntil(now)-now.at) || !sleep.For(ctx, pause) {
 			return nil, err
 		}
 	}

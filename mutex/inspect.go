@@ -20,10 +20,10 @@ import (
 // backend can't tell (backend.Inspector).
 func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if s.closed.Load() {
-		return backend.Inspection{}, named("inspect", key, ErrClosed)
+		return backend.Inspection{}, withKey("inspect", key, ErrClosed)
 	}
-	seen, err := backend.Inspect(ctx, s.b, key)
-	return seen, named("inspect", key, err)
+	seen, err := backend.Inspect(ctx, s.backend, key)
+	return seen, withKey("inspect", key, err)
 }
 
 const (
@@ -50,11 +50,11 @@ func (h *Hold) descriptionDue(now time.Duration) bool {
 // describe tells the backend who has the lock, for Inspect. Nobody waits for it, and if it
 // fails, nothing but the description is lost.
 func (h *Hold) describe() {
-	if !h.s.begin() {
+	if !h.s.startWork() {
 		return
 	}
-	defer h.s.end()
-	ctx, cancel := context.WithTimeout(h.base(), describeTimeout)
+	defer h.s.finishWork()
+	ctx, cancel := context.WithTimeout(h.baseContext(), describeTimeout)
 	defer cancel()
 	ctx, release := h.Context(ctx) // an Unlock does not wait for this call, but ends it
 	defer release()
@@ -62,29 +62,29 @@ func (h *Hold) describe() {
 	if !ok {
 		return
 	}
-	if err := backend.Describe(ctx, h.s.b, lease, by); errors.Is(err, errors.ErrUnsupported) {
+	if err := backend.Describe(ctx, h.s.backend, lease, by); errors.Is(err, errors.ErrUnsupported) {
 		h.s.anonymous.Store(true)
 		return
 	}
 	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.now()
-	if valid := h.expire(now); h.state == held {
+	defer h.unlockAndReport()
+	now := h.s.clock.now()
+	if valid := h.checkExpiry(now); h.state == held {
 		h.describeAt = now.at + describeEvery
-		h.schedule(h.next(valid) - now.at)
+		h.schedule(h.nextTick(valid) - now.at)
 	}
 }
 
 // description is what to tell, if the hold lasts.
 func (h *Hold) description() (lease backend.Lease, by backend.Holder, ok bool) {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	if h.state != held {
 		return lease, by, false
 	}
 	h.described = true
 	lease, by = h.term.lease, process()
 	lease.Token = h.token
-	by.Label, by.Since = h.s.o.Label, time.Now().Add(h.since-h.s.meter.now().at)
+	by.Label, by.Since = h.s.opts.Label, time.Now().Add(h.since-h.s.clock.now().at)
 	return lease, by, true
 }

@@ -23,7 +23,7 @@ type leapWatch struct {
 func (s *Session) watchLeaps() {
 	if !s.leaps.running && s.leaps.holds.Load() > 0 {
 		s.leaps.running = true
-		time.AfterFunc(max(leapCheck, s.o.TTL/40), s.checkLeap)
+		time.AfterFunc(max(leapCheck, s.opts.TTL/40), s.checkLeap)
 	}
 }
 
@@ -31,7 +31,7 @@ func (s *Session) watchLeaps() {
 func (s *Session) checkLeap() {
 	var holds []*Hold
 	s.mu.Lock()
-	ahead := s.meter.wallAhead(time.Now())
+	ahead := s.clock.wallAhead(time.Now())
 	if ahead-s.leaps.ahead >= leastLeap {
 		for _, g := range s.gates {
 			if g.holder != nil {
@@ -51,9 +51,9 @@ func (s *Session) checkLeap() {
 // it has expired, as it may have while the machine was suspended.
 func (h *Hold) renewNow() {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	if h.state == held {
-		h.renewAt = min(h.renewAt, h.s.meter.now().at)
+		h.renewAt = min(h.renewAt, h.s.clock.now().at)
 		h.schedule(0)
 	}
 }

@@ -3,22 +3,23 @@ package mutex
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // request is what a caller of Lock, TryLock, Hold or TryHold wants.
 type request struct {
-	key         string
-	try         bool        // make one attempt, and don't wait for a holder
-	patient     bool        // wait for a server that is unavailable, though it is a try
-	byLock      bool        // make a hold that Leased.Unlock ends
-	unavailable func(error) // is told once that the backend is unavailable; may be nil
+	key           string
+	try           bool        // make one attempt, and don't wait for a holder
+	waitForServer bool        // wait for a server that is unavailable, though it is a try
+	byLock        bool        // make a hold that Leased.Unlock ends
+	onUnavailable func(error) // is told once that the backend is unavailable; may be nil
 }
 
 // lock gets the lock of a key, or says why not. It is all of Lock, TryLock, Hold and TryHold.
@@ -26,61 +27,70 @@ func (s *Session) lock(ctx context.Context, r request) (h *Hold, err error) {
 	if err := backend.ValidateKey(r.key); err != nil {
 		return nil, err
 	}
-	if !s.begin() {
-		return nil, named("lock", r.key, ErrClosed)
+	if !s.startWork() {
+		return nil, withKey("lock", r.key, ErrClosed)
 	}
-	defer s.end()
+	defer s.finishWork()
 	ctx, end := s.observe(ctx, Event{Op: OpLock, Key: r.key, Try: r.try})
 	defer func() { end(err) }()
 	err = errUnknown // if the backend panics
 	c := lockCall{request: r, s: s, ctx: ctx}
 	if h, err = c.run(); err != nil {
-		return nil, c.failure(err)
+		return nil, c.callerError(err)
 	}
 	return h, nil
 }
 
-// lockCall is one call of Lock. Its methods stand in the order in which they are called:
-// it passes the gate, where the goroutines of a session wait for each other; takes over the
-// lease that the last holder left there, or makes attempts at the backend (attempt.go), through
-// an outage too (patience.go); and begins a hold.
+// lockCall is one call of Lock. Its steps stand below in the order in which they run:
+//
+//	run
+//	  enterGate        waits for other goroutines of the session (gate.go)
+//	  takeOver         reuses the lease that the last one left, if any (handoff.go); or else
+//	  attempts         repeats until there is a hold:
+//	    acquire        calls Backend.Acquire; attempt.go says with which owner
+//	    wait           after ErrHeld, calls the backend's Wait
+//	    waitOutOutage  after other errors, pauses or gives up (patience.go)
+//	  acceptGrant
+//	    newHold        checks that the grant is still valid (term.go), and plans its renewal (renew.go)
+//
+// If no hold comes of it, whatever the backend may have granted is released (background.go).
 type lockCall struct {
 	request
 	s   *Session
 	ctx context.Context // the caller's
 
 	gate    *gate
-	passage // what was found there
+	passage // what the last holder left there
 
-	want    backend.Lease // what this attempt asks for
-	start   moment        // want.Start by the session's clock
-	attempt attemptState
-	owed    bool          // want must be released if no hold comes of it
-	called  time.Duration // when the last call of the backend began, by the session's clock
-	expires time.Duration // when the term of want has ended on the server, released or not
+	want         backend.Lease // what this attempt asks for
+	start        moment        // want.Start by the session's clock
+	attempt      attemptState
+	needsRelease bool          // want must be released if no hold comes of it
+	calledAt     time.Duration // when the last call of the backend began, by the session's clock
+	expires      time.Duration // when the term of want has ended on the server, released or not
 
-	waited     bool  // the backend may have put this caller in a line, and Release removes it
+	inLine     bool  // the backend may have put this caller in a line, and Release removes it
 	contended  bool  // another was seen to hold the lock
 	shortWaits int   // how often in a row the backend's Wait returned nearly at once
 	splits     int   // how many split votes there were
 	lateGrants int   // how many grants came after their term
 	failures   int   // how often the backend was unavailable
 	gaveUp     error // the last error, if Options.Patience is over
-	pace       backoff.BackOff
+	backOff    backoff.BackOff
 }
 
-// run gets past the gate and gets a lease. When it fails, others can pass the gate.
+// run passes the gate and gets a lease. If it fails, the next goroutine can pass.
 func (c *lockCall) run() (h *Hold, err error) {
 	if err := c.ctx.Err(); err != nil {
 		return nil, err // nothing is sent
 	}
-	if err := c.enter(); err != nil {
+	if err := c.enterGate(); err != nil {
 		c.contended = true
 		return nil, err
 	}
 	defer func() {
 		if h == nil { // the backend may have panicked
-			c.leave()
+			c.leaveGate()
 		}
 	}()
 	if c.from != nil {
@@ -89,7 +99,7 @@ func (c *lockCall) run() (h *Hold, err error) {
 	if h == nil && err == nil {
 		h, err = c.attempts()
 	}
-	if err != nil && c.owed {
+	if err != nil && c.needsRelease {
 		c.s.releaseLater(c.ctx, c.want, nil)
 	}
 	return h, err
@@ -115,7 +125,7 @@ func (c *lockCall) attempts() (*Hold, error) {
 			}
 		}
 		if err != nil && !errors.Is(err, ErrHeld) {
-			err = c.rideOut(ctx, err)
+			err = c.waitOutOutage(ctx, err)
 		}
 		if h != nil || err != nil {
 			return h, err
@@ -123,29 +133,35 @@ func (c *lockCall) attempts() (*Hold, error) {
 	}
 }
 
-const (
-	maxSplits    = 4                     // split votes after which TryLock asks again; TryDo does after twice as many
-	maxRoundTrip = 50 * time.Millisecond // an attempt that took longer waited for a silent node
-)
-
-// retrySplitVote says whether a TryLock makes another attempt, with a new owner: when clients that
-// try at the same moment share out the nodes of a quorum, nobody has the lock. So that one of
-// them gets it, each pauses first, for a random time that grows.
-func (c *lockCall) retrySplitVote(ctx context.Context, err error) bool {
-	most := maxSplits
-	if c.patient {
-		most *= 2
+// acquire makes one attempt.
+func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
+	if err := c.cancelled(); err != nil {
+		return nil, err // nothing more is sent
 	}
-	if c.splits == most || !errors.Is(err, backend.ErrSplit) {
-		return false
+	c.calledAt = time.Since(c.s.clock.base)
+	if t := c.startPatienceTimer(ctx); t != nil {
+		defer t.Stop()
 	}
-	c.splits++
-	took := min(time.Since(c.want.Start), maxRoundTrip)
-	if !sleep.For(ctx, jitter.Of(c.want.Owner, c.splits, took<<min(c.splits, maxSplits))) {
-		return false
+	if err := c.prepare(ctx); err != nil {
+		return nil, err
 	}
-	c.want.Owner = newOwner()
-	return true
+	got, err := c.s.backend.Acquire(ctx, c.want)
+	if err != nil {
+		c.noteFailure(err)
+		return nil, withKey("acquire", c.key, err)
+	}
+	c.endOutage()
+	c.needsRelease = true
+	// Validity counts from before the request, whatever the backend says.
+	if got.Start.After(c.want.Start) {
+		got.Start = c.want.Start
+	}
+	again := c.attempt == repeated
+	h, err := c.acceptGrant(ctx, c.termOf(got))
+	if errors.Is(err, errLate) && (again || c.retryLateGrant()) { // the term of a repeated call began long before
+		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}
+	}
+	return h, err
 }
 
 // wait returns when the next attempt has a chance, for which it sets a new owner. If the
@@ -158,16 +174,16 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 	}
 	c.want.Owner = newOwner()
 	if c.s.waiter == nil {
-		c.owed = false
+		c.needsRelease = false
 		return nil, c.pause(ctx)
 	}
 	c.startTerm()
-	inLine := c.waited
-	c.owed, c.waited = true, true
+	wasInLine := c.inLine
+	c.needsRelease, c.inLine = true, true
 	got, err := c.s.waiter.Wait(ctx, c.want)
 	if err != nil {
 		if backend.Unsent(err) {
-			c.owed, c.waited = inLine, inLine
+			c.needsRelease, c.inLine = wasInLine, wasInLine
 		}
 		if ctx.Err() == nil && !isInvalid(err) {
 			err = c.pause(ctx)
@@ -177,72 +193,51 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 	if c.shortWaits++; time.Since(c.want.Start) > 10*time.Millisecond {
 		c.shortWaits = 0
 	}
-	if got.TTL <= 0 {
+	if got.TTL <= 0 { // a hint, and no grant
 		c.want.Ticket = got.Ticket
 		return nil, nil
 	}
-	t := c.granted(got)
-	if !c.s.enough(t) {
+	t := c.termOf(got)
+	if !c.s.canHoldAtOnce(t) {
 		return nil, nil
 	}
-	return c.begin(ctx, t)
+	return c.acceptGrant(ctx, t)
 }
 
-// pause sleeps as Options.Wait says.
-func (c *lockCall) pause(ctx context.Context) error {
-	if c.pace == nil {
-		c.pace = c.s.o.Wait()
-	}
-	d := c.pace.NextBackOff()
-	if d == backoff.Stop {
-		return &backend.Error{Op: "acquire", Key: c.key, Err: ErrHeld}
-	}
-	if !sleep.For(ctx, max(d, time.Millisecond)) {
-		return ctx.Err()
-	}
-	return nil
-}
-
-// begin makes a hold of a grant of the backend, if it can be relied on.
-func (c *lockCall) begin(ctx context.Context, t term) (*Hold, error) {
-	c.spend(t)
-	limit := t.start.at + c.s.o.MaxHold
-	if c.s.o.MinHold > 0 {
+// acceptGrant makes a hold of a grant of the backend, if it can be relied on.
+func (c *lockCall) acceptGrant(ctx context.Context, t term) (*Hold, error) {
+	c.noteGrant(t)
+	limit := t.start.at + c.s.opts.MaxHold
+	if c.s.opts.MinHold > 0 {
 		var err error
 		if t, err = c.renewForMinHold(ctx, t); err != nil {
 			return nil, err
 		}
 	}
-	now := c.s.meter.now()
-	return c.hold(now, limit, t, cohort{since: now.at, next: t.lease.Token})
+	now := c.s.clock.now()
+	return c.newHold(now, limit, t, cohort{since: now.at, next: t.lease.Token})
 }
 
-// spend notes that want is granted, and has to be given back if no hold comes of it.
-func (c *lockCall) spend(t term) {
-	c.want, c.start, c.attempt, c.owed = t.lease, t.start, spent, true
-	c.expires = c.s.meter.now().at + t.lease.TTL
-}
-
-// hold makes a hold with the next token of its lease. That it can be relied on is checked as
-// of now, which is fresh.
-func (c *lockCall) hold(now moment, limit time.Duration, t term, all cohort) (*Hold, error) {
+// newHold makes a hold with the next token of its lease, unless the lease is not valid any more.
+// now must be a fresh reading of the clock.
+func (c *lockCall) newHold(now moment, limit time.Duration, t term, all cohort) (*Hold, error) {
 	c.want = t.lease // what has to be released if this fails
-	valid := t.until(now)
+	valid := t.validUntil(now)
 	if min(valid, limit)-now.at <= lossMargin {
 		return nil, &backend.Error{Op: "acquire", Key: c.key, Err: errLate}
 	}
-	h := &Hold{s: c.s, gate: c.gate, token: all.nextToken(), term: t, cohort: all, since: now.at, limit: limit}
-	if c.s.obs != nil {
+	h := &Hold{s: c.s, gate: c.gate, token: all.nextToken(), term: t, cohort: all, since: now.at, maxHoldEnd: limit}
+	if c.s.observer != nil {
 		h.link = context.WithoutCancel(c.ctx)
 		c.s.happened(c.ctx, h.event(OpAcquired), nil)
 	}
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	h.planRenewal()
 	if !c.s.anonymous.Load() {
 		h.describeAt = now.at + describeAfter
 	}
-	h.schedule(h.next(valid) - now.at)
+	h.schedule(h.nextTick(valid) - now.at)
 	c.s.leaps.holds.Add(1)
 	if !c.s.register(h, c.byLock) {
 		h.lose(now.at, Closed, nil)

@@ -68,7 +68,7 @@ func (l *locker) Lock() {
 // lock is Lock of the Mutex. A *Leased tells at once that its backend is unavailable.
 func (l *locker) lock(unavailable func(error)) error {
 	if m, ok := l.m.(*Leased); ok {
-		_, err := m.s.lock(l.ctx, request{key: m.key, byLock: true, unavailable: unavailable})
+		_, err := m.s.lock(l.ctx, request{key: m.key, byLock: true, onUnavailable: unavailable})
 		return err
 	}
 	return l.m.Lock(l.ctx)
@@ -85,7 +85,7 @@ func (l *locker) TryLock() bool {
 func (l *locker) Unlock() {
 	if m, ok := l.m.(*Leased); ok {
 		if h := m.Current(); h != nil {
-			defer h.letGo(l.ctx)
+			defer h.retryInBackground(l.ctx)
 		}
 	}
 	err := l.m.Unlock(l.ctx)
@@ -100,7 +100,7 @@ func (l *locker) Unlock() {
 
 func (l *locker) report(err error) {
 	if m, ok := l.m.(*Leased); ok {
-		m.s.o.Report(m.key, err)
+		m.s.opts.Report(m.key, err)
 	} else {
 		slog.Error(trouble, "error", err)
 	}

@@ -11,7 +11,7 @@ import (
 
 // leastForMinHold is how much of a term has to be left, if there is a MinHold: all of that, or
 // most of a new term, since no answer comes in no time.
-func (s *Session) leastForMinHold() time.Duration { return min(s.o.MinHold, s.o.TTL/8*7) }
+func (s *Session) leastForMinHold() time.Duration { return min(s.opts.MinHold, s.opts.TTL/8*7) }
 
 // renewForMinHold renews a grant that could be over before Options.MinHold is: one whose
 // term is shorter than what was asked for, or that took long to come. A renewal
@@ -19,40 +19,40 @@ func (s *Session) leastForMinHold() time.Duration { return min(s.o.MinHold, s.o.
 func (c *lockCall) renewForMinHold(ctx context.Context, t term) (term, error) {
 	least := c.s.leastForMinHold()
 	for range 3 {
-		if now := c.s.meter.now(); t.ends(now)-now.at >= least {
+		if now := c.s.clock.now(); t.ends(now)-now.at >= least {
 			break
 		}
 		c.startTerm()
-		t.lease.Start, t.lease.TTL, t.start = c.want.Start, c.s.o.TTL, c.start
-		switch err := c.s.b.Renew(ctx, t.lease); {
+		t.lease.Start, t.lease.TTL, t.start = c.want.Start, c.s.opts.TTL, c.start
+		switch err := c.s.backend.Renew(ctx, t.lease); {
 		case errors.Is(err, ErrLost): // nobody had been told of the grant
 			return t, &backend.Error{Op: "acquire", Key: c.key, Err: errLate}
 		case err != nil:
-			return t, named("renew", c.key, err)
+			return t, withKey("renew", c.key, err)
 		}
 	}
 	return t, nil
 }
 
-// minimum is until when Options.MinHold keeps the key.
-func (h *Hold) minimum() time.Duration { return h.since + h.s.o.MinHold }
+// minHoldEnd is until when Options.MinHold keeps the key.
+func (h *Hold) minHoldEnd() time.Duration { return h.since + h.s.opts.MinHold }
 
 // keepLocked leaves the key locked until MinHold has passed, though its holder has unlocked it. If
 // the term ends before, it is renewed at once for as long as the backend allows, so that as much
 // as can be of MinHold is left if the process ends now. h.mu is held.
 func (h *Hold) keepLocked(ctx, bound context.Context) error {
 	if h.leaseState == releasing { // another Unlock is doing this
-		if err := h.turn(bound); err == nil {
-			h.endTurn()
+		if err := h.beginCall(bound); err == nil {
+			h.endCall()
 		}
-		return h.reason()
+		return h.lostError()
 	}
-	h.leaseState, h.limit = releasing, math.MaxInt64 // MaxHold is for holders
+	h.leaseState, h.maxHoldEnd = releasing, math.MaxInt64 // MaxHold is for holders
 	err := h.prolong(ctx, bound)
 	if errors.Is(err, ErrLost) {
 		h.leaseState = done
 		h.setLost(Taken, err)
-		return h.reason()
+		return h.lostError()
 	}
 	if h.leaseState == releasing { // and not closed meanwhile
 		h.leaseState = kept
@@ -64,19 +64,19 @@ func (h *Hold) keepLocked(ctx, bound context.Context) error {
 // prolong renews the lease if its term ends before MinHold: for the rest of that, or as much of it
 // as the backend allows.
 func (h *Hold) prolong(ctx, bound context.Context) error {
-	if err := h.turn(bound); err != nil {
+	if err := h.beginCall(bound); err != nil {
 		return err
 	}
-	defer h.endTurn()
+	defer h.endCall()
 	clock := time.Now()
-	now := h.s.meter.moment(clock)
-	if h.term.ends(now) >= h.minimum() {
+	now := h.s.clock.moment(clock)
+	if h.term.ends(now) >= h.minHoldEnd() {
 		return nil
 	}
-	rest := (h.minimum() - now.at + time.Millisecond - 1).Truncate(time.Millisecond)
+	rest := (h.minHoldEnd() - now.at + time.Millisecond - 1).Truncate(time.Millisecond)
 	t := h.term
-	t.lease.Start, t.lease.TTL, t.start = clock, min(max(rest, backend.MinTTL), backend.MaxTTLOf(h.s.b)), now
-	err := h.call(ctx, bound, OpRenew, h.s.b.Renew, t.lease)
+	t.lease.Start, t.lease.TTL, t.start = clock, min(max(rest, backend.MinTTL), backend.MaxTTLOf(h.s.backend)), now
+	err := h.call(ctx, bound, OpRenew, h.s.backend.Renew, t.lease)
 	if err == nil {
 		h.term = t
 	}
@@ -86,11 +86,11 @@ func (h *Hold) prolong(ctx, bound context.Context) error {
 // planKept sets when the lease of a hold that has ended is renewed next, after the last time was
 // answered with err, or when it is released.
 func (h *Hold) planKept(err error) {
-	now := h.s.meter.now()
-	valid := h.term.until(now)
+	now := h.s.clock.now()
+	valid := h.term.validUntil(now)
 	switch {
-	case h.term.ends(now) >= h.minimum():
-		h.renewAt = h.minimum()
+	case h.term.ends(now) >= h.minHoldEnd():
+		h.renewAt = h.minHoldEnd()
 	case err != nil:
 		h.planRetry(now.at, valid)
 	default:
@@ -104,9 +104,9 @@ func (h *Hold) planKept(err error) {
 // was kept for long enough, and forgets the one whose term is over, since no renewal succeeded.
 func (h *Hold) keptDue(now, valid time.Duration) bool {
 	switch {
-	case h.leaseState != kept || h.s.o.MinHold == 0:
-	case now >= h.minimum():
-		h.releaseInBackground(h.base())
+	case h.leaseState != kept || h.s.opts.MinHold == 0:
+	case now >= h.minHoldEnd():
+		h.releaseInBackground(h.baseContext())
 		h.s.forgetKept(h)
 	case now >= valid:
 		h.leaseState = done
@@ -121,11 +121,11 @@ func (h *Hold) keptDue(now, valid time.Duration) bool {
 
 // renewKept renews the lease that MinHold keeps. Nobody waits for it.
 func (h *Hold) renewKept(valid time.Duration) {
-	ctx, cancel := context.WithTimeout(h.base(), max(valid-h.s.meter.now().at, time.Millisecond)/2)
+	ctx, cancel := context.WithTimeout(h.baseContext(), max(valid-h.s.clock.now().at, time.Millisecond)/2)
 	defer cancel()
-	h.cancel = cancel
+	h.cancelRenewal = cancel
 	err := h.prolong(context.Background(), ctx)
-	h.cancel = nil
+	h.cancelRenewal = nil
 	switch {
 	case h.leaseState != kept: // closed meanwhile
 	case errors.Is(err, ErrLost):
@@ -139,8 +139,8 @@ func (h *Hold) renewKept(valid time.Duration) {
 // closeKept leaves the key locked, though the session is closed: for the rest of MinHold, or as
 // much of it as the backend allows.
 func (h *Hold) closeKept(ctx, bound context.Context) error {
-	if h.cancel != nil {
-		h.cancel()
+	if h.cancelRenewal != nil {
+		h.cancelRenewal()
 	}
 	err := h.prolong(ctx, bound)
 	h.leaseState = done

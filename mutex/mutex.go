@@ -96,13 +96,13 @@ func (l *Leased) TryLock(ctx context.Context) error {
 // or when it is repeated after another goroutine has locked the key, it ends that
 // goroutine's hold. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
-	h := l.s.claim(l.key)
+	h := l.s.takeLocked(l.key)
 	if h == nil {
-		return named("unlock", l.key, ErrNotLocked)
+		return withKey("unlock", l.key, ErrNotLocked)
 	}
 	err := h.Unlock(ctx)
 	if err != nil {
-		l.s.unclaim(h)
+		l.s.restoreLocked(h)
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 // can promise that the job is done: its host may crash. Nor that it is done once: a host that
 // stalls for longer than its lease goes on when another has begun, unless it watches its context.
 func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) error {
-	h, err := l.s.lock(ctx, request{key: l.key, try: true, patient: true})
+	h, err := l.s.lock(ctx, request{key: l.key, try: true, waitForServer: true})
 	if err != nil {
 		return err
 	}
@@ -154,23 +154,23 @@ func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) e
 }
 
 func (h *Hold) do(ctx context.Context, f func(ctx context.Context) error) error {
-	return within(ctx, h, f)
+	return runAndUnlock(ctx, h, f)
 }
 
 // section is a Hold or a Holds.
 type section interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Unlock(context.Context) error
-	letGo(context.Context)
+	retryInBackground(context.Context)
 }
 
-// within calls f within the hold, and unlocks.
-func within(ctx context.Context, h section, f func(ctx context.Context) error) (err error) {
+// runAndUnlock calls f within the hold, and unlocks.
+func runAndUnlock(ctx context.Context, h section, f func(ctx context.Context) error) (err error) {
 	hctx, cancel := h.Context(ctx)
 	defer func() {
 		cancel()
 		unlock := h.Unlock(ctx)
-		h.letGo(ctx)
+		h.retryInBackground(ctx)
 		switch {
 		case unlock == nil:
 		case err == nil:

@@ -63,10 +63,10 @@ type Event struct {
 
 // observe tells the observer, if there is one.
 func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(error)) {
-	if s.obs == nil {
+	if s.observer == nil {
 		return ctx, nothing
 	}
-	ctx, end := s.obs.Observe(ctx, e)
+	ctx, end := s.observer.Observe(ctx, e)
 	if end == nil {
 		end = nothing
 	}

@@ -18,13 +18,13 @@ const (
 	longestPause  = time.Second
 	overloadPause = 16 * time.Second // the longest one after time-outs
 
-	// lastCall is how long one call may take when all of Options.Patience is over.
-	lastCall = 5 * time.Second
+	// lastCallTimeout is how long one call may take when all of Options.Patience is over.
+	lastCallTimeout = 5 * time.Second
 
-	// resends is how often TryLock and Unlock send a call again, in case a connection turns out
+	// maxResends is how often TryLock and Unlock send a call again, in case a connection turns out
 	// to be dead. If a call took slow to fail, they do so once.
-	resends = 2
-	slow    = time.Second
+	maxResends = 2
+	slowCall   = time.Second
 )
 
 // errPatience ends a call of the backend when Options.Patience is over.
@@ -41,14 +41,14 @@ type outage struct {
 // failed notes a call that began and failed then. If no other has for longer than patience, that
 // is a new outage.
 func (o *outage) failed(began, now, patience time.Duration) {
-	if !o.goesOn(began, patience) {
+	if !o.isOngoing(began, patience) {
 		o.since.Store(int64(began))
 	}
 	o.last.Store(int64(now))
 	o.on.Store(true)
 }
 
-func (o *outage) goesOn(now, patience time.Duration) bool {
+func (o *outage) isOngoing(now, patience time.Duration) bool {
 	return o.on.Load() && now-time.Duration(o.last.Load()) <= patience
 }
 
@@ -59,72 +59,72 @@ func (o *outage) end() {
 	}
 }
 
-// begin is when the outage began that goes on now, or now.
-func (o *outage) begin(now, patience time.Duration) time.Duration {
-	if !o.goesOn(now, patience) {
+// startedAt returns when the current outage began; now, if there is none.
+func (o *outage) startedAt(now, patience time.Duration) time.Duration {
+	if !o.isOngoing(now, patience) {
 		return now
 	}
 	return min(now, time.Duration(o.since.Load()))
 }
 
-// answered notes that the backend has answered.
-func (c *lockCall) answered() {
+// endOutage notes that the backend has answered.
+func (c *lockCall) endOutage() {
 	c.s.outage.end()
 	c.gate.outage.end()
 }
 
-// left is how much longer this Lock may wait for a backend that is unavailable now: until its
+// patienceLeft is how much longer this Lock may wait for a backend that is unavailable now: until its
 // deadline, if it has one, or else as Options.Patience says.
-func (c *lockCall) left(now time.Duration) time.Duration {
+func (c *lockCall) patienceLeft(now time.Duration) time.Duration {
 	if deadline, ok := c.ctx.Deadline(); ok {
 		return time.Until(deadline)
 	}
-	patience := c.s.o.Patience
-	return min(c.s.outage.begin(now, patience), c.gate.outage.begin(now, patience)) + patience - now
+	patience := c.s.opts.Patience
+	return min(c.s.outage.startedAt(now, patience), c.gate.outage.startedAt(now, patience)) + patience - now
 }
 
-// bound ends the calls of a Lock without a deadline when its patience is over, unless the timer is
-// stopped. It may be nil.
-func (c *lockCall) bound(ctx *lazy.Context) *time.Timer {
-	if _, ok := c.ctx.Deadline(); ok || c.s.o.Patience < 0 {
+// startPatienceTimer cancels ctx when Options.Patience is over. It returns nil if the caller has a
+// deadline, or Patience is negative.
+func (c *lockCall) startPatienceTimer(ctx *lazy.Context) *time.Timer {
+	if _, ok := c.ctx.Deadline(); ok || c.s.opts.Patience < 0 {
 		return nil
 	}
-	most := max(c.left(c.called), min(lastCall, c.s.o.Patience))
+	most := max(c.patienceLeft(c.calledAt), min(lastCallTimeout, c.s.opts.Patience))
 	return time.AfterFunc(most, func() { ctx.Cancel(errPatience) })
 }
 
-// rideOut pauses if err says that the backend is unavailable, so that the caller makes another
+// waitOutOutage pauses if err says that the backend is unavailable, so that the caller makes another
 // attempt. Otherwise, and when patience is over, it returns an error. Others in the line get it too
 // if nothing but errors came for all of Options.Patience, so that they don't wait for them in turn.
-func (c *lockCall) rideOut(ctx context.Context, err error) error {
-	if c.over() != nil || c.s.o.Patience < 0 || isInvalid(err) {
+func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
+	if c.cancelled() != nil || c.s.opts.Patience < 0 || isInvalid(err) {
 		return err
 	}
 	timedOut := context.Cause(ctx) == errPatience
 	if timedOut {
-		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, ownTime(err))}
+		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, hideContextError(err))}
 	}
 	temporary := errors.Is(err, backend.ErrUnavailable)
-	now := time.Since(c.s.meter.base)
+	now := time.Since(c.s.clock.base)
 	c.failures++
-	if c.try && !c.patient {
-		return c.s.resend(ctx, err, c.failures, c.want.Owner, now-c.called)
+	if c.try && !c.waitForServer {
+		return c.s.pauseBeforeResend(ctx, err, c.failures, c.want.Owner, now-c.calledAt)
 	}
-	c.s.outage.failed(c.called, now, c.s.o.Patience)
-	c.gate.outage.failed(c.called, now, c.s.o.Patience)
-	if temporary && c.unavailable != nil {
-		c.unavailable(err)
-		c.unavailable = nil
+	c.s.outage.failed(c.calledAt, now, c.s.opts.Patience)
+	c.gate.outage.failed(c.calledAt, now, c.s.opts.Patience)
+	if temporary && c.onUnavailable != nil {
+		c.onUnavailable(err)
+		c.onUnavailable = nil
 	}
 	_, deadline := c.ctx.Deadline()
-	left := c.left(now)
+	left := c.patienceLeft(now)
 	if !temporary || timedOut || left <= 0 || left < backend.UnavailableFor(err) {
 		if !deadline && (temporary || left <= 0) {
 			c.gaveUp = err
 		}
 		return err
 	}
-	pause := max(jitter.Of(c.want.Owner, c.failures, pauseLimit(c.failures, now-c.called, left)), time.Millisecond)
+	pause := max(jitter.Of(c.want.Owner, c.failures, pauseLimit(c.failures, now-c.calledAt, left)), time.Millisecond)
 	if !deadline {
 		pause = min(pause, left) // for the last attempt
 	}
@@ -139,17 +139,17 @@ func (c *lockCall) rideOut(ctx context.Context, err error) error {
 // keep connecting anew, so its pauses grow longer. They leave time for further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
 	limit := min(shortestPause<<min(n, 10), longestPause)
-	if took >= slow && n > 1 { // the first may have met a dead connection
-		limit = max(limit, min(slow<<(2*min(n-1, 10)), overloadPause, left/2))
+	if took >= slowCall && n > 1 { // the first may have met a dead connection
+		limit = max(limit, min(slowCall<<(2*min(n-1, 10)), overloadPause, left/2))
 	}
 	return limit
 }
 
-// resend pauses for a moment if a call that failed for the nth time may be sent again though its
+// pauseBeforeResend pauses for a moment if a call that failed for the nth time may be sent again though its
 // caller does not want to wait. Otherwise it returns err.
-func (s *Session) resend(ctx context.Context, err error, n int, owner string, took time.Duration) error {
+func (s *Session) pauseBeforeResend(ctx context.Context, err error, n int, owner string, took time.Duration) error {
 	switch {
-	case s.o.Patience < 0, n > resends, n > 1 && took > slow:
+	case s.opts.Patience < 0, n > maxResends, n > 1 && took > slowCall:
 	case !errors.Is(err, backend.ErrUnavailable), backend.UnavailableFor(err) > 0:
 	case sleep.For(ctx, jitter.Of(owner, n, shortestPause)):
 		return nil

@@ -14,8 +14,8 @@ import (
 // share: those due in one step are renewed together, and a backend may send them as one.
 func (h *Hold) planRenewal() {
 	valid := validityOf(h.term.lease.TTL)
-	every := h.s.o.RenewEvery
-	if every < 0 || h.term.start.at+valid >= h.limit {
+	every := h.s.opts.RenewEvery
+	if every < 0 || h.term.start.at+valid >= h.maxHoldEnd {
 		h.renewAt = 0
 		return
 	}
@@ -29,23 +29,23 @@ func (h *Hold) planRenewal() {
 // planRetry sets the time of the next try after one failed: soon, then less often,
 // and always before half of what is left has passed.
 func (h *Hold) planRetry(now, valid time.Duration) {
-	wait := validityOf(h.s.o.TTL) / 64 << min(h.misses, 3)
-	wait = min(wait, (h.within(valid)-now)/2)
-	h.misses++
+	wait := validityOf(h.s.opts.TTL) / 64 << min(h.renewFailures, 3)
+	wait = min(wait, (h.capToMaxHold(valid)-now)/2)
+	h.renewFailures++
 	h.renewAt = now + max(wait-h.jitter(wait/2), time.Millisecond)
 }
 
-// jitter draws a time below most. An owner is random in all of its parts, so a
-// short one will do.
+// jitter returns a random time below most. The owner is random, so its first bytes are seed
+// enough.
 func (h *Hold) jitter(most time.Duration) time.Duration {
 	h.draws++
 	return jitter.Of(h.term.lease.Owner[:8], int(h.draws), most)
 }
 
-// next is when something is to be done again: a renewal, a description, or noticing the loss. The
-// lease is valid until then if nothing more is renewed.
-func (h *Hold) next(valid time.Duration) time.Duration {
-	at := h.within(valid) - lossMargin
+// nextTick returns when the timer has to fire: for a renewal, a description, or the end of
+// validity.
+func (h *Hold) nextTick(valid time.Duration) time.Duration {
+	at := h.capToMaxHold(valid) - lossMargin
 	if h.renewAt > 0 && h.renewAt < at {
 		at = h.renewAt
 	}
@@ -55,7 +55,7 @@ func (h *Hold) next(valid time.Duration) time.Duration {
 	return at
 }
 
-// schedule has tick called after a while, and not when it was to be called before.
+// schedule resets the timer that calls tick.
 //
 // What is due at once does without the timer: in a bubble of testing/synctest, Go 1.26 runs
 // such a timer within Reset, and crashed there under -race.
@@ -81,9 +81,9 @@ func (h *Hold) tick() {
 // renewalDue does all that tick does without calling the backend.
 func (h *Hold) renewalDue() bool {
 	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.now()
-	valid := h.expire(now)
+	defer h.unlockAndReport()
+	now := h.s.clock.now()
+	valid := h.checkExpiry(now)
 	if h.state != held {
 		h.cleanUp(now.at, valid)
 		return h.keptDue(now.at, valid)
@@ -95,7 +95,7 @@ func (h *Hold) renewalDue() bool {
 	if due {
 		h.renewAt = 0 // until this one is answered
 	}
-	h.schedule(h.next(valid) - now.at)
+	h.schedule(h.nextTick(valid) - now.at)
 	return due
 }
 
@@ -104,38 +104,38 @@ func (h *Hold) renewalDue() bool {
 // for another attempt.
 func (h *Hold) renew() {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	clock := time.Now()
-	now := h.s.meter.moment(clock)
-	valid := h.expire(now)
-	if h.leaseState == kept && h.s.o.MinHold > 0 {
+	now := h.s.clock.moment(clock)
+	valid := h.checkExpiry(now)
+	if h.leaseState == kept && h.s.opts.MinHold > 0 {
 		h.renewKept(valid)
 	}
 	if h.state != held || h.exporting {
 		return
 	}
 	t := h.term
-	t.lease.Start, t.lease.TTL, t.start = clock, h.s.o.TTL, now
-	ctx, cancel := context.WithTimeout(h.base(), (h.within(valid)-now.at)/2)
+	t.lease.Start, t.lease.TTL, t.start = clock, h.s.opts.TTL, now
+	ctx, cancel := context.WithTimeout(h.baseContext(), (h.capToMaxHold(valid)-now.at)/2)
 	defer cancel()
-	h.calling, h.cancel = true, cancel
-	err := h.call(context.Background(), ctx, OpRenew, h.s.b.Renew, t.lease)
-	h.cancel = nil
-	h.endTurn()
+	h.calling, h.cancelRenewal = true, cancel
+	err := h.call(context.Background(), ctx, OpRenew, h.s.backend.Renew, t.lease)
+	h.cancelRenewal = nil
+	h.endCall()
 	h.renewed(t, err)
 }
 
 // renewed takes the answer to a renewal. It changes nothing if the hold is over.
 func (h *Hold) renewed(t term, err error) {
-	now := h.s.meter.now()
-	valid := h.expire(now)
+	now := h.s.clock.now()
+	valid := h.checkExpiry(now)
 	if h.state != held {
 		return
 	}
 	switch {
 	case err == nil:
-		h.misses, h.miss = 0, nil
-		if later := t.until(now); later > valid {
+		h.renewFailures, h.renewErr = 0, nil
+		if later := t.validUntil(now); later > valid {
 			valid = later
 			h.term.lease.Start, h.term.lease.TTL, h.term.start = t.lease.Start, t.lease.TTL, t.start
 		}
@@ -144,8 +144,8 @@ func (h *Hold) renewed(t term, err error) {
 		h.lose(now.at, Taken, err)
 		return
 	default:
-		h.miss = err
+		h.renewErr = err
 		h.planRetry(now.at, valid)
 	}
-	h.schedule(h.next(valid) - now.at)
+	h.schedule(h.nextTick(valid) - now.at)
 }

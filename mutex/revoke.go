@@ -25,17 +25,17 @@ import (
 // (backend.Revoker).
 func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (err error) {
 	if s.closed.Load() {
-		return named("revoke", key, ErrClosed)
+		return withKey("revoke", key, ErrClosed)
 	}
 	ctx, end := s.observe(ctx, Event{Op: OpRevoke, Key: key, Token: token})
 	defer func() { end(err) }()
 	for again := false; ; again = true {
-		left, err := backend.Revoke(ctx, s.b, key, token)
+		left, err := backend.Revoke(ctx, s.backend, key, token)
 		switch {
 		case again && errors.Is(err, ErrLost):
 			return nil
 		case err != nil:
-			return named("revoke", key, err)
+			return withKey("revoke", key, err)
 		}
 		// Then it looks again: a server that was replaced by its replica, or a node that the
 		// holder was giving the key back to, may have the old holder.

@@ -54,7 +54,7 @@ func (m *Semaphore) Do(ctx context.Context, weight int, f func(ctx context.Conte
 	if err != nil {
 		return err
 	}
-	return within(ctx, hs, f)
+	return runAndUnlock(ctx, hs, f)
 }
 
 func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, error) {
@@ -129,7 +129,7 @@ func (m *Semaphore) takeFree(ctx context.Context, hs *Holds, weight int, try boo
 		if len(hs.parts) == weight {
 			break
 		}
-		h, err := m.s.lock(ctx, request{key: m.slot((first + i) % m.n), try: true, patient: !try})
+		h, err := m.s.lock(ctx, request{key: m.slot((first + i) % m.n), try: true, waitForServer: !try})
 		switch {
 		case err == nil:
 			hs.add(h)
@@ -200,7 +200,7 @@ func (m *Semaphore) lookForLarger(ctx context.Context) {
 	case err == nil:
 		h.giveBack(ctx)
 	case errors.Is(err, ErrHeld) && ctx.Err() == nil:
-		m.s.o.Report(m.key, fmt.Errorf("semaphore %q: another process allows more than %d at once: use the same number everywhere", m.key, m.n))
+		m.s.opts.Report(m.key, fmt.Errorf("semaphore %q: another process allows more than %d at once: use the same number everywhere", m.key, m.n))
 	}
 }
 

@@ -1,40 +1,31 @@
 package mutex
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
-	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // Session manages all locks of a process on one backend. Its methods may be
 // called at the same time.
 type Session struct {
-	b      backend.Backend
-	waiter backend.Waiter // nil if the backend has none
-	obs    Observer       // nil if the backend has none
-	o      Options
-	meter  *sleepMeter
+	backend  backend.Backend
+	waiter   backend.Waiter // nil if the backend has none
+	observer Observer       // nil if the backend has none
+	opts     Options
+	clock    *sessionClock
 
 	maxHoldSet bool // Options.MaxHold is not a default
 
 	outage   outage
 	leaps    leapWatch
-	renewals bounded[*Hold]
-	releases bounded[leftLease]
+	renewals workQueue[*Hold]
+	releases workQueue[orphan]
 
-	descriptions bounded[*Hold]
+	descriptions workQueue[*Hold]
 	anonymous    atomic.Bool // the backend takes no descriptions of holders
 
 	background context.Context // ends when Close can wait no longer
@@ -58,10 +49,10 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Session{b: b, o: full, meter: newSleepMeter(), gates: make(map[string]*gate), unsure: make(map[*Hold]struct{}), kept: make(map[*Hold]struct{})}
+	s := &Session{backend: b, opts: full, clock: newSessionClock(), gates: make(map[string]*gate), unsure: make(map[*Hold]struct{}), kept: make(map[*Hold]struct{})}
 	s.maxHoldSet = o != nil && o.MaxHold != 0
 	s.waiter, _ = backend.As[backend.Waiter](b)
-	s.obs, _ = backend.As[Observer](b)
+	s.observer, _ = backend.As[Observer](b)
 	s.background, s.stop = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -70,98 +61,6 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 // one session are the same mutex. What is wrong with a key is Lock's error.
 func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key} }
 
-// Close ends the session. Whoever waits for a lock gets ErrClosed; every hold
-// is lost, with the reason Closed, and released. Close waits for that, and for
-// the releases still to be done for earlier calls, until the later of ctx's end
-// and one second, but for no more than Options.TTL and that second: by then
-// every term has ended.
-//
-// It returns nil if nothing was left undone, and the unknown outcomes
-// otherwise: those keys stay locked until their term ends. So do, by design,
-// keys that Options.MinHold keeps. It can be called again.
-func (s *Session) Close(ctx context.Context) error {
-	bound, cancel := outliving(ctx, time.Now(), s.o.TTL+grace)
-	defer cancel()
-
-	s.mu.Lock()
-	s.closed.Store(true)
-	left := maps.Clone(s.unsure)
-	maps.Copy(left, s.kept)
-	var calls []*lazy.Context
-	for _, g := range s.gates {
-		g.sendHome()
-		if g.calls != nil {
-			calls = append(calls, g.calls)
-		}
-		if h := cmp.Or(g.holder, s.unkeep(g)); h != nil {
-			left[h] = struct{}{}
-		}
-	}
-	s.mu.Unlock()
-	for _, c := range calls {
-		c.Cancel(ErrClosed)
-	}
-
-	err := errors.Join(s.closeAll(ctx, bound, left), s.wait(ctx, bound))
-	s.stop()
-	return err
-}
-
-// closeAll closes the holds, many at a time.
-func (s *Session) closeAll(ctx, bound context.Context, held map[*Hold]struct{}) error {
-	errs := make([]error, len(held))
-	var g errgroup.Group
-	g.SetLimit(maxCalls)
-	for i, h := range slices.Collect(maps.Keys(held)) {
-		g.Go(func() error {
-			errs[i] = h.close(ctx, bound)
-			return nil
-		})
-	}
-	g.Wait()
-	return errors.Join(errs...)
-}
-
-// wait returns when no work is under way, or bound ends.
-func (s *Session) wait(ctx, bound context.Context) error {
-	s.mu.Lock()
-	work := s.work
-	if work > 0 && s.idle == nil {
-		s.idle = make(chan struct{})
-	}
-	idle := s.idle
-	s.mu.Unlock()
-	if work == 0 {
-		return nil
-	}
-	select {
-	case <-idle:
-		return nil
-	case <-bound.Done():
-		return fmt.Errorf("close session: %d calls under way: %w", work, cmp.Or(ctx.Err(), errUnknown))
-	}
-}
-
-// begin says that work begins, unless the session is closed; end, that it ended.
-func (s *Session) begin() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed.Load() {
-		return false
-	}
-	s.work++
-	return true
-}
-
-func (s *Session) end() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.work--; s.work == 0 && s.idle != nil {
-		close(s.idle)
-		s.idle = nil
-	}
-}
-
 // register shuts the gate for h, unless the session was closed meanwhile.
 func (s *Session) register(h *Hold, byLock bool) bool {
 	s.mu.Lock()
@@ -169,7 +68,7 @@ func (s *Session) register(h *Hold, byLock bool) bool {
 	if s.closed.Load() {
 		return false
 	}
-	h.gate.holder, h.gate.locked, h.gate.calls = h, nil, nil
+	h.gate.holder, h.gate.locked, h.gate.backendCtx = h, nil, nil
 	if byLock {
 		h.gate.locked = h
 	}
@@ -177,20 +76,20 @@ func (s *Session) register(h *Hold, byLock bool) bool {
 	return true
 }
 
-// open opens the gate behind h, unless another Unlock of h has done so. The hold is
+// openGate opens the gate behind h, unless another Unlock of h has done so. The hold is
 // remembered if Unlock can be repeated. h.mu is held.
-func (s *Session) open(h *Hold) {
+func (s *Session) openGate(h *Hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.gate != nil && h.gate.holder == h {
-		h.gate.next(nil)
+		h.gate.admitNext(nil)
 	}
 	if h.leaseState == unsure {
 		s.unsure[h] = struct{}{}
 		return
 	}
 	s.forgetLocked(h)
-	if h.leaseState == kept && s.o.MinHold > 0 {
+	if h.leaseState == kept && s.opts.MinHold > 0 {
 		s.kept[h] = struct{}{}
 	}
 }
@@ -219,11 +118,11 @@ func (s *Session) forgetLocked(h *Hold) {
 	if g.locked == h {
 		g.locked = nil
 	}
-	s.drop(g)
+	s.unrefGate(g)
 }
 
-// claim takes the hold that an Unlock of key is about, so that only one gets it.
-func (s *Session) claim(key string) *Hold {
+// takeLocked returns the hold that Leased.Unlock ends. Of concurrent calls only one gets it.
+func (s *Session) takeLocked(key string) *Hold {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.gates[key]
@@ -235,9 +134,9 @@ func (s *Session) claim(key string) *Hold {
 	return h
 }
 
-// unclaim gives it back when the outcome of the Unlock is unknown, unless
-// there is another hold or no time left.
-func (s *Session) unclaim(h *Hold) {
+// restoreLocked undoes takeLocked after an Unlock with an unknown outcome, so that it can be
+// repeated: unless the key was locked again, or the lease has ended.
+func (s *Session) restoreLocked(h *Hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := h.gate; g != nil && g.locked == nil && g.holder == nil {

@@ -8,7 +8,7 @@ import (
 func TestSystemIsAskedWhenTheWallClockMovedAway(t *testing.T) {
 	var slept time.Duration
 	asked := 0
-	m := &sleepMeter{read: func(time.Duration) time.Duration {
+	m := &sessionClock{read: func(time.Duration) time.Duration {
 		asked++
 		return slept
 	}}
@@ -17,15 +17,15 @@ func TestSystemIsAskedWhenTheWallClockMovedAway(t *testing.T) {
 		asked              int
 	}{
 		{0, 5, 5, 1},
-		{noticed - 1, 7, 5, 1}, // nothing worth noticing
+		{minSuspension - 1, 7, 5, 1}, // nothing worth noticing
 		{time.Hour, time.Hour, time.Hour, 2},
-		{time.Hour + noticed - 1, 0, time.Hour, 2},
+		{time.Hour + minSuspension - 1, 0, time.Hour, 2},
 		{0, time.Hour, time.Hour, 3}, // only the wall clock was set
-		{noticed / 2, 0, time.Hour, 3},
-		{noticed, 2 * time.Hour, 2 * time.Hour, 4},
+		{minSuspension / 2, 0, time.Hour, 3},
+		{minSuspension, 2 * time.Hour, 2 * time.Hour, 4},
 	} {
 		slept = c.slept
-		if got := m.with(c.ahead); got != c.want || asked != c.asked {
+		if got := m.suspendedFor(c.ahead); got != c.want || asked != c.asked {
 			t.Errorf("%v ahead, %v slept: got %v, asked %d times; want %v, %d", c.ahead, c.slept, got, asked, c.want, c.asked)
 		}
 	}

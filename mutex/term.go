@@ -16,9 +16,9 @@ type term struct {
 	start moment // lease.Start, with a lower bound of the machine's suspended time until then
 }
 
-// granted is the term of a grant of c.want, which counts from want.Start if the backend does
+// termOf is the term of a grant of c.want, which counts from want.Start if the backend does
 // not say more.
-func (c *lockCall) granted(got backend.Lease) term {
+func (c *lockCall) termOf(got backend.Lease) term {
 	if got.Start.IsZero() {
 		got.Start = c.want.Start
 	}
@@ -28,45 +28,46 @@ func (c *lockCall) granted(got backend.Lease) term {
 	moved := got.Start.Sub(c.want.Start)
 	t.start.at += moved
 	if moved < 0 {
-		t.start.slept -= sleptBetween(got.Start, c.want.Start)
+		t.start.suspended -= suspendedBetween(got.Start, c.want.Start)
 	}
 	return t
 }
 
-// until is the end of validity as of now: a sleep since Start used it up.
-func (t *term) until(now moment) time.Duration {
-	return t.awake(t.start.at+validityOf(t.lease.TTL), now)
+// validUntil returns the end of validity: Start + TTL, less the drift, less the time for which the
+// machine was suspended since Start.
+func (t *term) validUntil(now moment) time.Duration {
+	return t.lessSuspension(t.start.at+validityOf(t.lease.TTL), now)
 }
 
 // ends is the end of the term itself, likewise.
 func (t *term) ends(now moment) time.Duration {
-	return t.awake(t.start.at+t.lease.TTL, now)
+	return t.lessSuspension(t.start.at+t.lease.TTL, now)
 }
 
-// awake moves end earlier by the time for which the machine was suspended since Start.
-func (t *term) awake(end time.Duration, now moment) time.Duration {
-	if d := now.slept - t.start.slept; d >= noticed {
+// lessSuspension moves end earlier by the time for which the machine was suspended since Start.
+func (t *term) lessSuspension(end time.Duration, now moment) time.Duration {
+	if d := now.suspended - t.start.suspended; d >= minSuspension {
 		end -= d
 	}
 	return end
 }
 
-// enough says whether what Wait granted can be held at once. Otherwise an
+// canHoldAtOnce says whether what Wait granted can be held at once. Otherwise an
 // Acquire confirms it, which starts the term anew.
-func (s *Session) enough(t term) bool {
-	now := s.meter.now()
-	return s.lasts(t, t.until(now)-now.at) && t.ends(now)-now.at >= s.leastForMinHold()
+func (s *Session) canHoldAtOnce(t term) bool {
+	now := s.clock.now()
+	return s.worthHolding(t, t.validUntil(now)-now.at) && t.ends(now)-now.at >= s.leastForMinHold()
 }
 
-// lasts says whether what is left of a term is worth being held.
-func (s *Session) lasts(t term, left time.Duration) bool {
-	return left > lossMargin && left >= s.least(t)
+// worthHolding reports whether enough validity is left to begin a hold.
+func (s *Session) worthHolding(t term, left time.Duration) bool {
+	return left > lossMargin && left >= s.minValidity(t)
 }
 
-// least is how much of a term has to be left.
-func (s *Session) least(t term) time.Duration {
-	if s.o.RenewEvery < 0 {
-		return validityOf(s.o.TTL) / 2 // it will not get better
+// minValidity is how much validity a hold needs at its beginning.
+func (s *Session) minValidity(t term) time.Duration {
+	if s.opts.RenewEvery < 0 {
+		return validityOf(s.opts.TTL) / 2 // it is never renewed
 	}
 	return validityOf(t.lease.TTL) / 4
 }

@@ -26,17 +26,17 @@ import (
 func (h *Hold) Unlock(ctx context.Context) error {
 	begun := time.Now()
 	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.moment(begun)
-	valid := h.expire(now)
+	defer h.unlockAndReport()
+	now := h.s.clock.moment(begun)
+	valid := h.checkExpiry(now)
 	if h.state == held {
 		h.end(unlocked, now.at)
-		h.handOff(now.at, valid, h.s.o.Linger)
+		h.handOff(now.at, valid, h.s.opts.Linger)
 	}
 	if h.state == unlocked && h.settled() {
 		return nil
 	}
-	defer h.s.open(h) // whatever becomes of the release, and if the backend panics
+	defer h.s.openGate(h) // whatever becomes of the release, and if the backend panics
 	if h.leaseState == exported {
 		h.leaseState = done
 		return nil
@@ -45,15 +45,15 @@ func (h *Hold) Unlock(ctx context.Context) error {
 		if h.leaseState == owed {
 			h.releaseInBackground(ctx)
 		}
-		return h.reason()
+		return h.lostError()
 	}
 	left := valid - now.at
 	if left <= 0 {
 		left = grace // a repeated Unlock
 	}
-	bound, cancel := outliving(ctx, begun, left)
+	bound, cancel := withGrace(ctx, begun, left)
 	defer cancel()
-	if now.at < h.minimum() {
+	if now.at < h.minHoldEnd() {
 		return h.keepLocked(ctx, bound)
 	}
 	return h.release(ctx, bound)
@@ -73,13 +73,13 @@ func (h *Hold) release(ctx, bound context.Context) error {
 			h.leaseState = owed // the backend panicked
 		}
 	}()
-	err := h.turn(bound)
+	err := h.beginCall(bound)
 	if err != nil {
 		err = unanswered("unlock", h.Key(), ctx, err)
 	} else {
-		defer h.endTurn()
+		defer h.endCall()
 		if h.settled() {
-			return h.reason()
+			return h.lostError()
 		}
 		err = h.call(ctx, bound, OpUnlock, h.sendRelease, h.term.lease)
 	}
@@ -95,11 +95,11 @@ func (h *Hold) release(ctx, bound context.Context) error {
 		return err
 	default:
 		h.leaseState = unsure
-		now := h.s.meter.now()
-		h.schedule(h.term.until(now) - now.at) // then it is forgotten
+		now := h.s.clock.now()
+		h.schedule(h.term.validUntil(now) - now.at) // then it is forgotten
 		return err
 	}
-	return h.reason()
+	return h.lostError()
 }
 
 // sendRelease calls Release, and does so again if a connection turns out to be dead. If another has
@@ -107,10 +107,10 @@ func (h *Hold) release(ctx, bound context.Context) error {
 func (h *Hold) sendRelease(ctx context.Context, l backend.Lease) error {
 	for n := 1; ; n++ {
 		begun := time.Now()
-		err := h.s.b.Release(ctx, l)
+		err := h.s.backend.Release(ctx, l)
 		if errors.Is(err, ErrLost) {
-			now := h.s.meter.now()
-			if (h.resent || sentAgain(err)) && now.at < h.term.until(now) {
+			now := h.s.clock.now()
+			if (h.resent || sentAgain(err)) && now.at < h.term.validUntil(now) {
 				return nil
 			}
 			return err
@@ -119,7 +119,7 @@ func (h *Hold) sendRelease(ctx context.Context, l backend.Lease) error {
 			return nil
 		}
 		h.resent = h.resent || !backend.Unsent(err)
-		if err := h.s.resend(ctx, err, n, l.Owner, time.Since(begun)); err != nil {
+		if err := h.s.pauseBeforeResend(ctx, err, n, l.Owner, time.Since(begun)); err != nil {
 			return err
 		}
 	}
@@ -134,122 +134,38 @@ func sentAgain(err error) bool {
 // releaseInBackground has the session release the lease, unless that is closed: then Close
 // has done so, or MinHold asks it to leave the key.
 func (h *Hold) releaseInBackground(ctx context.Context) {
-	if !h.s.begin() {
+	if !h.s.startWork() {
 		return
 	}
-	defer h.s.end()
+	defer h.s.finishWork()
 	h.leaseState = inBackground
 	h.s.releaseLater(ctx, h.term.lease, func(ctx context.Context) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		return h.turn(ctx)
+		return h.beginCall(ctx)
 	})
 }
 
-// letGo says that nobody will repeat an Unlock that failed.
-func (h *Hold) letGo(ctx context.Context) {
+// retryInBackground has the session repeat a release that got no answer, since the caller will
+// not.
+func (h *Hold) retryInBackground(ctx context.Context) {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	if h.leaseState == unsure {
 		h.releaseInBackground(ctx)
 		h.s.forget(h)
 	}
 }
 
-// cleanUp sees to what is left of a hold that has ended. It may be called too early, by a
-// timer that was set before the end.
+// cleanUp runs when the timer of a hold fires after its end. It may run too early, if the timer
+// was set before the end.
 func (h *Hold) cleanUp(now, valid time.Duration) {
 	switch {
 	case h.leaseState == unsure && now < valid:
 		h.schedule(valid - now)
 	case h.leaseState == unsure:
 		h.s.forget(h)
-	case h.leaseState == kept && h.s.o.MinHold == 0:
+	case h.leaseState == kept && h.s.opts.MinHold == 0:
 		h.endLinger()
-	}
-}
-
-// call calls the backend without mu, for as long as bound lasts; ctx is the caller's.
-func (h *Hold) call(ctx, bound context.Context, op Op, verb func(context.Context, backend.Lease) error, l backend.Lease) (err error) {
-	h.mu.Unlock()
-	defer h.mu.Lock()
-	octx, end := h.s.observe(bound, h.event(op))
-	defer func() { end(err) }()
-	err = errUnknown // if the backend panics
-	err = verb(octx, l)
-	if err == nil || errors.Is(err, ErrLost) || bound.Err() == nil {
-		err = named(string(op), l.Key, ownTime(err))
-	} else {
-		err = unanswered(string(op), l.Key, ctx, err)
-	}
-	return err
-}
-
-// close ends the hold because its session ends, and releases the lease, unless
-// it is kept by MinHold.
-func (h *Hold) close(ctx, bound context.Context) error {
-	h.closed()
-	h.mu.Lock()
-	defer h.unlockMu()
-	if h.leaseState == done || h.leaseState == inBackground || h.leaseState == exported {
-		return nil
-	}
-	if h.s.meter.now().at < h.minimum() {
-		return h.closeKept(ctx, bound)
-	}
-	if err := h.turn(bound); err != nil {
-		return unanswered("unlock", h.Key(), ctx, err)
-	}
-	defer h.endTurn()
-	if h.leaseState == done {
-		return nil
-	}
-	err := h.call(ctx, bound, OpUnlock, h.sendRelease, h.term.lease)
-	if err != nil && !errors.Is(err, ErrLost) {
-		return err
-	}
-	h.leaseState = done
-	if h.state == unlocked {
-		h.s.forget(h)
-	}
-	return nil
-}
-
-// closed ends the hold, and tells so, before it is released.
-func (h *Hold) closed() {
-	h.mu.Lock()
-	defer h.unlockMu()
-	now := h.s.meter.now()
-	h.expire(now)
-	h.lose(now.at, Closed, nil)
-}
-
-// turn waits until no call for this owner is under way, and marks that one is.
-func (h *Hold) turn(ctx context.Context) error {
-	for h.calling {
-		if h.returned == nil {
-			h.returned = make(chan struct{})
-		}
-		returned := h.returned
-		h.mu.Unlock()
-		select {
-		case <-returned:
-		case <-ctx.Done():
-		}
-		h.mu.Lock()
-		if h.calling && ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	h.calling = true
-	return nil
-}
-
-// endTurn lets the next call begin.
-func (h *Hold) endTurn() {
-	h.calling = false
-	if h.returned != nil {
-		close(h.returned)
-		h.returned = nil
 	}
 }

@@ -28,7 +28,7 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 // wantedInSession says whether a goroutine waits at the gate of the hold.
 func (h *Hold) wantedInSession() (bool, error) {
 	h.mu.Lock()
-	defer h.unlockMu()
+	defer h.unlockAndReport()
 	if err := h.lasting("inspect"); err != nil {
 		return false, err
 	}

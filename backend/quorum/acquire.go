@@ -21,21 +21,21 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	if err := q.underWay.begin(); err != nil {
-		return backend.Lease{}, q.failed("acquire", want.Key, err)
+	if err := q.inFlight.begin(); err != nil {
+		return backend.Lease{}, q.wrap("acquire", want.Key, err)
 	}
-	defer q.underWay.end()
+	defer q.inFlight.end()
 	if err := ctx.Err(); err != nil {
-		return backend.Lease{}, q.failed("acquire", want.Key, err)
+		return backend.Lease{}, q.wrap("acquire", want.Key, err)
 	}
 	if want.Start.IsZero() {
 		want.Start = time.Now()
 	}
 	if err := q.checkServers(ctx); err != nil {
-		return backend.Lease{}, q.failed("acquire", want.Key, err)
+		return backend.Lease{}, q.wrap("acquire", want.Key, err)
 	}
 	ticket := want.Ticket
-	want.Ticket, want.First = ticketOf(ticket).shown, 0
+	want.Ticket, want.First = parseTicket(ticket).forNodes, 0
 	got, err := q.attempt(ctx, want, ticket != "")
 	if err == nil {
 		got.Ticket = ticket
@@ -43,7 +43,8 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return got, err
 }
 
-// attempt asks for the lease, whose caller may have waited for it.
+// attempt runs one vote. For a new owner a majority is asked first. If the call is repeated, or
+// its caller has waited, all nodes are asked at once.
 func (q *Backend) attempt(ctx context.Context, want backend.Lease, waited bool) (backend.Lease, error) {
 	c := q.order.begin(want.Key, want.Owner)
 	defer c.end()
@@ -52,28 +53,27 @@ func (q *Backend) attempt(ctx context.Context, want backend.Lease, waited bool) 
 	}
 	// A term that has ended means that this call is a retry.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
-	before, again := c.asks(want, isNew)
+	before, again := c.noteAcquire(want, isNew)
 	b := newBallot(ctx, q, c, want)
 	if again && before.granted {
 		b.repeat(before.token)
 	}
-	if isNew && !again && !q.fewAnswer() {
+	if isNew && !again && !q.tooFewUsable() {
 		b.ask(q.chooseFirst(want.Key))
 	} else {
-		b.ask(q.all(), nil) // any of them may have granted it, or has to know
+		b.ask(q.allNodes(), nil) // any of them may have granted it, or has to know
 	}
 	got, err := b.run()
 	b.votes.close(err == nil)
 	if err == nil {
-		c.holds(got)
+		c.noteGrant(got)
 	}
 	return got, err
 }
 
-// chooseFirst says which nodes are asked first, and which later: first as many as are
-// needed, of those that answer promptly, and others that it is time to try again.
-// The key says where to begin. So clients that want the same one meet on the same
-// nodes, if they list them in the same order, and all nodes have as much to do.
+// chooseFirst returns the nodes to ask first: a majority of prompt ones, and slow ones that are
+// due for another try. The search begins at a hash of the key. So clients that want the same key
+// meet on the same nodes, if they list them in the same order, and the load is spread.
 func (q *Backend) chooseFirst(key string) (first, later []int) {
 	now, prompt := time.Now(), 0
 	begin := int(crc32.ChecksumIEEE([]byte(key)) % uint32(len(q.nodes)))
@@ -81,7 +81,7 @@ func (q *Backend) chooseFirst(key string) (first, later []int) {
 		i = (begin + i) % len(q.nodes)
 		good, due := q.nodes[i].health.isPrompt(now)
 		switch {
-		case good && prompt < q.need:
+		case good && prompt < q.majority:
 			prompt++
 			first = append(first, i)
 		case due:
@@ -90,8 +90,8 @@ func (q *Backend) chooseFirst(key string) (first, later []int) {
 			later = append(later, i)
 		}
 	}
-	if prompt < q.need {
-		return q.all(), nil
+	if prompt < q.majority {
+		return q.allNodes(), nil
 	}
 	return first, later
 }
@@ -100,12 +100,12 @@ func (q *Backend) chooseFirst(key string) (first, later []int) {
 // refused or released by then.
 func (b *ballot) ask(first, later []int) {
 	for i := range b.results {
-		b.results[i].awaited, b.results[i].later = true, slices.Contains(later, i)
+		b.results[i].pending, b.results[i].hedged = true, slices.Contains(later, i)
 	}
 	if len(later) > 0 {
-		b.q.underWay.fork()
-		b.others = &hedge{ask: func() { b.askOthers(later) }}
-		b.call.askLater(b.others)
+		b.q.inFlight.fork()
+		b.hedge = &hedge{ask: func() { b.askOthers(later) }}
+		b.call.startHedge(b.hedge)
 	}
 	b.call.key.attempt.Lock()
 	defer b.call.key.attempt.Unlock()
@@ -114,17 +114,17 @@ func (b *ballot) ask(first, later []int) {
 	}
 }
 
-// askOthers ends what askLater began. Whoever counts the votes is woken then, and sees whether
-// the context has ended: so nobody is asked in vain, whichever of the two comes first.
+// askOthers asks the nodes that ask has left out. It also wakes the goroutine that counts, which
+// watches the context from now on.
 func (b *ballot) askOthers(others []int) {
-	defer b.q.underWay.end()
-	defer b.call.askedLater(b.others)
-	defer b.votes.hurry()
+	defer b.q.inFlight.end()
+	defer b.call.endHedge(b.hedge)
+	defer b.votes.markLate()
 	if b.ctx.Err() != nil && !b.votes.won.Load() {
 		return
 	}
 	for _, i := range others {
-		if b.votes.failed() || b.call.isOver(i) {
+		if b.votes.failed() || b.call.isReleased(i) {
 			b.refuse(i)
 		} else {
 			b.askNode(b.call, i, b.want, false)
@@ -132,17 +132,17 @@ func (b *ballot) askOthers(others []int) {
 	}
 }
 
-// askNode asks one node, and has its vote in any case. One that is set aside has failed
-// already. Nothing is sent for an owner that was released, which is refused. A holder does
-// not wait for others.
+// askNode asks one node, and casts its vote in any case: an error if the node is set aside, a
+// refusal if the owner was released meanwhile. With holds, the owner has the lock already, and its
+// request does not wait for those of other owners.
 func (b *ballot) askNode(c *call, i int, l backend.Lease, holds bool) {
 	p, err := b.q.nodes[i].admit("acquire", l.Key)
 	if err != nil {
 		b.votes.cast(vote{node: i, err: err})
 		return
 	}
-	b.q.inTurn(c, i, holds, func() {
-		if b.votes.failed() || !c.send(i) {
+	b.q.sendInOrder(c, i, holds, func() {
+		if b.votes.failed() || !c.trySend(i) {
 			p.done()
 			b.refuse(i)
 			return
@@ -158,12 +158,12 @@ func (b *ballot) refuse(i int) {
 	b.votes.cast(vote{node: i, err: b.q.nodes[i].wrap("acquire", b.want.Key, backend.ErrHeld)})
 }
 
-// inTurn runs f, which sends requests to the node, behind what is ahead of it there.
-func (q *Backend) inTurn(c *call, node int, holds bool, f func()) {
+// sendInOrder runs f in a goroutine, when the node has answered the key's earlier requests.
+func (q *Backend) sendInOrder(c *call, node int, holds bool, f func()) {
 	turn := c.queue(node, holds)
-	q.underWay.fork()
+	q.inFlight.fork()
 	go func() {
-		defer q.underWay.end()
+		defer q.inFlight.end()
 		defer turn.done()
 		stack.Grow()
 		turn.wait()
@@ -174,21 +174,21 @@ func (q *Backend) inTurn(c *call, node int, holds bool, f func()) {
 // acquire asks the node for the lease, once it is known which server that is.
 func (p permit) acquire(ctx context.Context, want backend.Lease, c *call) (got backend.Lease, err error) {
 	if err := p.verify(ctx); err != nil {
-		c.unsent(p.index)
+		c.undoSend(p.index)
 		return got, err
 	}
 	err = p.request(ctx, func(ctx context.Context) (err error) {
-		got, err = p.b.Acquire(ctx, p.own(want))
+		got, err = p.backend.Acquire(ctx, p.withOwnerSuffix(want))
 		return err
 	})
 	if !isAnswer(err) {
 		if backend.Unsent(err) {
-			c.unsent(p.index)
+			c.undoSend(p.index)
 		}
 		return got, err
 	}
-	c.answered(p.index)
-	if why := p.judge(err); err == nil {
+	c.noteAnswer(p.index)
+	if why := p.checkCounts(err); err == nil {
 		err = p.wrap(why)
 	}
 	if err == nil && got.Token < want.Token {

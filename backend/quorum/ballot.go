@@ -22,7 +22,7 @@ type ballot struct {
 	votes *votes
 
 	results  []result      // of each node
-	others   *hedge        // asks the nodes that are asked later; nil: there are none
+	hedge    *hedge        // asks the nodes that are asked later; nil: there are none
 	repeated bool          // the caller was granted the lease before
 	chosen   bool          // token was chosen
 	fixed    bool          // token is the one that the caller was told before, and can't change
@@ -31,8 +31,8 @@ type ballot struct {
 
 // result is what has come of this attempt on one node.
 type result struct {
-	awaited bool          // its answer has not come yet
-	later   bool          // it is one of those that are asked later, and may not have been asked yet
+	pending bool          // its answer has not come yet
+	hedged  bool          // it is one of those that are asked later, and may not have been asked yet
 	granted bool          // it holds the key for this owner
 	token   backend.Token // the last token that it granted or confirmed; if it refused, the last one of the key
 	first   backend.Token // nobody had the tokens from this one to token before, on this node
@@ -42,7 +42,7 @@ type result struct {
 
 func newBallot(ctx context.Context, q *Backend, c *call, want backend.Lease) *ballot {
 	n := len(q.nodes)
-	return &ballot{q: q, ctx: ctx, call: c, want: want, votes: newVotes(n, q.need), results: make([]result, n)}
+	return &ballot{q: q, ctx: ctx, call: c, want: want, votes: newVotes(n, q.majority), results: make([]result, n)}
 }
 
 // repeat says that the caller was granted this token before. A repeated call aims at it.
@@ -55,14 +55,14 @@ func (b *ballot) repeat(granted backend.Token) {
 
 // run counts until the attempt has succeeded or can't any more.
 func (b *ballot) run() (backend.Lease, error) {
-	if b.others == nil { // else the hedge does this
-		defer time.AfterFunc(hedgeDelay, b.votes.hurry).Stop()
+	if b.hedge == nil { // else the hedge does this
+		defer time.AfterFunc(hedgeDelay, b.votes.markLate).Stop()
 	}
 	for {
 		if b.hasWon() {
 			return b.lease(), nil
 		}
-		if err := b.defeat(); err != nil {
+		if err := b.verdict(); err != nil {
 			return backend.Lease{}, err
 		}
 		b.askOthersIfNeeded()
@@ -72,14 +72,14 @@ func (b *ballot) run() (backend.Lease, error) {
 			continue
 		}
 		if _, err := b.votes.wait(b.ctx); err != nil {
-			return backend.Lease{}, b.q.failed("acquire", b.want.Key, err)
+			return backend.Lease{}, b.q.wrap("acquire", b.want.Key, err)
 		}
 	}
 }
 
 func (b *ballot) count(v vote) {
 	r := &b.results[v.node]
-	r.awaited, r.later, r.granted, r.err = false, false, v.err == nil, v.err
+	r.pending, r.hedged, r.granted, r.err = false, false, v.err == nil, v.err
 	r.token = v.lease.Token
 	if v.err != nil {
 		return
@@ -95,12 +95,12 @@ func (b *ballot) count(v vote) {
 // askOthersIfNeeded has the others asked at once, if the nodes that were asked first can't decide
 // alone any more.
 func (b *ballot) askOthersIfNeeded() {
-	if b.others == nil {
+	if b.hedge == nil {
 		return
 	}
 	grants, refusals := 0, 0
 	for _, r := range b.results {
-		open := r.awaited && !r.later
+		open := r.pending && !r.hedged
 		if open || r.granted {
 			grants++
 		}
@@ -108,8 +108,8 @@ func (b *ballot) askOthersIfNeeded() {
 			refusals++
 		}
 	}
-	if grants < b.q.need && refusals < b.q.need {
-		b.others.now()
+	if grants < b.q.majority && refusals < b.q.majority {
+		b.hedge.now()
 	}
 }
 
@@ -127,14 +127,14 @@ func (b *ballot) chooseToken() {
 			granted++
 			top = max(top, r.token)
 		}
-		if r.granted && r.token <= b.token || !r.granted && r.awaited {
+		if r.granted && r.token <= b.token || !r.granted && r.pending {
 			reach++
 		}
 	}
-	if granted < b.q.need {
+	if granted < b.q.majority {
 		return
 	}
-	if !b.chosen || reach < b.q.need && !b.fixed {
+	if !b.chosen || reach < b.q.majority && !b.fixed {
 		b.chosen, b.token = true, top
 	}
 	b.raise()
@@ -144,14 +144,14 @@ func (b *ballot) chooseToken() {
 func (b *ballot) raise() {
 	var low []int
 	for i, r := range b.results {
-		if r.granted && !r.awaited && r.token < b.token {
+		if r.granted && !r.pending && r.token < b.token {
 			low = append(low, i)
 		}
 	}
 	raised := b.want
 	raised.Token = b.token
 	for _, i := range low {
-		b.results[i].awaited = true
+		b.results[i].pending = true
 		b.askNode(b.call, i, raised, true)
 	}
 }
@@ -164,7 +164,7 @@ func (b *ballot) hasWon() bool {
 			at++
 		}
 	}
-	return b.chosen && at >= b.q.need
+	return b.chosen && at >= b.q.majority
 }
 
 // lease is what was won. It ends when fewer than a majority of the nodes that stand at the token
@@ -181,6 +181,6 @@ func (b *ballot) lease() backend.Lease {
 		}
 	}
 	slices.SortFunc(ends, func(x, y time.Time) int { return y.Compare(x) })
-	got.Token, got.TTL = b.token, ends[b.q.need-1].Sub(b.want.Start)
+	got.Token, got.TTL = b.token, ends[b.q.majority-1].Sub(b.want.Start)
 	return got
 }

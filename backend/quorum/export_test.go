@@ -5,7 +5,7 @@ import "time"
 // Remembered is how much a quorum keeps of keys and owners.
 func (q *Backend) Remembered() int {
 	q.order.mu.Lock()
-	q.order.forget(time.Now())
+	q.order.dropExpired(time.Now())
 	n := len(q.order.keys) + len(q.order.owners)
 	q.order.mu.Unlock()
 	for _, node := range q.nodes {

@@ -21,28 +21,28 @@ type health struct {
 	interval time.Duration // how long it may be silent before it is set aside, and between probes
 	onNode   func(backend.NodeState)
 
-	mu       sync.Mutex
-	inFlight int
-	failures int       // since the last answer
-	silent   time.Time // since when a request has been waiting and none was answered; zero: not
-	answered time.Time // when the last answer came
-	slow     bool      // the last answer took longer than hedgeDelay
-	probing  bool      // a probe is under way
-	probed   time.Time // when the last one was sent
-	last     error     // the last failure
-	told     bool      // OnNode knows that the node is left out
+	mu            sync.Mutex
+	inFlight      int
+	failures      int       // since the last answer
+	silentSince   time.Time // since when a request has been waiting and none was answered; zero: not
+	answeredAt    time.Time // when the last answer came
+	slow          bool      // the last answer took longer than hedgeDelay
+	probing       bool      // a probe is under way
+	probedAt      time.Time // when the last one was sent
+	lastErr       error     // the last failure
+	reportedAside bool      // OnNode knows that the node is left out
 
-	uncounted error // why its answers to Acquire do not count; nil: they do
-	unnamed   int   // how often in a row it failed to say which server it is
-	nameless  error // the last such failure
+	uncounted        error // why its answers to Acquire do not count; nil: they do
+	identityFailures int   // how often in a row it failed to say which server it is
+	identityErr      error // the last such failure
 }
 
 func (h *health) asideLocked(now time.Time) bool {
-	return h.failures >= maxFailures || !h.silent.IsZero() && now.Sub(h.silent) > h.interval
+	return h.failures >= maxFailures || !h.silentSince.IsZero() && now.Sub(h.silentSince) > h.interval
 }
 
 // countsLocked says whether what the node answers to Acquire counts, once it does.
-func (h *health) countsLocked() bool { return h.uncounted == nil && h.unnamed < maxFailures }
+func (h *health) countsLocked() bool { return h.uncounted == nil && h.identityFailures < maxFailures }
 
 func (h *health) usableLocked(now time.Time) bool { return h.countsLocked() && !h.asideLocked(now) }
 
@@ -64,12 +64,12 @@ func (h *health) isUsable(now time.Time) bool {
 func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.failures == 0 && !h.slow && h.usableLocked(now) && (h.silent.IsZero() || now.Sub(h.silent) < hedgeDelay) {
+	if h.failures == 0 && !h.slow && h.usableLocked(now) && (h.silentSince.IsZero() || now.Sub(h.silentSince) < hedgeDelay) {
 		return true, false
 	}
-	due = now.Sub(h.probed) >= h.interval
-	if due && !h.asideLocked(now) { // else probe notes it
-		h.probed = now
+	due = now.Sub(h.probedAt) >= h.interval
+	if due && !h.asideLocked(now) { // else startProbe notes it
+		h.probedAt = now
 	}
 	return false, due
 }
@@ -78,25 +78,25 @@ func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 func (h *health) lastAnswer() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.answered
+	return h.answeredAt
 }
 
 func (h *health) lastError() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.last
+	return h.lastErr
 }
 
-// tell unlocks mu, and tells OnNode whether the node is left out, if that is news.
-func (h *health) tell(out bool) {
-	news := out != h.told
-	h.told = out
-	state := backend.NodeState{Name: h.name, Aside: out, Err: h.last}
+// unlockAndReport unlocks mu, and tells OnNode whether the node is left out, if that has changed.
+func (h *health) unlockAndReport(out bool) {
+	changed := out != h.reportedAside
+	h.reportedAside = out
+	state := backend.NodeState{Name: h.name, Aside: out, Err: h.lastErr}
 	if out && state.Err == nil {
-		state.Err = cmp.Or(h.uncounted, h.nameless)
+		state.Err = cmp.Or(h.uncounted, h.identityErr)
 	}
 	h.mu.Unlock()
-	if news && h.onNode != nil {
+	if changed && h.onNode != nil {
 		h.onNode(state)
 	}
 }
@@ -105,19 +105,19 @@ func (h *health) tell(out bool) {
 func (h *health) mayAsk(now time.Time) bool {
 	h.mu.Lock()
 	aside := h.asideLocked(now)
-	h.tell(h.told || aside)
+	h.unlockAndReport(h.reportedAside || aside)
 	return !aside
 }
 
-// probe says whether a request may be the probe of a node that is set aside. If so, endProbe
+// startProbe says whether a request may be the probe of a node that is set aside. If so, endProbe
 // has to follow.
-func (h *health) probe(now time.Time) bool {
+func (h *health) startProbe(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.probing || now.Sub(h.probed) < h.interval {
+	if h.probing || now.Sub(h.probedAt) < h.interval {
 		return false
 	}
-	h.probing, h.probed = true, now
+	h.probing, h.probedAt = true, now
 	return true
 }
 
@@ -127,7 +127,7 @@ func (h *health) endProbe() {
 	h.probing = false
 }
 
-// begin counts in a request, unless there are too many. Either answer or fail has to follow.
+// begin counts in a request, unless there are too many. noteAnswer or noteFailure has to follow.
 func (h *health) begin(now time.Time, most int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -135,56 +135,56 @@ func (h *health) begin(now time.Time, most int) bool {
 		return false
 	}
 	h.inFlight++
-	if h.silent.IsZero() {
-		h.silent = now
+	if h.silentSince.IsZero() {
+		h.silentSince = now
 	}
 	return true
 }
 
-// answer notes that a request that began at some time was answered.
-func (h *health) answer(begun time.Time) {
+// noteAnswer notes that a request that began at some time was answered.
+func (h *health) noteAnswer(begun time.Time) {
 	now := time.Now()
 	h.mu.Lock()
 	h.inFlight--
-	h.failures, h.answered, h.last, h.slow = 0, now, nil, now.Sub(begun) > hedgeDelay
-	h.heardLocked(now)
-	h.tell(h.told && !h.countsLocked())
+	h.failures, h.answeredAt, h.lastErr, h.slow = 0, now, nil, now.Sub(begun) > hedgeDelay
+	h.endSilenceLocked(now)
+	h.unlockAndReport(h.reportedAside && !h.countsLocked())
 }
 
-// fail notes that a request failed. After a time-out the node is still silent, so whatever is
+// noteFailure notes that a request failed. After a time-out the node is still silent, so whatever is
 // let through next is a probe.
-func (h *health) fail(err error, timedOut bool) {
+func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.inFlight--
-	h.failures, h.last = h.failures+1, err
+	h.failures, h.lastErr = h.failures+1, err
 	if !timedOut {
-		h.heardLocked(time.Now())
+		h.endSilenceLocked(time.Now())
 	}
 }
 
-func (h *health) heardLocked(now time.Time) {
-	h.silent = time.Time{}
+func (h *health) endSilenceLocked(now time.Time) {
+	h.silentSince = time.Time{}
 	if h.inFlight > 0 {
-		h.silent = now
+		h.silentSince = now
 	}
 }
 
-// counts notes whether the node's answers to Acquire count, and why not.
-func (h *health) counts(why error) {
+// setUncounted notes whether the node's answers to Acquire count, and why not.
+func (h *health) setUncounted(why error) {
 	h.mu.Lock()
 	h.uncounted = why
-	h.tell(!h.usableLocked(time.Now()))
+	h.unlockAndReport(!h.usableLocked(time.Now()))
 }
 
-// named notes whether the node said which server it is: its answers to other verbs do not make
+// noteIdentity notes whether the node said which server it is: its answers to other verbs do not make
 // up for that.
-func (h *health) named(err error) {
+func (h *health) noteIdentity(err error) {
 	h.mu.Lock()
-	if h.nameless = err; err == nil {
-		h.unnamed = 0
+	if h.identityErr = err; err == nil {
+		h.identityFailures = 0
 	} else {
-		h.unnamed++
+		h.identityFailures++
 	}
-	h.tell(!h.usableLocked(time.Now()))
+	h.unlockAndReport(!h.usableLocked(time.Now()))
 }

@@ -11,7 +11,7 @@ import (
 
 // identity is which server a node leads to, as far as is known.
 type identity struct {
-	asked Identifier // nil: the node can't say
+	identifier Identifier // nil: the node can't say
 
 	mu       sync.Mutex
 	server   string
@@ -31,8 +31,8 @@ func (i *identity) set(server string, verified bool) {
 	i.server, i.verified = server, verified
 }
 
-// doubt has the node asked again: after a failure its address may lead to another server.
-func (i *identity) doubt() {
+// invalidate has the node asked again: after a failure its address may lead to another server.
+func (i *identity) invalidate() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.verified = false
@@ -46,13 +46,13 @@ func (i *identity) isAt(server string) bool {
 
 // verify asks the node for its server's identity, at first and after every failure.
 func (p permit) verify(ctx context.Context) error {
-	if _, verified := p.server.last(); verified || p.server.asked == nil {
+	if _, verified := p.server.last(); verified || p.server.identifier == nil {
 		return nil
 	}
 	var server string
 	err := p.request(ctx, func(ctx context.Context) (err error) {
-		server, err = p.server.asked.Identity(ctx)
-		p.health.named(err)
+		server, err = p.server.identifier.Identity(ctx)
+		p.health.noteIdentity(err)
 		return err
 	})
 	if err != nil {
@@ -64,49 +64,49 @@ func (p permit) verify(ctx context.Context) error {
 // identify notes which server the node leads to. Of two that lead to the same one, the later
 // does not count; if it was there first, it is asked again.
 func (q *Backend) identify(n *node, server string) error {
-	q.identities.Lock()
-	defer q.identities.Unlock()
+	q.identityMu.Lock()
+	defer q.identityMu.Unlock()
 	n.server.set(server, false)
-	if err := q.twin(n); err != nil {
+	if err := q.checkDuplicate(n); err != nil {
 		return err
 	}
 	n.server.set(server, true)
 	for _, later := range q.nodes[n.index+1:] {
 		if later.server.isAt(server) {
-			later.server.doubt()
+			later.server.invalidate()
 		}
 	}
 	return nil
 }
 
-// twin is the error of a node to whose server an earlier one leads already.
-func (q *Backend) twin(n *node) error {
+// checkDuplicate is the error of a node to whose server an earlier one leads already.
+func (q *Backend) checkDuplicate(n *node) error {
 	server, _ := n.server.last()
 	for _, earlier := range q.nodes[:n.index] {
 		if earlier.server.isAt(server) {
-			return twins(earlier, n)
+			return duplicateError(earlier, n)
 		}
 	}
 	return nil
 }
 
-func twins(a, b *node) error {
+func duplicateError(a, b *node) error {
 	return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one server twice: %s and %s", a.name, b.name)}
 }
 
-// dropTwins finds the nodes that refused the key because this attempt has it, by another node
+// dropDuplicates finds the nodes that refused the key because this attempt has it, by another node
 // that leads to the same server. That says nothing of other clients.
-func (b *ballot) dropTwins() {
+func (b *ballot) dropDuplicates() {
 	for i := range b.results {
 		r, n := &b.results[i], b.q.nodes[i]
-		if n.server.asked == nil || !errors.Is(r.err, backend.ErrHeld) {
+		if n.server.identifier == nil || !errors.Is(r.err, backend.ErrHeld) {
 			continue
 		}
 		server, _ := n.server.last()
 		for j, other := range b.results {
-			if twin := b.q.nodes[j]; other.granted && server != "" {
-				if at, _ := twin.server.last(); at == server {
-					r.err = n.wrap("acquire", b.want.Key, twins(twin, n))
+			if same := b.q.nodes[j]; other.granted && server != "" {
+				if at, _ := same.server.last(); at == server {
+					r.err = n.wrap("acquire", b.want.Key, duplicateError(same, n))
 				}
 			}
 		}
@@ -120,9 +120,9 @@ func (q *Backend) checkServers(ctx context.Context) error {
 		return nil
 	}
 	result := make(chan error, 1)
-	q.underWay.fork() // so Close waits for it, though it may begin when ctx has ended
+	q.inFlight.fork() // so Close waits for it, though it may begin when ctx has ended
 	go func() {
-		defer q.underWay.end()
+		defer q.inFlight.end()
 		_, err, _ := q.check.Do("", func() (any, error) { return nil, q.verifyAll(context.WithoutCancel(ctx)) })
 		result <- err
 	}()
@@ -138,12 +138,12 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.insist("acquire", "").verify(ctx) // one that does not answer is verified when it does
+			_ = n.forcePermit("acquire", "").verify(ctx) // one that does not answer is verified when it does
 		})
 	}
 	all.Wait()
 	for _, n := range q.nodes {
-		if err := q.twin(n); err != nil {
+		if err := q.checkDuplicate(n); err != nil {
 			return err
 		}
 	}

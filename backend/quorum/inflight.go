@@ -11,17 +11,17 @@ var ErrClosed = errors.New("the quorum is closed")
 
 // inFlight counts the calls and the requests to nodes under way, so that Close can wait for them.
 type inFlight struct {
-	mu   sync.Mutex
-	n    int
-	shut time.Time     // when close was called; zero: it was not
-	none chan struct{} // closed when n is zero after that
+	mu       sync.Mutex
+	n        int
+	closedAt time.Time     // when close was called; zero: it was not
+	idle     chan struct{} // closed when n is zero after that
 }
 
 // begin counts in a call, or what a timer does. After close it refuses.
 func (f *inFlight) begin() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.shut.IsZero() {
+	if !f.closedAt.IsZero() {
 		return ErrClosed
 	}
 	f.n++
@@ -33,7 +33,7 @@ func (f *inFlight) begin() error {
 func (f *inFlight) beginRelease(grace time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.shut.IsZero() && (f.n == 0 || time.Since(f.shut) > grace) {
+	if !f.closedAt.IsZero() && (f.n == 0 || time.Since(f.closedAt) > grace) {
 		return ErrClosed
 	}
 	f.n++
@@ -50,8 +50,8 @@ func (f *inFlight) fork() {
 func (f *inFlight) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.n--; f.n == 0 && !f.shut.IsZero() {
-		close(f.none)
+	if f.n--; f.n == 0 && !f.closedAt.IsZero() {
+		close(f.idle)
 	}
 }
 
@@ -59,11 +59,11 @@ func (f *inFlight) end() {
 func (f *inFlight) close() <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.shut.IsZero() {
-		f.shut, f.none = time.Now(), make(chan struct{})
+	if f.closedAt.IsZero() {
+		f.closedAt, f.idle = time.Now(), make(chan struct{})
 		if f.n == 0 {
-			close(f.none)
+			close(f.idle)
 		}
 	}
-	return f.none
+	return f.idle
 }

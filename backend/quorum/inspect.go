@@ -23,10 +23,10 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	seen := make([]backend.Inspection, len(q.nodes))
-	v := view{need: q.need, nodes: make([]backend.Inspection, 0, len(q.nodes)), open: len(q.nodes)}
+	v := view{need: q.majority, nodes: make([]backend.Inspection, 0, len(q.nodes)), open: len(q.nodes)}
 	var got backend.Inspection
 	err := q.survey(ctx, "inspect", key, func(ctx context.Context, n *node) (err error) {
-		seen[n.index], err = backend.Inspect(ctx, n.b, key)
+		seen[n.index], err = backend.Inspect(ctx, n.backend, key)
 		return err
 	}, func(x vote) (done bool) {
 		v.open--
@@ -103,12 +103,12 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	}
 	noted := 0
 	return q.survey(ctx, "describe", held.Key, func(ctx context.Context, n *node) error {
-		return backend.Describe(ctx, n.b, n.own(held), by)
+		return backend.Describe(ctx, n.backend, n.withOwnerSuffix(held), by)
 	}, func(x vote) bool {
 		if x.err == nil {
 			noted++
 		}
-		return noted >= q.need
+		return noted >= q.majority
 	})
 }
 
@@ -116,30 +116,30 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 // is enough. It is no verb: how a call ends changes nothing of what is known of the node,
 // and what is late is left to end by itself.
 func (q *Backend) survey(ctx context.Context, op, key string, f func(ctx context.Context, n *node) error, count func(vote) (done bool)) error {
-	if err := q.underWay.begin(); err != nil {
-		return q.failed(op, key, err)
+	if err := q.inFlight.begin(); err != nil {
+		return q.wrap(op, key, err)
 	}
-	defer q.underWay.end()
-	now, forced := time.Now(), q.fewAnswer()
+	defer q.inFlight.end()
+	now, forced := time.Now(), q.tooFewUsable()
 	answers := make(chan vote, len(q.nodes))
 	for _, n := range q.nodes {
 		if !forced && n.health.isAside(now) {
 			answers <- vote{node: n.index, err: n.wrap(op, key, &asideError{})}
 			continue
 		}
-		q.underWay.fork()
+		q.inFlight.fork()
 		go func() {
-			defer q.underWay.end()
+			defer q.inFlight.end()
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), q.opts.NodeTimeout)
 			defer cancel()
 			err := f(ctx, n)
 			if ctx.Err() != nil && !isAnswer(err) {
-				err = &silenceError{q.opts.NodeTimeout}
+				err = &timeoutError{q.opts.NodeTimeout}
 			}
 			answers <- vote{node: n.index, err: n.wrap(op, key, err)}
 		}()
 	}
-	failed := &backend.QuorumError{Op: op, Key: key, Need: q.need, Nodes: make([]error, len(q.nodes))}
+	failed := &backend.QuorumError{Op: op, Key: key, Need: q.majority, Nodes: make([]error, len(q.nodes))}
 	lost := 0
 	for range q.nodes {
 		select {
@@ -152,10 +152,10 @@ func (q *Backend) survey(ctx context.Context, op, key string, f func(ctx context
 				return nil
 			}
 		case <-ctx.Done():
-			return q.failed(op, key, ctx.Err())
+			return q.wrap(op, key, ctx.Err())
 		}
 	}
-	if lost > len(q.nodes)-q.need {
+	if lost > len(q.nodes)-q.majority {
 		failed.Verdict = backend.ErrLost
 	}
 	return failed

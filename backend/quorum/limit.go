@@ -13,8 +13,8 @@ var _ backend.TTLLimiter = (*Backend)(nil)
 func (q *Backend) MaxTTL() time.Duration {
 	all := make([]time.Duration, len(q.nodes))
 	for i, n := range q.nodes {
-		all[i] = backend.MaxTTLOf(n.b)
+		all[i] = backend.MaxTTLOf(n.backend)
 	}
 	slices.Sort(all)
-	return all[len(all)-q.need]
+	return all[len(all)-q.majority]
 }

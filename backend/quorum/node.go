@@ -14,12 +14,12 @@ import (
 
 // node is one member of the quorum.
 type node struct {
-	q      *Backend
-	index  int
-	name   string
-	b      backend.Backend
-	clock  Clock  // nil: it tells nothing of its clock
-	queuer Queuer // nil: it wakes all who wait
+	q       *Backend
+	index   int
+	name    string
+	backend backend.Backend
+	clock   Clock  // nil: it tells nothing of its clock
+	queuer  Queuer // nil: it wakes all who wait
 
 	health  health
 	server  identity
@@ -27,26 +27,25 @@ type node struct {
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
-	n := &node{q: q, index: index, name: fmt.Sprintf("node %d", index), b: b}
+	n := &node{q: q, index: index, name: fmt.Sprintf("node %d", index), backend: b}
 	if named, ok := backend.As[interface{ Name() string }](b); ok {
 		n.name = named.Name()
 	}
 	n.health = health{name: n.name, interval: q.opts.NodeTimeout / 8, onNode: q.opts.OnNode}
-	n.server.asked, _ = backend.As[Identifier](b)
+	n.server.identifier, _ = backend.As[Identifier](b)
 	n.clock, _ = backend.As[Clock](b)
 	n.queuer, _ = backend.As[Queuer](b)
 	n.pending.node = n
 	return n
 }
 
-// own is the lease as the node is asked for it. A node that can say who it is sees owners
-// of its own: of two that lead to one server, however that came about, only one gets the
-// key, so the server never has two votes.
-func (n *node) own(l backend.Lease) backend.Lease { return n.ownAt(l, n.index) }
+// withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two
+// nodes lead to one server, only one of them gets the key, so the server never has two votes.
+func (n *node) withOwnerSuffix(l backend.Lease) backend.Lease { return n.withOwnerSuffixAt(l, n.index) }
 
-// ownAt is own of a quorum that lists the node at another index.
-func (n *node) ownAt(l backend.Lease, index int) backend.Lease {
-	if n.server.asked != nil {
+// withOwnerSuffixAt does the same for a quorum that lists the node at another index.
+func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
+	if n.server.identifier != nil {
 		l.Owner += "/" + strconv.Itoa(index)
 	}
 	return l
@@ -56,7 +55,7 @@ func (n *node) ownAt(l backend.Lease, index int) backend.Lease {
 type permit struct {
 	*node
 	op, key string
-	anyway  bool // though the node is set aside
+	forced  bool // though the node is set aside
 	probe   bool // as its probe
 }
 
@@ -68,19 +67,19 @@ func (n *node) admit(op, key string) (permit, error) {
 	if n.health.mayAsk(now) {
 		return p, nil
 	}
-	if !n.q.fewAnswer() {
-		if !n.health.probe(now) {
-			return p, p.aside()
+	if !n.q.tooFewUsable() {
+		if !n.health.startProbe(now) {
+			return p, p.setAsideError()
 		}
 		p.probe = true
 	}
-	p.anyway = true
+	p.forced = true
 	return p, nil
 }
 
-// insist is a permit for what the node has to be told, or asked, in any case.
-func (n *node) insist(op, key string) permit {
-	return permit{node: n, op: op, key: key, anyway: true}
+// forcePermit returns a permit even if the node is set aside.
+func (n *node) forcePermit(op, key string) permit {
+	return permit{node: n, op: op, key: key, forced: true}
 }
 
 // done lets the next probe through, if this was one. It comes before the vote is cast: whoever
@@ -95,8 +94,8 @@ func (p permit) done() {
 // caller that goes away does not cut short what others must clean up.
 func (p permit) request(ctx context.Context, verb func(ctx context.Context) error) error {
 	begun := time.Now()
-	if !p.anyway && p.health.isAside(begun) && !p.q.fewAnswer() { // by now: it may have waited for its turn
-		return p.aside()
+	if !p.forced && p.health.isAside(begun) && !p.q.tooFewUsable() { // by now: it may have waited for its turn
+		return p.setAsideError()
 	}
 	if !p.health.begin(begun, p.q.opts.MaxInFlight) {
 		return p.wrap(errBusy)
@@ -105,21 +104,21 @@ func (p permit) request(ctx context.Context, verb func(ctx context.Context) erro
 	defer bound.Cancel(nil)
 	err := verb(bound)
 	if isAnswer(err) {
-		p.health.answer(begun)
+		p.health.noteAnswer(begun)
 		p.pending.sendSoon()
 		return p.wrap(err)
 	}
 	timedOut := bound.Err() != nil
 	if timedOut {
-		err = &silenceError{p.q.opts.NodeTimeout}
+		err = &timeoutError{p.q.opts.NodeTimeout}
 	}
 	err = p.wrap(err)
-	p.server.doubt()
-	p.health.fail(err, timedOut)
+	p.server.invalidate()
+	p.health.noteFailure(err, timedOut)
 	return err
 }
 
-func (p permit) aside() error {
+func (p permit) setAsideError() error {
 	return &backend.Error{Op: p.op, Key: p.key, Node: p.name, Err: &asideError{p.health.lastError()}}
 }
 
@@ -162,14 +161,14 @@ func (e *asideError) Unwrap() error { return e.last }
 // Is says that a silent node is likely to come back; else that is up to the last error.
 func (e *asideError) Is(target error) bool { return e.last == nil && target == backend.ErrUnavailable }
 
-// silenceError is a time-out of ours: never to be taken for the caller's
+// timeoutError is a time-out of ours: never to be taken for the caller's
 // deadline, which is why it is not context.DeadlineExceeded.
-type silenceError struct{ after time.Duration }
+type timeoutError struct{ after time.Duration }
 
-func (e *silenceError) Error() string { return fmt.Sprintf("no answer within %v", e.after) }
-func (e *silenceError) Timeout() bool { return true }
+func (e *timeoutError) Error() string { return fmt.Sprintf("no answer within %v", e.after) }
+func (e *timeoutError) Timeout() bool { return true }
 
-func (e *silenceError) Is(target error) bool { return target == backend.ErrUnavailable }
+func (e *timeoutError) Is(target error) bool { return target == backend.ErrUnavailable }
 
 // isAnswer says whether the outcome is known.
 func isAnswer(err error) bool {

@@ -10,18 +10,18 @@ import "sync"
 // share out the nodes. A holder does not wait for the others: they may be many and the node
 // slow, and a renewal would come too late.
 type order struct {
-	nodes  int
-	mu     sync.Mutex
-	keys   map[string]*keyOrder   // while calls for them are under way
-	owners map[string]*ownerState // while a node may have anything for them
-	sweep  int                    // at this many owners those that have ended are looked for
+	nodes   int
+	mu      sync.Mutex
+	keys    map[string]*keyOrder   // while calls for them are under way
+	owners  map[string]*ownerState // while a node may have anything for them
+	sweepAt int                    // at this many owners those that have ended are looked for
 }
 
 // keyOrder is the order of the requests for one key.
 type keyOrder struct {
 	key     string
 	attempt sync.Mutex // held while an attempt queues its requests, so that all nodes see one order
-	users   int        // calls, their requests and pending releases that are not done
+	refs    int        // calls, their requests and pending releases that are not done
 	last    []lastRequests
 }
 
@@ -50,25 +50,25 @@ func (o *order) begin(key, owner string) *call {
 		o.keys[key] = k
 	}
 	c := &call{order: o, key: k, owner: o.owner(owner)}
-	c.retain()
+	c.ref()
 	return c
 }
 
 func (c *call) end() {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.drop()
+	c.unref()
 }
 
-// retain keeps what is known of the key and the owner until drop. The order's mutex is held.
-func (c *call) retain() {
-	c.key.users++
-	c.owner.users++
+// ref keeps what is known of the key and the owner until drop. The order's mutex is held.
+func (c *call) ref() {
+	c.key.refs++
+	c.owner.refs++
 }
 
-func (c *call) drop() {
-	c.order.left(c.owner)
-	if c.key.users--; c.key.users == 0 {
+func (c *call) unref() {
+	c.order.unref(c.owner)
+	if c.key.refs--; c.key.refs == 0 {
 		delete(c.order.keys, c.key.key)
 	}
 }
@@ -96,7 +96,7 @@ func (c *call) queue(node int, holds bool) *turn {
 		all.other = t.mine
 	}
 	*own = t.mine
-	c.retain()
+	c.ref()
 	return t
 }
 
@@ -120,5 +120,5 @@ func (t *turn) done() {
 			*last = nil
 		}
 	}
-	c.drop()
+	c.unref()
 }

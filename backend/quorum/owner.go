@@ -10,19 +10,19 @@ import (
 // long as a node may have anything for it. The order's mutex guards it.
 type ownerState struct {
 	owner    string
-	users    int    // calls, their requests and pending releases that are not done
+	refs     int    // calls, their requests and pending releases that are not done
 	released bool   // its release was asked for: nothing else is sent any more
-	others   *hedge // asks the nodes that are asked later
+	hedge    *hedge // asks the nodes that are asked later
 	ticket   string // of the place in line that Wait took
 
-	asked   time.Time     // when the lease was asked for first; zero: never
+	askedAt time.Time     // when the lease was asked for first; zero: never
 	granted bool          // the caller was told of a grant,
 	token   backend.Token // of this token,
 	ends    time.Time     // and it lasts until then; a caller that was told nothing may have one
 
-	forget  time.Time // when all of this can be forgotten; zero: as soon as users is 0
-	counted bool      // the owner was new when this state began, so nodes has all of its requests
-	nodes   []ownerOnNode
+	forgetAt time.Time // when all of this can be forgotten; zero: as soon as users is 0
+	complete bool      // the owner was new when this state began, so nodes has all of its requests
+	nodes    []ownerOnNode
 }
 
 // ownerOnNode is what is known of an owner on one node. Where nothing is, as after the state
@@ -40,9 +40,9 @@ func (o *order) owner(owner string) *ownerState {
 	if s != nil {
 		return s
 	}
-	if len(o.owners) >= o.sweep {
-		o.forget(time.Now())
-		o.sweep = 2*len(o.owners) + 64
+	if len(o.owners) >= o.sweepAt {
+		o.dropExpired(time.Now())
+		o.sweepAt = 2*len(o.owners) + 64
 	}
 	if o.owners == nil {
 		o.owners = make(map[string]*ownerState)
@@ -52,25 +52,25 @@ func (o *order) owner(owner string) *ownerState {
 	return s
 }
 
-// forget forgets what was never released and has ended by itself.
-func (o *order) forget(now time.Time) {
+// dropExpired forgets what was never released and has ended by itself.
+func (o *order) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
-		if s.users == 0 && !now.Before(s.forget) {
+		if s.refs == 0 && !now.Before(s.forgetAt) {
 			delete(o.owners, owner)
 		}
 	}
 }
 
-// left notes that the owner has a user less.
-func (o *order) left(s *ownerState) {
-	if s.users--; s.users == 0 && s.ticket == "" && (s.released || s.forget.IsZero()) {
+// unref forgets an owner when nothing refers to it, and no node can have anything for it.
+func (o *order) unref(s *ownerState) {
+	if s.refs--; s.refs == 0 && s.ticket == "" && (s.released || s.forgetAt.IsZero()) {
 		delete(o.owners, s.owner)
 	}
 }
 
 func (s *ownerState) keep(until time.Time) {
-	if until.After(s.forget) {
-		s.forget = until
+	if until.After(s.forgetAt) {
+		s.forgetAt = until
 	}
 }
 
@@ -82,27 +82,26 @@ func (s *ownerState) extend(ends time.Time) {
 	s.keep(ends)
 }
 
-// isOver says whether nothing but a release is to be sent to the node.
-func (s *ownerState) isOver(node int) bool { return s.released || s.nodes[node].released }
+// isReleased says whether nothing but a release is to be sent to the node.
+func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[node].released }
 
 func (n *ownerOnNode) sent() { n.requests, n.unanswered = n.requests+1, true }
 
 // isUntouched says whether the node is known to have nothing for this owner.
-func (s *ownerState) isUntouched(node int) bool { return s.counted && s.nodes[node].requests == 0 }
+func (s *ownerState) isUntouched(node int) bool { return s.complete && s.nodes[node].requests == 0 }
 
-// asks notes that the lease is asked for, and returns what was known before, and whether the
-// owner may hold it already. The nodes have nothing yet for an owner that is new, unless the
-// caller knows better.
-func (c *call) asks(want backend.Lease, isNew bool) (before ownerState, again bool) {
+// noteAcquire notes that the lease is asked for. It returns the state before, and whether the
+// owner may hold the lease already. isNew says that the call shows no sign of an earlier one.
+func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, again bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
 	before, again = *s, time.Now().Before(s.ends)
-	if isNew && s.users == 1 && s.forget.IsZero() {
-		s.counted = true
+	if isNew && s.refs == 1 && s.forgetAt.IsZero() {
+		s.complete = true
 	}
-	if s.asked.IsZero() {
-		s.asked = want.Start
+	if s.askedAt.IsZero() {
+		s.askedAt = want.Start
 	}
 	ends := want.Start.Add(want.TTL)
 	if s.granted = again && s.granted; s.granted {
@@ -113,9 +112,9 @@ func (c *call) asks(want backend.Lease, isNew bool) (before ownerState, again bo
 	return before, again
 }
 
-// holds notes that the caller is told of its lease. A renewal may assert a smaller token than
+// noteGrant notes that the caller is told of its lease. A renewal may assert a smaller token than
 // it was told before, or none.
-func (c *call) holds(l backend.Lease) {
+func (c *call) noteGrant(l backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
@@ -126,19 +125,19 @@ func (c *call) holds(l backend.Lease) {
 	s.extend(l.Start.Add(l.TTL))
 }
 
-// send says whether the node may be asked to grant the lease, and notes that it is.
-func (c *call) send(node int) bool {
+// trySend says whether the node may be asked to grant the lease, and notes that it is.
+func (c *call) trySend(node int) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	if c.owner.isOver(node) {
+	if c.owner.isReleased(node) {
 		return false
 	}
 	c.owner.nodes[node].sent()
 	return true
 }
 
-// unsent takes back a send whose request never left this process.
-func (c *call) unsent(node int) {
+// undoSend takes back a send whose request never left this process.
+func (c *call) undoSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].requests--
@@ -152,52 +151,52 @@ func (c *call) needsRelease(node int) bool {
 	return c.owner.granted || !c.owner.isUntouched(node)
 }
 
-// waits notes that a node is asked to tell when to try again. It may give the caller a place in
+// noteWait notes that a node is asked to tell when to try again. It may give the caller a place in
 // line, or the lease, which a Release has to undo.
-func (c *call) waits(node int) {
+func (c *call) noteWait(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].sent()
 }
 
-// answered notes that the node has answered whatever it was asked for.
-func (c *call) answered(node int) {
+// noteAnswer notes that the node has answered whatever it was asked for.
+func (c *call) noteAnswer(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].unanswered = false
 }
 
-// isOver says whether nothing but a release is to be sent to the node.
-func (c *call) isOver(node int) bool {
+// isReleased says whether nothing but a release is to be sent to the node.
+func (c *call) isReleased(node int) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	return c.owner.isOver(node)
+	return c.owner.isReleased(node)
 }
 
-// releaseOn notes that the owner is released on a node although its hold goes on.
-func (c *call) releaseOn(node int) {
+// noteReleaseOn notes that the owner is released on a node although its hold goes on.
+func (c *call) noteReleaseOn(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].released = true
 }
 
-// release notes that the owner's release was asked for, so that nothing of it that still waits
+// noteRelease notes that the owner's release was asked for, so that nothing of it that still waits
 // for its turn is sent. It returns the nodes that have nothing to release, and never will, and
 // what was to ask them.
-func (c *call) release(l backend.Lease) (untouched []int, others *hedge) {
+func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
 	s.released = true
-	if s.asked.IsZero() {
-		s.asked = l.Start
+	if s.askedAt.IsZero() {
+		s.askedAt = l.Start
 	}
 	for i := range s.nodes {
 		if s.isUntouched(i) {
 			untouched = append(untouched, i)
 		}
 	}
-	return untouched, s.others
+	return untouched, s.hedge
 }
 
 // isUnanswered says whether the node has not answered since it was asked for the lease, and
@@ -205,39 +204,39 @@ func (c *call) release(l backend.Lease) (untouched []int, others *hedge) {
 func (c *call) isUnanswered(node int) (yes bool, asked time.Time) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	return c.owner.nodes[node].unanswered, c.owner.asked
+	return c.owner.nodes[node].unanswered, c.owner.askedAt
 }
 
-// askLater begins to wait for the time at which the other nodes are asked, until askedLater.
-func (c *call) askLater(others *hedge) {
+// startHedge begins to wait for the time at which the other nodes are asked, until endHedge.
+func (c *call) startHedge(others *hedge) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.owner.others = others
-	c.retain()
+	c.owner.hedge = others
+	c.ref()
 	others.begin()
 }
 
-// askedLater forgets what has asked the other nodes: it refers to the caller's context and all
+// endHedge forgets what has asked the other nodes: it refers to the caller's context and all
 // the votes, and a hold may be long.
-func (c *call) askedLater(others *hedge) {
+func (c *call) endHedge(others *hedge) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	if c.owner.others == others {
-		c.owner.others = nil
+	if c.owner.hedge == others {
+		c.owner.hedge = nil
 	}
-	c.drop()
+	c.unref()
 }
 
-// waited notes the ticket of the owner's place in line, if there is one. Release gives the
+// noteTicket notes the ticket of the owner's place in line, if there is one. Release gives the
 // place up, whether or not the caller was told the ticket, or shows it.
-func (c *call) waited(ticket string) {
+func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
 	c.owner.keep(time.Now().Add(time.Minute)) // a caller that is silent until then won't call
 }
 
-// takeTicket returns the ticket, which is the caller's business now.
+// takeTicket returns the ticket, and forgets it.
 func (c *call) takeTicket() (ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

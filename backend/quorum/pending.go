@@ -79,7 +79,7 @@ func (p *pendingReleases) send() {
 	if !p.begin() {
 		return
 	}
-	defer p.node.q.underWay.end()
+	defer p.node.q.inFlight.end()
 	for {
 		r, ok := p.next()
 		if !ok {
@@ -97,7 +97,7 @@ func (p *pendingReleases) begin() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timer = nil
-	if p.closed || p.sending || p.node.q.underWay.begin() != nil {
+	if p.closed || p.sending || p.node.q.inFlight.begin() != nil {
 		return false
 	}
 	p.sending = true
@@ -125,8 +125,8 @@ func (p *pendingReleases) sendOne(r pendingRelease) error {
 	turn := r.call.queue(p.node.index, false)
 	defer turn.done()
 	turn.wait()
-	return p.node.insist("release", r.lease.Key).request(context.Background(), func(ctx context.Context) error {
-		return p.node.b.Release(ctx, p.node.own(r.lease))
+	return p.node.forcePermit("release", r.lease.Key).request(context.Background(), func(ctx context.Context) error {
+		return p.node.backend.Release(ctx, p.node.withOwnerSuffix(r.lease))
 	})
 }
 

@@ -9,6 +9,10 @@
 // the background, in order, node by node.
 package quorum
 
+// To read the code, follow an Acquire: acquire.go asks the nodes, ballot.go counts their votes, and
+// verdict.go says why an attempt failed. Renew and Release count with tally.go. Each request waits
+// for those before it (order.go), and is sent if its node is in use (node.go, health.go).
+
 import (
 	"context"
 	"fmt"
@@ -49,15 +53,15 @@ type Identifier interface {
 
 // Backend is a quorum. It is a backend.Backend and a backend.Waiter.
 type Backend struct {
-	nodes []*node
-	need  int // majority of the configured nodes
-	born  time.Time
-	opts  Options
+	nodes     []*node
+	majority  int // majority of the configured nodes
+	createdAt time.Time
+	opts      Options
 
 	order    order
-	underWay inFlight // calls, but for Wait, and requests to nodes
+	inFlight inFlight // calls, but for Wait, and requests to nodes
 
-	identities sync.Mutex  // held while the nodes' servers are compared
+	identityMu sync.Mutex  // held while the nodes' servers are compared
 	checked    atomic.Bool // they have been seen to be different ones
 	check      singleflight.Group
 }
@@ -84,7 +88,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	if err := checkNodes(nodes); err != nil {
 		return nil, err
 	}
-	q := &Backend{need: len(nodes)/2 + 1, born: time.Now(), opts: opts}
+	q := &Backend{majority: len(nodes)/2 + 1, createdAt: time.Now(), opts: opts}
 	q.order.nodes = len(nodes)
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
@@ -118,7 +122,7 @@ func (q *Backend) Close(ctx context.Context) error {
 	for _, n := range q.nodes {
 		n.pending.close()
 	}
-	idle := q.underWay.close()
+	idle := q.inFlight.close()
 	select {
 	case <-idle:
 		return nil
@@ -132,19 +136,19 @@ func (q *Backend) Close(ctx context.Context) error {
 	}
 }
 
-// fewAnswer says that fewer than a majority of the nodes are in use and count, so that those
+// tooFewUsable says that fewer than a majority of the nodes are in use and count, so that those
 // set aside are asked as well.
-func (q *Backend) fewAnswer() bool {
+func (q *Backend) tooFewUsable() bool {
 	now, used := time.Now(), 0
 	for _, n := range q.nodes {
 		if n.health.isUsable(now) {
 			used++
 		}
 	}
-	return used < q.need
+	return used < q.majority
 }
 
-func (q *Backend) all() []int {
+func (q *Backend) allNodes() []int {
 	all := make([]int, len(q.nodes))
 	for i := range all {
 		all[i] = i
@@ -152,8 +156,8 @@ func (q *Backend) all() []int {
 	return all
 }
 
-// failed names the key in an error that is not a node's.
-func (q *Backend) failed(op, key string, err error) error {
+// wrap names the key in an error that is not a node's.
+func (q *Backend) wrap(op, key string, err error) error {
 	if isInvalid(err) {
 		return err
 	}

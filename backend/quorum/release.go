@@ -16,38 +16,38 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	if err := q.underWay.beginRelease(q.opts.NodeTimeout); err != nil {
-		return q.failed("release", held.Key, err)
+	if err := q.inFlight.beginRelease(q.opts.NodeTimeout); err != nil {
+		return q.wrap("release", held.Key, err)
 	}
-	defer q.underWay.end()
+	defer q.inFlight.end()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	held.Ticket = cmp.Or(c.takeTicket(), ticketOf(held.Ticket).shown)
+	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
 	t := q.newTally(ctx, "release", held.Key)
-	t.untouched = q.release(ctx, c, held, q.all(), t.votes)
-	t.tellOthers = func() { q.tell(ctx, c, held, t.untouched, t.votes) }
+	t.untouched = q.release(ctx, c, held, q.allNodes(), t.votes)
+	t.releaseUntouched = func() { q.sendRelease(ctx, c, held, t.untouched, t.votes) }
 	return t.run()
 }
 
 // release tells nodes of a release, but for those that were not asked for the lease, which
 // it returns. They never will be.
 func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int, votes *votes) (untouched []int) {
-	untouched, others := c.release(l)
+	untouched, others := c.noteRelease(l)
 	if others != nil {
 		others.now() // which only ends it
 	}
-	q.tell(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) }), votes)
+	q.sendRelease(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) }), votes)
 	return untouched
 }
 
-func (q *Backend) tell(ctx context.Context, c *call, l backend.Lease, nodes []int, votes *votes) {
+func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, votes *votes) {
 	for _, i := range nodes {
 		p, err := q.nodes[i].admit("release", l.Key)
 		if err != nil {
 			votes.cast(vote{node: i, err: p.missedRelease(l, c, err)})
 			continue
 		}
-		q.inTurn(c, i, false, func() {
+		q.sendInOrder(c, i, false, func() {
 			err := p.release(ctx, l, c)
 			p.done()
 			votes.cast(vote{node: i, err: err})
@@ -56,11 +56,11 @@ func (q *Backend) tell(ctx context.Context, c *call, l backend.Lease, nodes []in
 }
 
 func (p permit) release(ctx context.Context, l backend.Lease, c *call) error {
-	err := p.request(ctx, func(ctx context.Context) error { return p.b.Release(ctx, p.own(l)) })
+	err := p.request(ctx, func(ctx context.Context) error { return p.backend.Release(ctx, p.withOwnerSuffix(l)) })
 	if !isAnswer(err) {
 		return p.missedRelease(l, c, err)
 	}
-	c.answered(p.index)
+	c.noteAnswer(p.index)
 	return err
 }
 

@@ -14,12 +14,12 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	if err := q.underWay.begin(); err != nil {
-		return q.failed("renew", held.Key, err)
+	if err := q.inFlight.begin(); err != nil {
+		return q.wrap("renew", held.Key, err)
 	}
-	defer q.underWay.end()
+	defer q.inFlight.end()
 	if err := ctx.Err(); err != nil {
-		return q.failed("renew", held.Key, err)
+		return q.wrap("renew", held.Key, err)
 	}
 	if held.Start.IsZero() {
 		held.Start = time.Now()
@@ -33,7 +33,7 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 			t.votes.cast(vote{node: i, err: err})
 			continue
 		}
-		q.inTurn(c, i, true, func() {
+		q.sendInOrder(c, i, true, func() {
 			err := p.renew(ctx, held, c, t.votes)
 			p.done()
 			t.votes.cast(vote{node: i, err: err})
@@ -44,7 +44,7 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	}
 	err := t.run()
 	if err == nil {
-		c.holds(held)
+		c.noteGrant(held)
 	}
 	return err
 }
@@ -52,10 +52,10 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 // renew asks the node. If a release is or may be on its way there, it sends nothing and says
 // ErrLost, as it does when the call has failed and nobody listens.
 func (p permit) renew(ctx context.Context, held backend.Lease, c *call, votes *votes) error {
-	if votes.failed() || c.isOver(p.index) {
+	if votes.failed() || c.isReleased(p.index) {
 		return p.wrap(backend.ErrLost)
 	}
-	return p.request(ctx, func(ctx context.Context) error { return p.b.Renew(ctx, p.own(held)) })
+	return p.request(ctx, func(ctx context.Context) error { return p.backend.Renew(ctx, p.withOwnerSuffix(held)) })
 }
 
 // refill gives the key to a node that does not have it, once a majority has
@@ -63,7 +63,7 @@ func (p permit) renew(ctx context.Context, held backend.Lease, c *call, votes *v
 // turn, so that a release comes behind it.
 func (n *node) refill(ctx context.Context, held backend.Lease, c *call, votes *votes) {
 	select {
-	case <-votes.over:
+	case <-votes.closed:
 	case <-time.After(n.q.opts.NodeTimeout): // the majority may wait for a call that waits for this turn
 		return
 	}
@@ -72,13 +72,13 @@ func (n *node) refill(ctx context.Context, held backend.Lease, c *call, votes *v
 		return
 	}
 	defer p.done()
-	if votes.failed() || !time.Now().Before(held.Until()) || !c.send(n.index) {
+	if votes.failed() || !time.Now().Before(held.Until()) || !c.trySend(n.index) {
 		return
 	}
 	_, err = p.acquire(ctx, held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(held.Until()) {
 		return
 	}
-	c.releaseOn(n.index)
+	c.noteReleaseOn(n.index)
 	_ = p.release(ctx, held, c) // it may have come too late to be covered by this renewal
 }

@@ -21,14 +21,14 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	taken, terms := 0, make([]time.Duration, len(q.nodes))
 	err = q.survey(ctx, "revoke", key, func(ctx context.Context, n *node) (err error) {
-		terms[n.index], err = backend.Revoke(ctx, n.b, key, token)
+		terms[n.index], err = backend.Revoke(ctx, n.backend, key, token)
 		return err
 	}, func(x vote) bool {
 		if x.err == nil {
 			taken++
 			left = max(left, terms[x.node])
 		}
-		return taken >= q.need
+		return taken >= q.majority
 	})
 	if err != nil {
 		return 0, err

@@ -21,12 +21,12 @@ type tally struct {
 	// Of a release: the nodes that were never asked for the lease, and what tells them of
 	// its end if the others don't agree soon. What they say counts, as another's key may be
 	// there still. But they have not lost the lease.
-	untouched  []int
-	tellOthers func()
+	untouched        []int
+	releaseUntouched func()
 }
 
 func (q *Backend) newTally(ctx context.Context, op, key string) *tally {
-	return &tally{q: q, ctx: ctx, op: op, key: key, votes: newVotes(len(q.nodes), q.need), nodes: make([]error, len(q.nodes))}
+	return &tally{q: q, ctx: ctx, op: op, key: key, votes: newVotes(len(q.nodes), q.majority), nodes: make([]error, len(q.nodes))}
 }
 
 // run counts until the answer is known, and ends the vote. The answer is nil when a
@@ -40,18 +40,18 @@ func (t *tally) run() error {
 
 func (t *tally) count() error {
 	if err := t.ctx.Err(); err != nil {
-		return t.q.failed(t.op, t.key, err) // be the answers ever so quick
+		return t.q.wrap(t.op, t.key, err) // be the answers ever so quick
 	}
-	defer time.AfterFunc(hedgeDelay, t.votes.hurry).Stop()
+	defer time.AfterFunc(hedgeDelay, t.votes.markLate).Stop()
 	agreed, lost, open := 0, 0, len(t.nodes)
 	for {
 		switch {
-		case agreed >= t.q.need:
+		case agreed >= t.q.majority:
 			return nil
-		case lost > len(t.nodes)-t.q.need:
-			return t.failed(backend.ErrLost)
-		case agreed+open < t.q.need && lost+open <= len(t.nodes)-t.q.need:
-			return t.failed(nil)
+		case lost > len(t.nodes)-t.q.majority:
+			return t.quorumError(backend.ErrLost)
+		case agreed+open < t.q.majority && lost+open <= len(t.nodes)-t.q.majority:
+			return t.quorumError(nil)
 		}
 		if v, ok := t.votes.next(); ok {
 			open--
@@ -63,27 +63,27 @@ func (t *tally) count() error {
 				lost++
 			}
 			if v.err != nil {
-				t.hurry()
+				t.askUntouched()
 			}
 			continue
 		}
 		late, err := t.votes.wait(t.ctx)
 		if err != nil {
-			return t.q.failed(t.op, t.key, err)
+			return t.q.wrap(t.op, t.key, err)
 		}
 		if late {
-			t.hurry()
+			t.askUntouched()
 		}
 	}
 }
 
-func (t *tally) hurry() {
-	if t.tellOthers != nil {
-		t.tellOthers()
-		t.tellOthers = nil
+func (t *tally) askUntouched() {
+	if t.releaseUntouched != nil {
+		t.releaseUntouched()
+		t.releaseUntouched = nil
 	}
 }
 
-func (t *tally) failed(verdict error) error {
-	return &backend.QuorumError{Op: t.op, Key: t.key, Need: t.q.need, Verdict: verdict, Nodes: t.nodes}
+func (t *tally) quorumError(verdict error) error {
+	return &backend.QuorumError{Op: t.op, Key: t.key, Need: t.q.majority, Verdict: verdict, Nodes: t.nodes}
 }

@@ -17,11 +17,11 @@ import (
 // The ticket shown is unique, and begins with the time at which the caller came, in
 // decimal microseconds. A node that keeps a line orders it by that.
 type ticket struct {
-	waited int
-	shown  string
+	waited   int
+	forNodes string
 }
 
-func ticketOf(text string) ticket {
+func parseTicket(text string) ticket {
 	if text == "" {
 		return ticket{}
 	}
@@ -31,10 +31,10 @@ func ticketOf(text string) ticket {
 }
 
 func (t ticket) String() string {
-	if t.shown == "" {
+	if t.forNodes == "" {
 		return strconv.Itoa(t.waited)
 	}
-	return strconv.Itoa(t.waited) + " " + t.shown
+	return strconv.Itoa(t.waited) + " " + t.forNodes
 }
 
 // Queuer is what a node offers, besides Wait and Clock, that serves its waiters in the
@@ -55,7 +55,7 @@ func (t ticket) spread() time.Duration { return firstSpread << min(t.waited, max
 
 // pause keeps the caller from those who were woken with it; in line it is woken alone.
 func (t ticket) pause(ctx context.Context, owner string) {
-	if t.waited > 0 && t.shown == "" {
+	if t.waited > 0 && t.forNodes == "" {
 		sleep.For(ctx, jitter.Of(owner, 2*t.waited, t.spread()))
 	}
 }
@@ -73,11 +73,11 @@ func (q *Backend) newTicket(owner string) string {
 			all = append(all, ahead)
 		}
 	}
-	if len(all) < q.need {
+	if len(all) < q.majority {
 		return ""
 	}
 	slices.Sort(all)
 	// Our wall clock may have been set since: what counts is how it went on.
-	now := q.born.Round(0).Add(time.Since(q.born)).Add(all[len(all)/2])
+	now := q.createdAt.Round(0).Add(time.Since(q.createdAt)).Add(all[len(all)/2])
 	return strconv.FormatInt(now.UnixMicro(), 10) + "-" + strconv.FormatInt(int64(jitter.Of(owner, -1, 1<<62)), 36)
 }

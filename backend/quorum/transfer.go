@@ -15,8 +15,8 @@ var _ backend.Transferrer = (*Backend)(nil)
 // Release must not overtake it on any.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	for _, n := range q.nodes {
-		if !backend.CanTransfer(n.b) {
-			return backend.Lease{}, q.failed("transfer", to.Key, errors.ErrUnsupported)
+		if !backend.CanTransfer(n.backend) {
+			return backend.Lease{}, q.wrap("transfer", to.Key, errors.ErrUnsupported)
 		}
 	}
 	if err := backend.ValidateTransfer(from, to); err != nil {
@@ -36,7 +36,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		}
 		return false
 	})
-	if taken < q.need {
+	if taken < q.majority {
 		return backend.Lease{}, err
 	}
 	return q.Acquire(ctx, all)
@@ -45,13 +45,13 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 // transfer makes the new owner the holder on one node. The owner before may come from a
 // quorum that lists the nodes in another order.
 func (n *node) transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	got, err := backend.Transfer(ctx, n.b, n.own(from), n.own(to))
+	got, err := backend.Transfer(ctx, n.backend, n.withOwnerSuffix(from), n.withOwnerSuffix(to))
 	for i := range n.q.nodes {
-		if !errors.Is(err, backend.ErrLost) || n.own(from) == from {
+		if !errors.Is(err, backend.ErrLost) || n.withOwnerSuffix(from) == from {
 			break
 		}
 		if i != n.index {
-			got, err = backend.Transfer(ctx, n.b, n.ownAt(from, i), n.own(to))
+			got, err = backend.Transfer(ctx, n.backend, n.withOwnerSuffixAt(from, i), n.withOwnerSuffix(to))
 		}
 	}
 	return got, err

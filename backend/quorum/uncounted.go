@@ -57,11 +57,11 @@ type Clock interface {
 	Clock() (ahead, within time.Duration, ok bool)
 }
 
-// ahead is the error of a node whose clock is ahead of the median of all known clocks
+// checkSkew is the error of a node whose clock is ahead of the median of all known clocks
 // by more than both may be wrong; nil for any other. If their number is even, ours is
 // one of them: otherwise one clock that is behind, which harms nobody, could make a
 // right one look ahead.
-func (q *Backend) ahead(n *node) error {
+func (q *Backend) checkSkew(n *node) error {
 	type reading struct{ ahead, within time.Duration }
 	own, ok := reading{}, false
 	all := make([]reading, 0, 8)
@@ -90,26 +90,26 @@ func (q *Backend) ahead(n *node) error {
 	return &UncountedError{Reason: ClockAhead}
 }
 
-// judge notes whether the node's answers to Acquire count, as the last one shows, and returns
+// checkCounts notes whether the node's answers to Acquire count, as the last one shows, and returns
 // why not.
-func (n *node) judge(answer error) error {
+func (n *node) checkCounts(answer error) error {
 	var why error
 	switch {
 	case isUncounted(answer):
 		why = answer
 	case n.clock != nil:
-		why = n.q.ahead(n)
+		why = n.q.checkSkew(n)
 	}
-	n.counts(why)
+	n.setUncounted(why)
 	return why
 }
 
-// counts notes whether the node's answers to Acquire count. One whose answers don't is asked
+// setUncounted notes whether the node's answers to Acquire count. One whose answers don't is asked
 // again who it is: it may be another server by now.
-func (n *node) counts(why error) {
-	n.health.counts(why)
+func (n *node) setUncounted(why error) {
+	n.health.setUncounted(why)
 	if why != nil {
-		n.server.doubt()
+		n.server.invalidate()
 	}
 }
 
@@ -122,7 +122,7 @@ func (b *ballot) dropSkewed() {
 			granted++
 		}
 	}
-	if granted < b.q.need {
+	if granted < b.q.majority {
 		return
 	}
 	for i := range b.results {
@@ -130,8 +130,8 @@ func (b *ballot) dropSkewed() {
 		if !r.granted || n.clock == nil {
 			continue
 		}
-		if err := b.q.ahead(n); err != nil {
-			n.counts(err)
+		if err := b.q.checkSkew(n); err != nil {
+			n.setUncounted(err)
 			r.granted, r.err = false, n.wrap("acquire", b.want.Key, err)
 		}
 	}

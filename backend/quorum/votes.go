@@ -19,23 +19,23 @@ type vote struct {
 // that can decide something: while all nodes agree, by the one that makes a majority.
 type votes struct {
 	mu      sync.Mutex
-	in      []vote
+	unread  []vote
 	missing int // how many of the next votes decide nothing if they agree
-	news    chan struct{}
+	wakeUp  chan struct{}
 	late    atomic.Bool // the call has taken longer than hedgeDelay
 
-	over chan struct{} // closed when nobody counts any more
-	won  atomic.Bool   // set before over is closed
+	closed chan struct{} // closed when nobody counts any more
+	won    atomic.Bool   // set before over is closed
 }
 
 func newVotes(nodes, need int) *votes {
-	return &votes{in: make([]vote, 0, nodes), missing: need - 1, news: make(chan struct{}, 1), over: make(chan struct{})}
+	return &votes{unread: make([]vote, 0, nodes), missing: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
 func (v *votes) cast(x vote) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.in = append(v.in, x)
+	v.unread = append(v.unread, x)
 	if x.err != nil {
 		v.missing = 0
 	}
@@ -48,14 +48,14 @@ func (v *votes) cast(x vote) {
 
 func (v *votes) wake() {
 	select {
-	case v.news <- struct{}{}:
+	case v.wakeUp <- struct{}{}:
 	default:
 	}
 }
 
-// hurry tells the caller that hedgeDelay has passed, and that the other nodes are asked too. From
+// markLate tells the caller that hedgeDelay has passed, and that the other nodes are asked too. From
 // now on it is woken by each vote.
-func (v *votes) hurry() {
+func (v *votes) markLate() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.missing = 0
@@ -72,7 +72,7 @@ func (v *votes) wait(ctx context.Context) (late bool, err error) {
 		ended = ctx.Done()
 	}
 	select {
-	case <-v.news:
+	case <-v.wakeUp:
 	case <-ended:
 	}
 	return v.late.Load(), ctx.Err()
@@ -82,23 +82,23 @@ func (v *votes) wait(ctx context.Context) (late bool, err error) {
 func (v *votes) next() (x vote, ok bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if len(v.in) == 0 {
+	if len(v.unread) == 0 {
 		return vote{}, false
 	}
-	x, v.in = v.in[0], v.in[1:]
+	x, v.unread = v.unread[0], v.unread[1:]
 	return x, true
 }
 
 // close ends the vote.
 func (v *votes) close(won bool) {
 	v.won.Store(won)
-	close(v.over)
+	close(v.closed)
 }
 
 // failed says that the call has ended without success.
 func (v *votes) failed() bool {
 	select {
-	case <-v.over:
+	case <-v.closed:
 		return !v.won.Load()
 	default:
 		return false

@@ -35,32 +35,32 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	if err := q.underWay.begin(); err != nil {
-		return backend.Lease{}, q.failed("wait", want.Key, err)
+	if err := q.inFlight.begin(); err != nil {
+		return backend.Lease{}, q.wrap("wait", want.Key, err)
 	}
-	q.underWay.end() // Close does not wait for it
-	t := ticketOf(want.Ticket)
-	if t.shown == "" {
-		t.shown = q.newTicket(want.Owner)
+	q.inFlight.end() // Close does not wait for it
+	t := parseTicket(want.Ticket)
+	if t.forNodes == "" {
+		t.forNodes = q.newTicket(want.Owner)
 	}
-	want.Ticket = t.shown
+	want.Ticket = t.forNodes
 	c := q.order.begin(want.Key, want.Owner)
 	defer c.end()
-	defer c.waited(t.shown)
+	defer c.noteTicket(t.forNodes)
 	refused, granted := q.awaitHint(ctx, want, c, t)
 	if !granted { // else others would wait for that node meanwhile
 		t.pause(ctx, want.Owner)
 	}
 	if err := ctx.Err(); err != nil {
 		seen := backend.Lease{}
-		if refused > len(q.nodes)-q.need {
+		if refused > len(q.nodes)-q.majority {
 			seen.Key = want.Key
 		}
-		return seen, q.failed("wait", want.Key, err)
+		return seen, q.wrap("wait", want.Key, err)
 	}
 	t.waited++
 	hint := backend.Lease{Ticket: t.String()}
-	if t.shown != "" {
+	if t.forNodes != "" {
 		hint.Key = want.Key // it stands in a line
 	}
 	return hint, nil
@@ -81,7 +81,7 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 		case got := <-answers:
 			granted = granted || got.TTL > 0
 		case <-poll.C:
-			if polls++; hints > 0 || polls == pollsLeftOut || int(lines.Load()) < q.need {
+			if polls++; hints > 0 || polls == pollsLeftOut || int(lines.Load()) < q.majority {
 				return
 			}
 			poll.Reset(every)
@@ -90,7 +90,7 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 			return
 		}
 		switch hints++; {
-		case t.shown == "" && !granted, hints >= q.need:
+		case t.forNodes == "" && !granted, hints >= q.majority:
 			return
 		case hints == 1:
 			poll.Reset(agreeDelay<<min(t.waited, agreeDoublings) + jitter.Of(want.Owner, 2*t.waited, t.spread()))
@@ -108,18 +108,18 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, l
 	var waits sync.WaitGroup
 	now := time.Now()
 	for _, n := range q.nodes {
-		w, ok := backend.As[backend.Waiter](n.b)
+		w, ok := backend.As[backend.Waiter](n.backend)
 		if !ok || n.health.isAside(now) {
 			continue
 		}
 		asked++
-		c.waits(n.index)
+		c.noteWait(n.index)
 		waits.Go(func() {
 			if want.Ticket != "" && n.queuer != nil && n.queuer.Queues() {
 				lines.Add(1)
 				defer lines.Add(-1)
 			}
-			switch got, err := w.Wait(ctx, n.own(want)); {
+			switch got, err := w.Wait(ctx, n.withOwnerSuffix(want)); {
 			case err == nil:
 				answers <- got
 			case got.Key != "":
@@ -140,7 +140,7 @@ func pollAfter(owner string, t ticket, hints bool) time.Duration {
 	switch {
 	case !hints:
 		longest = min(pollMax, 20*time.Millisecond<<min(t.waited, maxDoublings))
-	case t.shown != "":
+	case t.forNodes != "":
 		longest = pollInQueue
 	}
 	return longest/2 + jitter.Of(owner, 2*t.waited+1, longest/2)

@@ -14,10 +14,10 @@ const (
 // holds are faults in how long a hold lasts.
 var holds = []fault{
 	{"validity counts from the answer", sim.Validity, 300, []edit{
-		{attemptGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"},
+		{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"},
 	}},
 	{"a renewed term counts from the answer", sim.Validity, 300, []edit{
-		{"mutex/renew.go", "		h.misses, h.miss = 0, nil\n", "		h.misses, h.miss = 0, nil\n		t.start.at = now.at\n"},
+		{"mutex/renew.go", "		h.renewFailures, h.renewErr = 0, nil\n", "		h.renewFailures, h.renewErr = 0, nil\n		t.start.at = now.at\n"},
 	}},
 	{"no allowance for drift", sim.Validity, 300, []edit{
 		{"backend/lease.go", "return ttl/100 + 2*time.Millisecond", "return 0"},
@@ -33,7 +33,7 @@ var holds = []fault{
 		{"mutex/renew.go", "func (h *Hold) schedule(wait time.Duration) {\n", "func (h *Hold) schedule(wait time.Duration) {\n	wait = max(wait, time.Millisecond)\n"},
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
-		{holdGo, "return min(valid, h.limit)", "return valid"},
+		{holdGo, "return min(valid, h.maxHoldEnd)", "return valid"},
 	}},
 	{"renewals go on after Unlock", sim.Protocol, 300, []edit{
 		{holdGo, "	h.state, h.ended, h.renewAt = as, now, 0\n	h.timer.Stop()\n", "	h.state, h.ended = as, now\n	if as == lost {\n		h.renewAt = 0\n		h.timer.Stop()\n	}\n"},
@@ -42,7 +42,7 @@ var holds = []fault{
 		{"mutex/renew.go", "func (h *Hold) schedule(wait time.Duration) {\n", "func (h *Hold) schedule(wait time.Duration) {\n	wait = max(wait, time.Millisecond)\n"},
 	}},
 	{"the least time is not kept", sim.Exclusion, 1500, []edit{
-		{"mutex/unlock.go", "	if now.at < h.minimum() {\n", "	if false {\n"},
+		{"mutex/unlock.go", "	if now.at < h.minHoldEnd() {\n", "	if false {\n"},
 	}},
 	{"the end of a context is not looked at", sim.Truth, 300, []edit{
 		{"backend/quorum/votes.go", "		ended = ctx.Done()\n", ""},
@@ -55,18 +55,18 @@ var turns = []fault{
 		{handoffGo, "		c.next++\n", ""},
 	}},
 	{"a lease is handed on past its validity", sim.Truth, 3000, []edit{
-		{handoffGo, "|| !s.lasts(h.term, left):", ":"},
-		{handoffGo, "	if !good || t.until(now)-now.at <= lossMargin {\n", "	if !good {\n"},
+		{handoffGo, "|| !s.worthHolding(h.term, left):", ":"},
+		{handoffGo, "	if !good || t.validUntil(now)-now.at <= lossMargin {\n", "	if !good {\n"},
 		{lockGo, "	if min(valid, limit)-now.at <= lossMargin {\n", "	if false {\n"},
 	}},
 	{"a turn takes tokens that were never got", sim.Truth, 500, []edit{
 		{handoffGo, "	good := all.next", "	good := true || all.next"},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
-		{handoffGo, "	all.raises++\n", "	all.raises++\n	t.start.at = c.s.meter.now().at\n"},
+		{handoffGo, "	all.raises++\n", "	all.raises++\n	t.start.at = c.s.clock.now().at\n"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
-		{handoffGo, "		g.next(h)\n", "		g.next(h)\n		s.work++\n		go func() { defer s.end(); _ = s.b.Release(h.base(), h.term.lease) }()\n"},
+		{handoffGo, "		g.admitNext(h)\n", "		g.admitNext(h)\n		s.work++\n		go func() { defer s.finishWork(); _ = s.backend.Release(h.baseContext(), h.term.lease) }()\n"},
 	}},
 }
 
@@ -74,16 +74,16 @@ var turns = []fault{
 var lingers = []fault{
 	{"what lingered is released from whoever took it", sim.Validity, 500, []edit{
 		{gateGo, "		h.timer.Stop()\n", ""},
-		{handoffGo, "	mine := h.gate != nil && h.gate.reusable == h\n	if mine {\n		s.unkeep(h.gate)\n", "	mine := true\n	if h.gate != nil {\n		s.unkeep(h.gate)\n	}\n	if mine {\n"},
+		{handoffGo, "	mine := h.gate != nil && h.gate.reusable == h\n	if mine {\n		s.takeKept(h.gate)\n", "	mine := true\n	if h.gate != nil {\n		s.takeKept(h.gate)\n	}\n	if mine {\n"},
 	}},
 	{"what lingers is taken twice", sim.Tokens, 500, []edit{
 		{gateGo, "		g.reusable = nil\n", ""},
 		{gateGo, "		delete(s.gates, g.key)\n", ""}, // or the gate is gone with what it kept
 	}},
 	{"what lingers is never released", sim.Quiet, 500, []edit{
-		{handoffGo, "		s.releaseLater(h.base(), h.term.lease, nil)\n		s.end()\n", "		s.end()\n"},
+		{handoffGo, "		s.releaseLater(h.baseContext(), h.term.lease, nil)\n		s.finishWork()\n", "		s.finishWork()\n"},
 	}},
 	{"Close leaves what lingers", sim.Quiet, 500, []edit{
-		{"mutex/session.go", "cmp.Or(g.holder, s.unkeep(g))", "cmp.Or(g.holder, nil)"},
+		{"mutex/close.go", "cmp.Or(g.holder, s.takeKept(g))", "cmp.Or(g.holder, nil)"},
 	}},
 }

@@ -10,7 +10,7 @@ const (
 	quorumGo  = "backend/quorum/quorum.go"
 	acquireGo = "backend/quorum/acquire.go"
 	ballotGo  = "backend/quorum/ballot.go"
-	defeatGo  = "backend/quorum/defeat.go"
+	verdictGo = "backend/quorum/verdict.go"
 	orderGo   = "backend/quorum/order.go"
 	tallyGo   = "backend/quorum/tally.go"
 	nodeGo    = "internal/sim/node.go"
@@ -21,25 +21,25 @@ var faults = slices.Concat(votes, tokens, releases, holds, turns, lingers, aslee
 // votes are faults in how answers are counted.
 var votes = []fault{
 	{"half of the nodes are enough", sim.Exclusion, 300, []edit{
-		{quorumGo, "q := &Backend{need: len(nodes)/2 + 1,", "q := &Backend{need: max(1, len(nodes)/2),"},
+		{quorumGo, "q := &Backend{majority: len(nodes)/2 + 1,", "q := &Backend{majority: max(1, len(nodes)/2),"},
 	}},
 	{"a majority of the nodes that answer is enough", sim.Exclusion, 300, []edit{
-		{defeatGo, "func (b *ballot) defeat() error {\n", `func (b *ballot) need() int {
+		{verdictGo, "func (b *ballot) verdict() error {\n", `func (b *ballot) majority() int {
 	few := 0
 	for _, r := range b.results {
-		if r.awaited || r.granted || errors.Is(r.err, backend.ErrHeld) {
+		if r.pending || r.granted || errors.Is(r.err, backend.ErrHeld) {
 			few++
 		}
 	}
-	return min(b.q.need, few/2+1)
+	return min(b.q.majority, few/2+1)
 }
 
-func (b *ballot) defeat() error {
+func (b *ballot) verdict() error {
 `},
-		{ballotGo, "	if granted < b.q.need {\n", "	if granted < b.need() {\n"},
-		{ballotGo, "return b.chosen && at >= b.q.need", "return b.chosen && at >= b.need()"},
-		{ballotGo, "ends[b.q.need-1]", "ends[b.need()-1]"},
-		{defeatGo, "	need := b.q.need\n", "	need := b.need()\n"},
+		{ballotGo, "	if granted < b.q.majority {\n", "	if granted < b.majority() {\n"},
+		{ballotGo, "return b.chosen && at >= b.q.majority", "return b.chosen && at >= b.majority()"},
+		{ballotGo, "ends[b.q.majority-1]", "ends[b.majority()-1]"},
+		{verdictGo, "	need := b.q.majority\n", "	need := b.majority()\n"},
 	}},
 	{"an error counts as a grant", sim.Exclusion, 300, []edit{
 		{ballotGo, "	if v.err != nil {\n		return\n	}\n	start :=", `	if v.err != nil && !errors.Is(v.err, backend.ErrHeld) {
@@ -51,16 +51,16 @@ func (b *ballot) defeat() error {
 	start :=`},
 	}},
 	{"one node is enough to renew", sim.Validity, 300, []edit{
-		{tallyGo, "case agreed >= t.q.need:", "case agreed >= 1:"},
+		{tallyGo, "case agreed >= t.q.majority:", "case agreed >= 1:"},
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
-		{defeatGo, "if refused >= need || answers >= need && !b.repeated {", "if answers > 0 {"},
+		{verdictGo, "if refused >= need || answers >= need && !b.repeated {", "if answers > 0 {"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
-		{tallyGo, "case lost > len(t.nodes)-t.q.need:", "case lost > 0:"},
+		{tallyGo, "case lost > len(t.nodes)-t.q.majority:", "case lost > 0:"},
 	}},
 	{"no answer is a good one", sim.Validity, 300, []edit{
-		{tallyGo, "			return t.failed(nil)\n", "			return nil\n"},
+		{tallyGo, "			return t.quorumError(nil)\n", "			return nil\n"},
 	}},
 	{"a node that forgot counts at once", sim.Exclusion, 1500, []edit{
 		{nodeGo, "n.w.plan.Wild != Forgetful && n.w.now() < until", "false && n.w.now() < until"},
@@ -70,8 +70,8 @@ func (b *ballot) defeat() error {
 		{"internal/sim/clock.go", "low-d.watch.high > allowed", "allowed < 0"},
 	}},
 	{"nodes set aside are never asked", sim.Progress, 1000, []edit{
-		{quorumGo, "return used < q.need", "return used < 0"},
-		{"backend/quorum/health.go", "	h.probing, h.probed = true, now\n	return true\n", "	return false\n"},
+		{quorumGo, "return used < q.majority", "return used < 0"},
+		{"backend/quorum/health.go", "	h.probing, h.probedAt = true, now\n	return true\n", "	return false\n"},
 	}},
 }
 
@@ -102,10 +102,10 @@ var releases = []fault{
 		{nodeGo, "	case l.owner != o:\n		r.status = no\n", ""},
 	}},
 	{"only what was granted is released", sim.Quiet, 300, []edit{
-		{defeatGo, "		if !errors.Is(r.err, backend.ErrHeld) {\n			nodes = append", "		if r.granted {\n			nodes = append"},
+		{verdictGo, "		if !errors.Is(r.err, backend.ErrHeld) {\n			nodes = append", "		if r.granted {\n			nodes = append"},
 	}},
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
-		{lockGo, "err != nil && c.owed {\n", "false {\n"},
+		{lockGo, "err != nil && c.needsRelease {\n", "false {\n"},
 	}},
 	{"a release overtakes its acquire", sim.Quiet, 300, []edit{
 		{orderGo, "		<-before\n", ""},
@@ -120,10 +120,10 @@ var releases = []fault{
 		{lockGo, "	c.want.Owner = newOwner()\n	if c.s.waiter", "	if c.s.waiter"},
 	}},
 	{"what waits for its turn is renewed behind its release", sim.Protocol, 6000, []edit{
-		{"backend/quorum/renew.go", "	if votes.failed() || c.isOver(p.index) {\n", "	if false {\n"},
+		{"backend/quorum/renew.go", "	if votes.failed() || c.isReleased(p.index) {\n", "	if false {\n"},
 	}},
 	{"a release has no effect on what waits for its turn", sim.Quiet, 1000, []edit{
-		{acquireGo, "if b.votes.failed() || !c.send(i) {", "if c.send(i); false {"},
+		{acquireGo, "if b.votes.failed() || !c.trySend(i) {", "if c.trySend(i); false {"},
 		{orderGo, "		<-before\n", ""},
 	}},
 }

@@ -14,7 +14,7 @@ var revocations = []fault{
 		{"mutex/revoke.go", "again && errors.Is(err, ErrLost)", "again && (err == nil || errors.Is(err, ErrLost))"},
 	}},
 	{"a revocation is over when the first node has said so", sim.Exclusion, 2000, []edit{
-		{"backend/quorum/revoke.go", "		return taken >= q.need\n", "		return taken >= 1\n"},
+		{"backend/quorum/revoke.go", "		return taken >= q.majority\n", "		return taken >= 1\n"},
 		{"mutex/revoke.go", "again && errors.Is(err, ErrLost)", "again && (err == nil || errors.Is(err, ErrLost))"},
 	}},
 }

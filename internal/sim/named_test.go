@@ -40,10 +40,10 @@ var named = []schedule{
 	}},
 
 	{"a bare majority taken for a split vote", "backend/quorum", "TestBareMajorityIsAHolder", "want that another holds it", []edit{
-		{defeatGo, "		if n >= b.q.need {\n", "		if n > b.q.need {\n"},
+		{verdictGo, "		if n >= b.q.majority {\n", "		if n > b.q.majority {\n"},
 	}},
 	{"a refused connection that leads to no question who answers next", "backend/quorum", "TestOneServerHasOneVote", "want that the others can't be reached", []edit{
-		{"backend/quorum/node.go", "	p.server.doubt()\n", "	if timedOut {\n		p.server.doubt()\n	}\n"},
+		{"backend/quorum/node.go", "	p.server.invalidate()\n", "	if timedOut {\n		p.server.invalidate()\n	}\n"},
 	}},
 
 	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", ofGranting},
@@ -59,7 +59,7 @@ var named = []schedule{
 	{"clients' clocks over a wiped minority", here, "TestPlans/fast_clock_and_a_wipe", "tokens:", unclamped},
 	{"clients' clocks over counters that ended", here, "TestPlans/fast_clock_and_ended_counters", "tokens:", unclamped},
 	{"a floor that was handed out", "mutex", "TestRaiseAfterALossGivesNoTokens", "there in between", []edit{
-		{handoffGo, "!good || t.until(now)-now.at <= lossMargin {", "!good {"},
+		{handoffGo, "!good || t.validUntil(now)-now.at <= lossMargin {", "!good {"},
 		{handoffGo, "cmp.Or(got.First, got.Token)", "min(cmp.Or(got.First), 0)"},
 		{lockGo, "	if min(valid, limit)-now.at <= lossMargin {\n", "	if limit-now.at <= lossMargin {\n"},
 	}},
@@ -68,7 +68,7 @@ var named = []schedule{
 		{ballotGo, "	start := b.want.Start\n	if !v.lease.Start.IsZero() && v.lease.Start.Before(start) {\n", "	start := time.Now()\n	if false {\n"},
 	}},
 	{"a renewed term from the answer", "mutex", "TestRenewedValidityCountsFromBeforeTheRequest", "want", []edit{
-		{"mutex/renew.go", "		h.misses, h.miss = 0, nil\n", "		h.misses, h.miss = 0, nil\n		t.start.at = now.at\n"},
+		{"mutex/renew.go", "		h.renewFailures, h.renewErr = 0, nil\n", "		h.renewFailures, h.renewErr = 0, nil\n		t.start.at = now.at\n"},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRepeatsKeepTheMomentOfTheCall", "has Start", []edit{
 		{retryGo, "		err := call(l)\n", "		l.Start = time.Now()\n		err := call(l)\n"},
@@ -92,16 +92,16 @@ var named = []schedule{
 	{"boot time is ignored", here, "TestPlans/sleep_of_a_holder", "exclusion:", unslept},
 	{"boot time is ignored in a hold", "mutex", "TestHoldEndsEarlierIfTheMachineSlept", "Until is", unslept},
 	{"a sleep on the way of a grant", "mutex", "TestGrantIsRefusedIfTheMachineSleptTooLong", "locked; want an error", []edit{
-		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: moment{c.start.at, c.s.meter.now().slept}}\n"},
+		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: moment{c.start.at, c.s.clock.now().suspended}}\n"},
 	}},
 	{"a sleep on the way of a renewal", "mutex", "TestRenewalDoesNotCoverASleepOnItsWay", "Until is", []edit{
-		{"mutex/renew.go", "		h.misses, h.miss = 0, nil\n", "		h.misses, h.miss = 0, nil\n		t.start.slept = now.slept\n"},
+		{"mutex/renew.go", "		h.renewFailures, h.renewErr = 0, nil\n", "		h.renewFailures, h.renewErr = 0, nil\n		t.start.suspended = now.suspended\n"},
 	}},
 	{"a sleep on the way of a grant that is to be kept", "mutex", "TestMinHoldRenewsATermOfWhichTheMachineSleptAway", "0 renewals", []edit{
-		{termGo, "	return t.awake(t.start.at+t.lease.TTL, now)\n", "	return t.start.at + t.lease.TTL\n"},
+		{termGo, "	return t.lessSuspension(t.start.at+t.lease.TTL, now)\n", "	return t.start.at + t.lease.TTL\n"},
 	}},
 	{"a sleep before a lease is passed on", "mutex", "TestLeaseIsPassedOnWithItsSleeps", "Until is", []edit{
-		{handoffGo, "	return c.hold(now, now.at+c.s.o.MaxHold, t, all)\n", "	t.start.slept = now.slept\n	return c.hold(now, now.at+c.s.o.MaxHold, t, all)\n"},
+		{handoffGo, "	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)\n", "	t.start.suspended = now.suspended\n	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)\n"},
 	}},
 }
 
@@ -116,12 +116,12 @@ var (
 	ofGranting = []edit{
 		{ballotGo, "	at := 0\n", "	at, granted := 0, 0\n"},
 		{ballotGo, "		if r.granted && r.token == b.token {\n			at++\n		}\n", "		if r.granted {\n			granted++\n		}\n		if r.granted && r.token == b.token {\n			at++\n		}\n"},
-		{ballotGo, "return b.chosen && at >= b.q.need", "return b.chosen && at >= granted/2+1"},
-		{ballotGo, "ends[b.q.need-1]", "ends[len(ends)-1]"},
+		{ballotGo, "return b.chosen && at >= b.q.majority", "return b.chosen && at >= granted/2+1"},
+		{ballotGo, "ends[b.q.majority-1]", "ends[len(ends)-1]"},
 	}
 	unclamped  = []edit{{nodeGo, "near := max(min(hint, Stamp(now+reach)), Stamp(now-reach))", "near := hint"}}
-	fromAnswer = []edit{{attemptGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"}}
-	unslept    = []edit{{termGo, "	if d := now.slept - t.start.slept; d >= noticed {\n", "	if d := now.slept - t.start.slept; d < 0 {\n"}}
+	fromAnswer = []edit{{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"}}
+	unslept    = []edit{{termGo, "	if d := now.suspended - t.start.suspended; d >= minSuspension {\n", "	if d := now.suspended - t.start.suspended; d < 0 {\n"}}
 )
 
 // Each schedule notices the wording that broke.

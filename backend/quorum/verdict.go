@@ -7,14 +7,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// defeat is the error of an attempt that can't succeed any more, once it is
+// verdict is the error of an attempt that can't succeed any more, once it is
 // clear whether a majority answered; nil before that. If it is ErrHeld, which is
 // definite, the nodes that granted the key are told to release it.
 //
 // A caller that was granted the lease before gets ErrHeld only if a majority refused: the nodes
 // that did not answer may still hold the key for it.
-func (b *ballot) defeat() error {
-	b.dropTwins()
+func (b *ballot) verdict() error {
+	b.dropDuplicates()
 	answers, refused, open := 0, 0, 0
 	for _, r := range b.results {
 		switch {
@@ -23,12 +23,12 @@ func (b *ballot) defeat() error {
 		case errors.Is(r.err, backend.ErrHeld):
 			answers++
 			refused++
-		case r.awaited:
+		case r.pending:
 			open++
 		}
 	}
-	need := b.q.need
-	if answers < need && answers+open >= need || b.chances() >= need {
+	need := b.q.majority
+	if answers < need && answers+open >= need || b.stillPossible() >= need {
 		return nil
 	}
 	err := &backend.QuorumError{Op: "acquire", Key: b.want.Key, Need: need}
@@ -40,23 +40,23 @@ func (b *ballot) defeat() error {
 		if b.isSplit() {
 			err.Verdict = backend.ErrSplit
 		}
-		b.giveBack()
+		b.releaseGrants()
 	}
 	return err
 }
 
-// chances is how many nodes may yet stand at the token, when a majority has answered.
+// stillPossible is how many nodes may yet stand at the token, when a majority has answered.
 // One that is set aside is not waited for then, though it may be probed: clients that
 // shared out the others would wait for as long as its time-out.
-func (b *ballot) chances() (n int) {
+func (b *ballot) stillPossible() (n int) {
 	now := time.Now()
 	for i, r := range b.results {
 		switch {
 		case r.granted:
-			if r.awaited || !b.fixed || r.token <= b.token {
+			if r.pending || !b.fixed || r.token <= b.token {
 				n++
 			}
-		case r.awaited:
+		case r.pending:
 			if b.repeated || !b.q.nodes[i].health.isAside(now) {
 				n++
 			}
@@ -81,15 +81,15 @@ func (b *ballot) isSplit() bool {
 		}
 	}
 	for _, n := range nodes {
-		if n >= b.q.need {
+		if n >= b.q.majority {
 			return false
 		}
 	}
 	return true
 }
 
-// giveBack releases the attempt wherever it was not definitely refused.
-func (b *ballot) giveBack() {
+// releaseGrants releases the attempt wherever it was not definitely refused.
+func (b *ballot) releaseGrants() {
 	var nodes []int
 	for i, r := range b.results {
 		if !errors.Is(r.err, backend.ErrHeld) {
@@ -98,5 +98,5 @@ func (b *ballot) giveBack() {
 	}
 	spent := b.want
 	spent.Ticket = "" // the place is kept
-	b.q.release(b.ctx, b.call, spent, nodes, newVotes(len(nodes), b.q.need))
+	b.q.release(b.ctx, b.call, spent, nodes, newVotes(len(nodes), b.q.majority))
 }
