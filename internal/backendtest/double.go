@@ -26,6 +26,20 @@ type Call struct {
 	At    time.Time     // when the call came
 }
 
+// To makes the call of b.
+func (c Call) To(ctx context.Context, b backend.Backend) (backend.Lease, error) {
+	switch c.Verb {
+	case Acquire:
+		return b.Acquire(ctx, c.Lease)
+	case Wait:
+		return b.(backend.Waiter).Wait(ctx, c.Lease)
+	case Renew:
+		return backend.Lease{}, b.Renew(ctx, c.Lease)
+	default:
+		return backend.Lease{}, b.Release(ctx, c.Lease)
+	}
+}
+
 // Grant answers a call of Acquire or Wait, and Answer one of Renew or Release.
 type (
 	Grant  func(ctx context.Context, want backend.Lease) (backend.Lease, error)
@@ -35,13 +49,18 @@ type (
 // Link is what happens to a call on its way. Its error is the caller's answer.
 type Link func(ctx context.Context, c Call) error
 
+// Way takes a call of any verb to next, which answers it, and brings the answer back. It
+// may change either, and call next late or never. Of Renew and Release only the error counts.
+type Way func(ctx context.Context, c Call, next Grant) (backend.Lease, error)
+
 // Double passes each call on to Inner, unless a test has said otherwise, and keeps a log
 // of them. The hooks can be changed while calls are made; nil takes one away.
 //
-// It hides what else Inner offers. Use Waiting for one that has Wait, and a struct that
-// embeds it for other optional interfaces.
+// It hides what else Inner offers. Use Waiting for one that has Wait, Layer for one that
+// has Unwrap, and a struct that embeds it for other optional interfaces.
 type Double struct {
 	Inner backend.Backend
+	way   Way
 
 	mu             sync.Mutex
 	calls          []Call
@@ -50,7 +69,23 @@ type Double struct {
 }
 
 // New returns a Double of b.
-func New(b backend.Backend) *Double { return &Double{Inner: b, answers: make(map[string]Grant)} }
+func New(b backend.Backend) *Double {
+	return Through(b, func(ctx context.Context, c Call, next Grant) (backend.Lease, error) { return next(ctx, c.Lease) })
+}
+
+// Through returns a Double of b whose calls go by way, between OnRequest and OnReply.
+func Through(b backend.Backend, way Way) *Double {
+	return &Double{Inner: b, way: way, answers: make(map[string]Grant)}
+}
+
+// Tokenless returns a Double of b whose answers have no Token.
+func Tokenless(b backend.Backend) *Double {
+	return Through(b, func(ctx context.Context, c Call, next Grant) (backend.Lease, error) {
+		got, err := next(ctx, c.Lease)
+		got.Token = 0
+		return got, err
+	})
+}
 
 // OnRequest has f called before each call is answered. If f fails, the call never arrives.
 func (d *Double) OnRequest(f Link) {
@@ -152,6 +187,13 @@ func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	return w.call(ctx, Wait, want)
 }
 
+// Layer is a Double below which backend.As finds what else Inner offers. Calls of what it
+// finds there meet no hook and are not logged.
+type Layer struct{ *Double }
+
+// Unwrap returns Inner.
+func (l Layer) Unwrap() backend.Backend { return l.Inner }
+
 // call logs a call, takes it to what answers it, and brings the answer back.
 func (d *Double) call(ctx context.Context, verb string, l backend.Lease) (backend.Lease, error) {
 	c := Call{verb, l, time.Now()}
@@ -160,32 +202,20 @@ func (d *Double) call(ctx context.Context, verb string, l backend.Lease) (backen
 	request, reply, answer := d.request, d.reply, d.answers[verb]
 	d.mu.Unlock()
 	if answer == nil {
-		answer = d.inner(verb)
+		answer = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			return Call{Verb: verb, Lease: l}.To(ctx, d.Inner)
+		}
 	}
 	if request != nil {
 		if err := request(ctx, c); err != nil {
 			return backend.Lease{}, err
 		}
 	}
-	got, err := answer(ctx, l)
+	got, err := d.way(ctx, c, answer)
 	if reply != nil {
 		if lost := reply(ctx, c); lost != nil {
 			return backend.Lease{}, lost
 		}
 	}
 	return got, err
-}
-
-// inner is the verb of Inner.
-func (d *Double) inner(verb string) Grant {
-	switch verb {
-	case Acquire:
-		return d.Inner.Acquire
-	case Wait:
-		return d.Inner.(backend.Waiter).Wait
-	case Renew:
-		return Answer(d.Inner.Renew).grant()
-	default:
-		return Answer(d.Inner.Release).grant()
-	}
 }

@@ -74,3 +74,43 @@ func TestHooksAnswerInPlaceOfTheInnerBackend(t *testing.T) {
 		t.Error("Renew or Release was not answered by its hook")
 	}
 }
+
+// The log has a call as it came, and the inner backend as the way passed it on.
+func TestAllVerbsGoByTheWay(t *testing.T) {
+	inner := backendtest.Waiting{Double: backendtest.New(memory.New(nil))}
+	d := backendtest.Waiting{Double: backendtest.Through(inner, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		c.Lease.Key = c.Verb
+		got, _ := next(ctx, c.Lease)
+		return got, errLost
+	})}
+	l, ctx := lease("a"), t.Context()
+	_, acquired := d.Acquire(ctx, l)
+	_, waited := d.Wait(ctx, l)
+	for i, err := range []error{acquired, waited, d.Renew(ctx, l), d.Release(ctx, l)} {
+		came, arrived := d.Calls()[i], inner.Calls()[i]
+		if err != errLost || came.Lease != l || arrived.Verb != came.Verb || arrived.Lease.Key != came.Verb {
+			t.Errorf("%v arrived as %v, and was answered with %v", came, arrived, err)
+		}
+	}
+}
+
+func TestTokenlessGrantsAndRefusesWithoutTokens(t *testing.T) {
+	d := backendtest.Waiting{Double: backendtest.Tokenless(memory.New(nil))}
+	for _, ask := range []backendtest.Grant{d.Acquire, d.Wait} {
+		if got, err := ask(t.Context(), lease("a")); err != nil || got.TTL == 0 || got.Token != 0 {
+			t.Errorf("got %v, %v; want a grant without a token", got, err)
+		}
+	}
+	if got, err := d.Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) || got.Token != 0 {
+		t.Errorf("got %v, %v; want a refusal without a token", got, err)
+	}
+}
+
+func TestOnlyALayerShowsWhatIsBelow(t *testing.T) {
+	d := backendtest.New(memory.New(nil))
+	for b, want := range map[backend.Backend]bool{d: false, backendtest.Layer{Double: d}: true} {
+		if _, found := backend.As[backend.Waiter](b); found != want {
+			t.Errorf("a Waiter is found below %T: %v; want %v", b, found, want)
+		}
+	}
+}
