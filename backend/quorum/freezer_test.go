@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // freezer is a route on which some nodes are frozen: requests reach them when
@@ -20,65 +21,31 @@ type freezer struct {
 	asked  atomic.Int64 // how many there were
 }
 
-// wrap puts the freezer before a node.
-func (f *freezer) wrap(i int, b backend.Backend) backend.Backend { return &freezable{f, i, b} }
-
-type freezable struct {
-	f    *freezer
-	node int
-	b    backend.Backend
-}
-
-// hold blocks while the node is frozen. The message stays on its way when ctx
-// ends, and in order: the socket keeps it.
-func (z *freezable) hold(ctx context.Context, do func()) error {
-	time.Sleep(ms)
-	done := make(chan struct{})
-	z.f.mu.Lock()
-	frozen := z.f.nodes[z.node]
-	if frozen {
-		z.f.asked.Add(1)
-		z.f.queued = append(z.f.queued, func() { do(); close(done) })
-	}
-	z.f.mu.Unlock()
-	if !frozen {
-		do()
-		return nil
-	}
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (z *freezable) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	var r struct {
-		got backend.Lease
-		err error
-	}
-	reply := &r
-	if err := z.hold(ctx, func() { reply.got, reply.err = z.b.Acquire(ctx, want) }); err != nil {
-		return backend.Lease{}, err
-	}
-	return r.got, r.err
-}
-
-func (z *freezable) Renew(ctx context.Context, held backend.Lease) error {
-	return z.send(ctx, func() error { return z.b.Renew(ctx, held) })
-}
-
-func (z *freezable) Release(ctx context.Context, held backend.Lease) error {
-	return z.send(ctx, func() error { return z.b.Release(ctx, held) })
-}
-
-func (z *freezable) send(ctx context.Context, do func() error) error {
-	answer := make(chan error, 1)
-	if err := z.hold(ctx, func() { answer <- do() }); err != nil {
-		return err
-	}
-	return <-answer
+// wrap puts the freezer before a node. A call blocks while the node is frozen. The message
+// stays on its way when ctx ends, and in order: the socket keeps it.
+func (f *freezer) wrap(node int, b backend.Backend) backend.Backend {
+	return backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		time.Sleep(ms)
+		var got backend.Lease
+		var err error
+		done := make(chan struct{})
+		f.mu.Lock()
+		frozen := f.nodes[node]
+		if frozen {
+			f.asked.Add(1)
+			f.queued = append(f.queued, func() { got, err = next(ctx, c.Lease); close(done) })
+		}
+		f.mu.Unlock()
+		if !frozen {
+			return next(ctx, c.Lease)
+		}
+		select {
+		case <-done:
+			return got, err
+		case <-ctx.Done():
+			return backend.Lease{}, ctx.Err()
+		}
+	})
 }
 
 func (f *freezer) freeze(nodes ...int) {

@@ -13,15 +13,19 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // named is a node that says which server it reaches.
 type named struct {
-	backend.Backend
+	*backendtest.Double
 	mu   sync.Mutex
 	name string
 	err  error
-	sent int
+}
+
+func newNamed(name string, b backend.Backend) *named {
+	return &named{Double: backendtest.New(b), name: name}
 }
 
 func (n *named) Identity(context.Context) (string, error) {
@@ -30,17 +34,12 @@ func (n *named) Identity(context.Context) (string, error) {
 	return n.name, n.err
 }
 
-func (n *named) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	n.mu.Lock()
-	n.sent++
-	n.mu.Unlock()
-	return n.Backend.Acquire(ctx, want)
-}
+func (n *named) sent() int { return len(n.Calls(backendtest.Acquire)) }
 
 func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := memory.New(nil)
-		a, b, c := &named{Backend: one, name: "x"}, &named{Backend: memory.New(nil), name: "y"}, &named{Backend: one, name: "x"}
+		a, b, c := newNamed("x", one), newNamed("y", memory.New(nil)), newNamed("x", one)
 		q, err := quorum.New([]backend.Backend{a, b, c}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -50,11 +49,11 @@ func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 		if !errors.As(err, &invalid) || !strings.Contains(err.Error(), "node 0 and node 2") {
 			t.Errorf("got %v, want an *InvalidError that names both", err)
 		}
-		if a.sent+b.sent+c.sent != 0 {
+		if a.sent()+b.sent()+c.sent() != 0 {
 			t.Error("an acquire was sent to a quorum that is none")
 		}
 		c.mu.Lock()
-		c.name, c.Backend = "z", memory.New(nil)
+		c.name, c.Inner = "z", memory.New(nil)
 		c.mu.Unlock()
 		mustAcquire(t, q, "b")
 	})
@@ -64,9 +63,9 @@ func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 // not count, and the others go on.
 func TestTwinThatShowsLaterDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		down := errors.New("connection refused")
-		a, b, c := &named{Backend: memory.New(nil), name: "x"}, &named{Backend: memory.New(nil), name: "y"}, &named{name: "x", err: down}
-		c.Backend = a.Backend
+		a, b := newNamed("x", memory.New(nil)), newNamed("y", memory.New(nil))
+		c := newNamed("x", a.Inner)
+		c.err = errors.New("connection refused")
 		q, err := quorum.New([]backend.Backend{a, b, c}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -88,8 +87,8 @@ func TestTwinThatShowsLaterDoesNotCount(t *testing.T) {
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if c.sent != 0 {
-			t.Errorf("the twin was asked %d times", c.sent)
+		if c.sent() != 0 {
+			t.Errorf("the twin was asked %d times", c.sent())
 		}
 	})
 }
@@ -98,7 +97,7 @@ func TestTwinThatShowsLaterDoesNotCount(t *testing.T) {
 // replica does where there is nothing to be released, is told of, with the reason.
 func TestNodeThatDoesNotSayWhoItIsIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c := &named{Backend: memory.New(nil), name: "x"}, &named{Backend: memory.New(nil), name: "y"}, &named{Backend: memory.New(nil), name: "z"}
+		a, b, c := newNamed("x", memory.New(nil)), newNamed("y", memory.New(nil)), newNamed("z", memory.New(nil))
 		c.err = errors.New("it is a replica")
 		var told []backend.NodeState
 		q, err := quorum.New([]backend.Backend{a, b, c}, &quorum.Options{OnNode: func(s backend.NodeState) { told = append(told, s) }})
@@ -124,8 +123,8 @@ func TestNodeThatDoesNotSayWhoItIsIsTold(t *testing.T) {
 		c.err = nil
 		c.mu.Unlock()
 		cycles()
-		if len(told) != 2 || told[1].Aside || c.sent == 0 {
-			t.Errorf("told %v, and asked %d times, want that it is back", told, c.sent)
+		if len(told) != 2 || told[1].Aside || c.sent() == 0 {
+			t.Errorf("told %v, and asked %d times, want that it is back", told, c.sent())
 		}
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,19 +13,23 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // queueing is a node that tells of its clock, and a waiter of which hints after a
 // while. It notes which tickets it is shown.
 type queueing struct {
-	backend.Backend
+	backendtest.Waiting
 	ahead   time.Duration
 	unknown bool
 	hints   time.Duration // zero: never; negative: Wait fails
 	wakes   bool          // all, and does not queue
+}
 
-	mu    sync.Mutex
-	shown []string
+// start gives the node a server of its own.
+func (n *queueing) start() *queueing {
+	n.Waiting = backendtest.WithWait(memory.New(nil), n.hint)
+	return n
 }
 
 func (n *queueing) Clock() (ahead, within time.Duration, ok bool) {
@@ -35,36 +38,15 @@ func (n *queueing) Clock() (ahead, within time.Duration, ok bool) {
 
 func (n *queueing) Queues() bool { return !n.wakes }
 
-func (n *queueing) note(verb, ticket string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.shown = append(n.shown, verb+" "+ticket)
-}
-
 // tickets are those that a verb was shown.
 func (n *queueing) tickets(verb string) (all []string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, s := range n.shown {
-		if ticket, ok := strings.CutPrefix(s, verb+" "); ok {
-			all = append(all, ticket)
-		}
+	for _, c := range n.Calls(verb) {
+		all = append(all, c.Lease.Ticket)
 	}
 	return all
 }
 
-func (n *queueing) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	n.note("acquire", want.Ticket)
-	return n.Backend.Acquire(ctx, want)
-}
-
-func (n *queueing) Release(ctx context.Context, held backend.Lease) error {
-	n.note("release", held.Ticket)
-	return n.Backend.Release(ctx, held)
-}
-
-func (n *queueing) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	n.note("wait", want.Ticket)
+func (n *queueing) hint(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 	if n.hints < 0 {
 		return backend.Lease{}, errAway
 	}
@@ -85,8 +67,7 @@ func queueOf(t *testing.T, nodes ...*queueing) *quorum.Backend {
 	t.Helper()
 	var all []backend.Backend
 	for _, n := range nodes {
-		n.Backend = memory.New(nil)
-		all = append(all, n)
+		all = append(all, n.start())
 	}
 	q, err := quorum.New(all, nil)
 	if err != nil {
@@ -142,7 +123,7 @@ func TestTicketIsKept(t *testing.T) {
 		nodes := []*queueing{{hints: ms}, {hints: ms}, {hints: ms}}
 		q := queueOf(t, nodes...)
 		for _, n := range nodes[:2] { // another's, so an attempt is refused
-			if _, err := n.Backend.Acquire(t.Context(), lease("another")); err != nil {
+			if _, err := n.Inner.Acquire(t.Context(), lease("another")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -255,15 +255,7 @@ func TestReleasedOwnerAcquiresNothing(t *testing.T) {
 }
 
 // unfenced gives no tokens.
-func unfenced() backend.Backend {
-	d := backendtest.New(memory.New(nil))
-	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		got, err := d.Inner.Acquire(ctx, want)
-		got.Token = 0
-		return got, err
-	})
-	return d
-}
+func unfenced() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
 func TestNodeWithoutTokensDoesNotCountAmongOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

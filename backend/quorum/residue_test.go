@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/effort"
 )
 
@@ -53,24 +53,21 @@ func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 
 // silenced is a node that can be made deaf, but to who waits.
 type silenced struct {
+	*backendtest.Double // in front, so the node's tickets are only those that it heard
 	*queueing
 	deaf atomic.Bool
 }
 
-func (n *silenced) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if n.deaf.Load() {
-		<-ctx.Done()
-		return want, ctx.Err()
-	}
-	return n.queueing.Acquire(ctx, want)
-}
-
-func (n *silenced) Release(ctx context.Context, held backend.Lease) error {
-	if n.deaf.Load() {
+func newSilenced(node *queueing) *silenced {
+	n := &silenced{Double: backendtest.New(node.start()), queueing: node}
+	n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
+		if !n.deaf.Load() {
+			return nil
+		}
 		<-ctx.Done()
 		return ctx.Err()
-	}
-	return n.queueing.Release(ctx, held)
+	})
+	return n
 }
 
 // Who gives up waiting gives up the place in line too, on a node that is silent then as
@@ -79,7 +76,7 @@ func TestPlaceIsGivenUpInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []backend.Backend
 		for range 3 {
-			nodes = append(nodes, &silenced{queueing: &queueing{Backend: memory.New(nil)}})
+			nodes = append(nodes, newSilenced(&queueing{}))
 		}
 		q, err := quorum.New(nodes, nil)
 		if err != nil {
@@ -112,10 +109,10 @@ func TestPlaceIsGivenUpInTheEnd(t *testing.T) {
 // the place, and is not to be told again in the stead of what gives up both.
 func TestPlaceIsGivenUpThoughAnAttemptIsOwed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sick := &silenced{queueing: &queueing{Backend: memory.New(nil), hints: ms}}
+		sick := newSilenced(&queueing{hints: ms})
 		nodes := []backend.Backend{sick}
 		for range 2 {
-			other := &queueing{Backend: memory.New(nil), hints: ms}
+			other := (&queueing{hints: ms}).start()
 			if _, err := other.Acquire(t.Context(), lease("another")); err != nil {
 				t.Fatal(err)
 			}

@@ -26,14 +26,14 @@ func TestRandomSequences(t *testing.T) {
 			s := &sequences{run: r, ttl: []time.Duration{term, time.Minute}[r.n(2)]}
 			for i := range 1 + r.n(5) {
 				node := &server{clocked: i == 0 || r.n(4) > 0, ahead: r.within(2 * ms)}
-				s.servers = append(s.servers, &orderly{server: node})
+				s.servers = append(s.servers, newOrderly(node))
 			}
 			s.round("first")
 			s.round("second")
 			r.check()
 			time.Sleep(s.ttl + time.Second)
 			for i, o := range s.servers {
-				if owner := o.held(); owner != "" {
+				if owner := o.server.held(); owner != "" {
 					t.Errorf("seed %d: node %d is held by %s beyond its term", seed, i, owner)
 				}
 			}
@@ -101,7 +101,7 @@ func (s *sequences) round(name string) {
 		var nodes []backend.Backend
 		for i, to := range s.servers {
 			way := newLink(s.t, to, func(op string, _ backend.Lease) fate { return befall(i, op) })
-			nodes = append(nodes, numbered{way, &s.sent, func() time.Duration { return s.within(50 * ms) }})
+			nodes = append(nodes, numbered(way, &s.sent, func() time.Duration { return s.within(50 * ms) }))
 		}
 		q, err := quorum.New(nodes, &quorum.Options{NodeTimeout: []time.Duration{60 * ms, 200 * ms}[s.n(2)]})
 		if err != nil {
@@ -127,7 +127,7 @@ func (s *sequences) round(name string) {
 	}
 	time.Sleep(2 * time.Second)
 	for i, o := range s.servers {
-		owner := o.held()
+		owner := o.server.held()
 		if _, left := s.left.Load(owner); owner != "" && !left {
 			s.t.Errorf("seed %d: node %d is still held by %s", s.seed, i, owner)
 		}

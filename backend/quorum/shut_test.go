@@ -112,8 +112,7 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 func TestNodeSetAsideIsAskedWhereAnotherDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := doubt(t, 3)
-		well := nodes[0].Backend
-		nodes[0].Backend = away{}
+		nodes[0].away.Store(true)
 		nodes[2].set(&quorum.UncountedError{Reason: quorum.Recovering}, 0)
 		for i := range 5 {
 			if _, err := q.Acquire(t.Context(), lease(string(rune('a'+i)))); err == nil {
@@ -122,7 +121,7 @@ func TestNodeSetAsideIsAskedWhereAnotherDoesNotCount(t *testing.T) {
 			time.Sleep(200 * ms)
 		}
 		_, _ = q.Acquire(t.Context(), lease("probe"))
-		nodes[0].Backend = well
+		nodes[0].away.Store(false)
 		for _, owner := range []string{"a", "b", "c", "d", "e", "probe"} {
 			_ = q.Release(t.Context(), lease(owner))
 		}

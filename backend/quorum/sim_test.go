@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // server is a simulated node with the semantics of a Redis one: a key with a
@@ -104,69 +105,45 @@ func (s *server) held() string {
 	return s.holder()
 }
 
-// link is one client's way to one server.
-type link struct {
-	to       backend.Backend
-	fate     func(op string, l backend.Lease) fate
-	underway sync.WaitGroup // messages whose callers may have gone
-}
-
-// newLink ends with the test, when all that it carries has arrived: what Close
-// sends may be late too.
-func newLink(t testing.TB, to backend.Backend, befall func(op string, l backend.Lease) fate) *link {
-	k := &link{to: to, fate: befall}
-	t.Cleanup(k.underway.Wait)
-	return k
-}
-
 type fate struct {
 	there, back time.Duration
 	lost        bool // the request never arrives
 	mute        bool // the reply never does
 }
 
-func (k *link) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return k.carry(ctx, "acquire", want, func() (backend.Lease, error) { return k.to.Acquire(ctx, want) })
-}
-
-func (k *link) Renew(ctx context.Context, held backend.Lease) error {
-	_, err := k.carry(ctx, "renew", held, func() (backend.Lease, error) { return held, k.to.Renew(ctx, held) })
-	return err
-}
-
-func (k *link) Release(ctx context.Context, held backend.Lease) error {
-	_, err := k.carry(ctx, "release", held, func() (backend.Lease, error) { return held, k.to.Release(ctx, held) })
-	return err
-}
-
 var errCut = errors.New("connection cut")
 
-// carry delivers one message, late or not at all. The request goes on when ctx
-// has ended, as it does on a real network.
-func (k *link) carry(ctx context.Context, op string, l backend.Lease, do func() (backend.Lease, error)) (backend.Lease, error) {
-	f := k.fate(op, l)
-	type answer struct {
-		lease backend.Lease
-		err   error
-	}
-	answers := make(chan answer, 1)
-	k.underway.Go(func() {
-		time.Sleep(f.there)
-		if f.lost {
-			return
+// newLink is one client's way to one server. It delivers each message late or not at all,
+// and a request goes on when ctx has ended, as it does on a real network. It ends with the
+// test, when all that it carries has arrived: what Close sends may be late too.
+func newLink(t testing.TB, to backend.Backend, befall func(op string, l backend.Lease) fate) backend.Backend {
+	var underway sync.WaitGroup // messages whose callers may have gone
+	t.Cleanup(underway.Wait)
+	return backendtest.Through(to, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		f := befall(c.Verb, c.Lease)
+		type answer struct {
+			lease backend.Lease
+			err   error
 		}
-		got, err := do()
-		time.Sleep(f.back)
-		if !f.mute {
-			answers <- answer{got, err}
+		answers := make(chan answer, 1)
+		underway.Go(func() {
+			time.Sleep(f.there)
+			if f.lost {
+				return
+			}
+			got, err := next(ctx, c.Lease)
+			time.Sleep(f.back)
+			if !f.mute {
+				answers <- answer{got, err}
+			}
+		})
+		select {
+		case a := <-answers:
+			return a.lease, a.err
+		case <-ctx.Done():
+			return backend.Lease{}, fmt.Errorf("%w: %w", errCut, ctx.Err())
 		}
 	})
-	select {
-	case a := <-answers:
-		return a.lease, a.err
-	case <-ctx.Done():
-		return backend.Lease{}, fmt.Errorf("%w: %w", errCut, ctx.Err())
-	}
 }
 
 // cluster is some servers with a quorum for each client that wants one.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,11 +13,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // doubtful is a node that may say that it does not count, and what its clock is.
 type doubtful struct {
-	backend.Backend
+	*backendtest.Double
+	away  atomic.Bool // out of reach
 	mu    sync.Mutex
 	err   error
 	clock time.Duration
@@ -25,8 +28,17 @@ type doubtful struct {
 	last  backend.Lease
 }
 
-func (d *doubtful) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	got, err := d.Backend.Acquire(ctx, want)
+var errAway = errors.New("out of reach")
+
+func (d *doubtful) reach(context.Context, backendtest.Call) error {
+	if d.away.Load() {
+		return errAway
+	}
+	return nil
+}
+
+func (d *doubtful) grant(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	got, err := d.Inner.Acquire(ctx, want)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -48,7 +60,7 @@ func (d *doubtful) Identity(context.Context) (string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.asked++
-	if _, gone := d.Backend.(away); gone {
+	if d.away.Load() {
 		return "", errAway
 	}
 	d.known = true
@@ -74,7 +86,9 @@ func doubt(t *testing.T, n int) (*quorum.Backend, []*doubtful, func() string) {
 	var nodes []*doubtful
 	var members []backend.Backend
 	for range n {
-		d := &doubtful{Backend: memory.New(nil)}
+		d := &doubtful{Double: backendtest.New(memory.New(nil))}
+		d.OnRequest(d.reach)
+		d.OnAcquire(d.grant)
 		nodes, members = append(nodes, d), append(members, d)
 	}
 	var mu sync.Mutex
@@ -152,7 +166,7 @@ func TestMajorityThatDoesNotCount(t *testing.T) {
 		}
 		synctest.Wait()
 		// The third is held by another: still not definite.
-		if _, err := nodes[2].Backend.Acquire(t.Context(), lease("other")); err != nil {
+		if _, err := nodes[2].Inner.Acquire(t.Context(), lease("other")); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := q.Acquire(t.Context(), lease("b")); err == nil || errors.Is(err, backend.ErrHeld) {
@@ -171,7 +185,7 @@ func TestHoldOutlivesNodesThatForget(t *testing.T) {
 		for _, n := range nodes {
 			synctest.Wait()
 			if l := n.granted(); l.Owner != "" { // else it was not asked yet
-				if err := n.Backend.Release(t.Context(), l); err != nil {
+				if err := n.Inner.Release(t.Context(), l); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -217,7 +231,7 @@ func TestClocksThatDiffer(t *testing.T) {
 					nodes[i].set(nil, c)
 				}
 				for _, i := range tc.away {
-					nodes[i].Backend = away{}
+					nodes[i].away.Store(true)
 				}
 				held, err := q.Acquire(t.Context(), lease("a"))
 				if (err == nil) != tc.ok {
@@ -239,13 +253,3 @@ func TestClocksThatDiffer(t *testing.T) {
 		})
 	}
 }
-
-// away is a node out of reach.
-type away struct{ backend.Backend }
-
-var errAway = errors.New("out of reach")
-
-func (away) Acquire(context.Context, backend.Lease) (backend.Lease, error) {
-	return backend.Lease{}, errAway
-}
-func (away) Release(context.Context, backend.Lease) error { return errAway }

@@ -11,14 +11,28 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // address is a node that leads to one server now and to another later.
 type address struct {
+	*backendtest.Double
 	mu     sync.Mutex
 	server *server // nil: nobody answers
 	name   string
 	delay  time.Duration
+}
+
+func newAddress(name string) *address {
+	a := &address{server: &server{}, name: name}
+	a.Double = backendtest.Through(nil, func(ctx context.Context, c backendtest.Call, _ backendtest.Grant) (backend.Lease, error) {
+		s, _, err := a.dial()
+		if err != nil {
+			return backend.Lease{}, err
+		}
+		return c.To(ctx, s)
+	})
+	return a
 }
 
 func (a *address) lead(to *server, name string) {
@@ -42,35 +56,11 @@ func (a *address) Identity(context.Context) (string, error) {
 	return name, err
 }
 
-func (a *address) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	s, _, err := a.dial()
-	if err != nil {
-		return backend.Lease{}, err
-	}
-	return s.Acquire(ctx, want)
-}
-
-func (a *address) Renew(ctx context.Context, held backend.Lease) error {
-	s, _, err := a.dial()
-	if err != nil {
-		return err
-	}
-	return s.Renew(ctx, held)
-}
-
-func (a *address) Release(ctx context.Context, held backend.Lease) error {
-	s, _, err := a.dial()
-	if err != nil {
-		return err
-	}
-	return s.Release(ctx, held)
-}
-
 // addresses is a quorum of the servers x, y and z. The first address takes longer than the
 // second, if late is set, or the other way round.
 func addresses(t *testing.T, late bool) (*quorum.Backend, [3]*address) {
 	t.Helper()
-	nodes := [3]*address{{server: &server{}, name: "x"}, {server: &server{}, name: "y"}, {server: &server{}, name: "z"}}
+	nodes := [3]*address{newAddress("x"), newAddress("y"), newAddress("z")}
 	nodes[0].delay, nodes[1].delay = ms/4, ms/2
 	if late {
 		nodes[0].delay, nodes[1].delay = ms/2, ms/4
