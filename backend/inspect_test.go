@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/retry"
 	"github.com/distmutex/distmutex/telemetry"
 )
@@ -37,30 +38,20 @@ func ExampleDescribe() {
 	// Output: web-3 4711 <nil>
 }
 
-// moved is a layer that changes keys and is right by the contract of Middleware: it offers Wait,
-// and knows nothing of other interfaces.
-type moved struct{ inner backend.Backend }
-
-func (m moved) Unwrap() backend.Backend { return m.inner }
-
-func (m moved) to(l backend.Lease) backend.Lease {
-	l.Key = "billing/" + l.Key
-	return l
-}
-
-func (m moved) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	return m.inner.Acquire(ctx, m.to(l))
-}
-func (m moved) Renew(ctx context.Context, l backend.Lease) error { return m.inner.Renew(ctx, m.to(l)) }
-func (m moved) Release(ctx context.Context, l backend.Lease) error {
-	return m.inner.Release(ctx, m.to(l))
-}
-
-type movedWaiter struct{ moved }
-
-func (m movedWaiter) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	w, _ := backend.As[backend.Waiter](m.inner)
-	return w.Wait(ctx, m.to(l))
+// moved is a layer that changes keys and is right by the contract of Middleware: it offers Wait
+// if b does, and knows nothing of other interfaces.
+func moved(b backend.Backend) backend.Backend {
+	d := backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		c.Lease.Key = "billing/" + c.Lease.Key
+		return next(ctx, c.Lease)
+	})
+	if _, ok := b.(backend.Waiter); !ok {
+		return backendtest.Layer{Double: d}
+	}
+	return struct {
+		backendtest.Layer
+		backend.Waiter
+	}{backendtest.Layer{Double: d}, backendtest.Waiting{Double: d}}
 }
 
 // bare has no Wait, and still says who has a key.
@@ -74,8 +65,8 @@ type bare struct {
 func TestInspectDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	m := memory.New(nil)
 	for name, b := range map[string]backend.Backend{
-		"with Wait": movedWaiter{moved{m}},
-		"without":   moved{bare{m, m, m}},
+		"with Wait": moved(m),
+		"without":   moved(bare{m, m, m}),
 	} {
 		if seen, err := backend.Inspect(t.Context(), b, "report"); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s: %+v, %v; want errors.ErrUnsupported", name, seen, err)

@@ -44,7 +44,7 @@ func TestTransferDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = backend.Transfer(t.Context(), movedWaiter{moved{m}}, from, backend.Lease{Key: "report", Owner: "b", TTL: time.Second})
+	_, err = backend.Transfer(t.Context(), moved(m), from, backend.Lease{Key: "report", Owner: "b", TTL: time.Second})
 	if !errors.Is(err, errors.ErrUnsupported) || m.Renew(t.Context(), from) != nil {
 		t.Errorf("got %v; want errors.ErrUnsupported, and the holder as before", err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -210,16 +211,13 @@ func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 }
 
 // mute is a node that takes no lock before it may speak.
-type mute struct {
-	backend.Backend
-	speak <-chan struct{}
-}
-
-func (m mute) Unwrap() backend.Backend { return m.Backend }
-
-func (m mute) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	<-m.speak
-	return m.Backend.Acquire(ctx, want)
+func mute(b backend.Backend, speak <-chan struct{}) backend.Backend {
+	d := backendtest.New(b)
+	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		<-speak
+		return b.Acquire(ctx, want)
+	})
+	return backendtest.Layer{Double: d}
 }
 
 // A server that is set aside for its silence has no error to show.
@@ -229,7 +227,7 @@ func TestSilentServerIsSaidToBeSilent(t *testing.T) {
 		speak := make(chan struct{})
 		o := &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), Node: func(b backend.Backend) backend.Backend {
 			if n, ok := b.(*redis.Backend); ok && n.Name() == s[0].Addr {
-				return mute{b, speak}
+				return mute(b, speak)
 			}
 			return b
 		}}
