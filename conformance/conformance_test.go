@@ -9,6 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/effort"
 )
 
@@ -37,46 +38,34 @@ func TestThroughAMiddleware(t *testing.T) {
 
 // hinting is a Waiter that never grants: it says every now and then that it may
 // be worth a try, as one does that polls.
-type hinting struct {
-	backend.Backend
-	every time.Duration
-}
-
-func (h hinting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := want.Validate(); err != nil {
-		return backend.Lease{}, err
-	}
-	if want.Ticket == "" {
-		want.Ticket = "a place"
-	}
-	select {
-	case <-ctx.Done():
-		return backend.Lease{}, &backend.Error{Op: "wait", Key: want.Key, Err: ctx.Err()}
-	case <-time.After(h.every):
-		return backend.Lease{Ticket: want.Ticket}, nil
-	}
+func hinting(every time.Duration) backend.Backend {
+	return backendtest.WithWait(memory.New(nil), func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		if err := want.Validate(); err != nil {
+			return backend.Lease{}, err
+		}
+		if want.Ticket == "" {
+			want.Ticket = "a place"
+		}
+		select {
+		case <-ctx.Done():
+			return backend.Lease{}, &backend.Error{Op: "wait", Key: want.Key, Err: ctx.Err()}
+		case <-time.After(every):
+			return backend.Lease{Ticket: want.Ticket}, nil
+		}
+	})
 }
 
 func TestAWaiterThatOnlyHints(t *testing.T) {
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
-		return hinting{memory.New(nil), 5 * time.Millisecond}
+		return hinting(5 * time.Millisecond)
 	}})
 }
 
-// unfenced hides the tokens.
-type unfenced struct{ backend.Backend }
-
-func (u unfenced) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	got, err := u.Backend.Acquire(ctx, want)
-	got.Token = 0
-	return got, err
-}
+func newUnfenced(testing.TB) backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
 // What a backend does not have is skipped in words, and the rest is checked.
 func TestExemptionsAreVisible(t *testing.T) {
-	h := conformance.Harness{Unfenced: true, NoExpiry: true, New: func(testing.TB) backend.Backend {
-		return unfenced{memory.New(nil)}
-	}}
+	h := conformance.Harness{Unfenced: true, NoExpiry: true, New: newUnfenced}
 	skipped := make(map[string]string)
 	for _, id := range conformance.IDs() {
 		r := record(t, h, id)

@@ -11,50 +11,34 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // modest takes terms up to ten seconds, and says so.
-type modest struct{ *memory.Backend }
+type modest struct {
+	backendtest.Waiting
+	backend.Inspector
+	backend.Describer
+	backend.Revoker
+	backend.Transferrer
+}
 
 func (modest) MaxTTL() time.Duration { return 10 * time.Second }
 
-func (m modest) check(l backend.Lease) error {
-	if l.TTL > m.MaxTTL() && l.Validate() == nil {
-		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than %v", l.TTL, m.MaxTTL())}
-	}
-	return nil
-}
-
-func (m modest) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	if err := m.check(l); err != nil {
-		return backend.Lease{}, err
-	}
-	return m.Backend.Acquire(ctx, l)
-}
-
-func (m modest) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	if err := m.check(l); err != nil {
-		return backend.Lease{}, err
-	}
-	return m.Backend.Wait(ctx, l)
-}
-
-func (m modest) Renew(ctx context.Context, l backend.Lease) error {
-	if err := m.check(l); err != nil {
-		return err
-	}
-	return m.Backend.Renew(ctx, l)
-}
-
-func (m modest) Release(ctx context.Context, l backend.Lease) error {
-	if err := m.check(l); err != nil {
-		return err
-	}
-	return m.Backend.Release(ctx, l)
+func newModest(testing.TB) backend.Backend {
+	b := memory.New(nil)
+	m := modest{backendtest.WithWait(b, b.Wait), b, b, b, b}
+	m.OnRequest(func(_ context.Context, c backendtest.Call) error {
+		if l := c.Lease; l.TTL > m.MaxTTL() && l.Validate() == nil {
+			return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than %v", l.TTL, m.MaxTTL())}
+		}
+		return nil
+	})
+	return m
 }
 
 func TestTheLargestTermOfABackendIsKeptTo(t *testing.T) {
-	h := conformance.Harness{New: func(testing.TB) backend.Backend { return modest{memory.New(nil)} }}
+	h := conformance.Harness{New: newModest}
 	for _, id := range conformance.IDs() {
 		if r := record(t, h, id); r.failed {
 			t.Errorf("case %s:\n%s", id, r)

@@ -55,23 +55,23 @@ var endingFaults = []planted{
 		f.close = left.Wait
 	}},
 	{fault: "a goroutine that stays for each call that got no answer", id: "endings/cut-off", defect: badClient(func(c *client) {
-		c.renew = func(ctx context.Context, l backend.Lease) error {
+		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := c.Link.Renew(ctx, l)
 			if ctx.Err() != nil {
 				go time.Sleep(time.Hour)
 			}
 			return err
-		}
+		})
 	})},
 	{fault: "a Close that waits for a call that has returned", id: "endings/cut-off", defect: badClient(func(c *client) {
 		open := 0
-		c.renew = func(ctx context.Context, l backend.Lease) error {
+		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := c.Link.Renew(ctx, l)
 			if ctx.Err() != nil {
 				open++
 			}
 			return err
-		}
+		})
 		c.close = func() { time.Sleep(time.Duration(open) * time.Hour) }
 	})},
 }

@@ -22,13 +22,13 @@ const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 // process of its own.
 var guests = map[string]conformance.Harness{
 	"sound":      {New: newMemory},
-	"exempt":     {New: func(testing.TB) backend.Backend { return unfenced{memory.New(nil)} }, Unfenced: true, NoExpiry: true},
+	"exempt":     {New: newUnfenced, Unfenced: true, NoExpiry: true},
 	"modest":     {New: newMemory, Unfenced: true},
 	"broken":     harness(skipUnknown),
 	"endless":    harness(endless),
 	"frank":      {New: harness(endless).New, NoExpiry: true},
 	"whole":      whole(),
-	"polls":      {New: func(testing.TB) backend.Backend { return hinting{memory.New(nil), 300 * time.Millisecond} }},
+	"polls":      {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
 	"no server":  {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
 	"skips some": {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
 	"skips all":  {New: skipping(func(string) bool { return true })},
