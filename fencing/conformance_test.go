@@ -10,37 +10,16 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/retry"
 )
 
-// tokenless is a backend without tokens, and without a Waiter.
-type tokenless struct{ backend.Backend }
+// bareMemory is a backend without tokens, and without a Waiter.
+func bareMemory() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
-func (b tokenless) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	want.Token = 0
-	got, err := b.Backend.Acquire(ctx, want)
-	got.Token = 0
-	return got, err
-}
-
-// tokenlessWaiter is one with a Waiter.
-type tokenlessWaiter struct {
-	tokenless
-	waiter backend.Waiter
-}
-
-func (b tokenlessWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	want.Token = 0
-	got, err := b.waiter.Wait(ctx, want)
-	got.Token = 0
-	return got, err
-}
-
-func bareMemory() backend.Backend { return tokenless{memory.New(nil)} }
-
+// bareWaiter is one with a Waiter.
 func bareWaiter() backend.Backend {
-	m := memory.New(nil)
-	return tokenlessWaiter{tokenless{m}, m}
+	return backendtest.Waiting{Double: backendtest.Tokenless(memory.New(nil))}
 }
 
 func TestConformance(t *testing.T) {

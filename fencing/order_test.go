@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/effort"
 )
 
@@ -56,7 +57,6 @@ func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 // world is one run. It stands between the layers and one store in memory, and
 // writes down in which order that granted the key: the ranks of the holds.
 type world struct {
-	store *memory.Backend
 	draws fencing.Counter
 	blind bool // grants look as if they never ended
 
@@ -94,13 +94,16 @@ func (w *world) Next(ctx context.Context, key string, floor fencing.Token) (fenc
 	return w.draws.Next(context.WithoutCancel(ctx), key, floor)
 }
 
-func (w *world) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+// carry is the slow link to the store.
+func (w *world) carry(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 	w.lag()
-	defer w.lag()
-	got, err := w.store.Acquire(ctx, want)
-	if err == nil {
+	if c.Verb != backendtest.Release {
+		defer w.lag()
+	}
+	got, err := next(ctx, c.Lease)
+	if c.Verb == backendtest.Acquire && err == nil {
 		w.mu.Lock()
-		w.ranks[want.Owner] = got.Token
+		w.ranks[c.Lease.Owner] = got.Token
 		w.mu.Unlock()
 	}
 	if w.blind {
@@ -110,22 +113,11 @@ func (w *world) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 	return got, err
 }
 
-func (w *world) Renew(ctx context.Context, held backend.Lease) error {
-	w.lag()
-	defer w.lag()
-	return w.store.Renew(ctx, held)
-}
-
-func (w *world) Release(ctx context.Context, held backend.Lease) error {
-	w.lag()
-	return w.store.Release(ctx, held)
-}
-
 func (w *world) run(t *testing.T) {
-	w.store = memory.New(nil)
+	store := backendtest.Through(memory.New(nil), w.carry)
 	var processes sync.WaitGroup
 	for p := range 4 {
-		b := fencing.Middleware(w)(w)
+		b := fencing.Middleware(w)(store)
 		processes.Go(func() {
 			for n := range 40 {
 				w.attempt(t, b, fmt.Sprint(p, "/", n))
