@@ -9,13 +9,19 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 // deaf is a client whose process stands still: none of its renewals are sent.
-type deaf struct{ *memory.Backend }
-
-func (d deaf) Renew(ctx context.Context, held backend.Lease) error { return silence(ctx, held) }
+func deaf(m *memory.Backend) backend.Backend {
+	d := backendtest.WithWait(m, m.Wait)
+	d.OnRenew(silence)
+	return struct {
+		backendtest.Waiting
+		backend.Describer
+	}{d, m}
+}
 
 // The holder that is revoked has the lock until the end of its validity, as it believes, and
 // nobody else has it before that.
@@ -26,7 +32,7 @@ func TestRevokeEndsAHoldBeforeTheNextBegins(t *testing.T) {
 				m := memory.New(nil)
 				var b backend.Backend = m
 				if stuck {
-					b = deaf{m}
+					b = deaf(m)
 				}
 				operator := newMutex(t, m, nil).Session()
 				h := hold(t, newMutex(t, b, &mutex.Options{TTL: 9 * time.Second}))

@@ -1,7 +1,6 @@
 package mutex_test
 
 import (
-	"context"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -79,12 +79,7 @@ func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
 
 func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			got, err := n.Inner.Acquire(ctx, want)
-			got.Token = 0
-			return got, err
-		})
+		n := backendtest.Tokenless(memory.New(nil))
 		queue(t, newMutex(t, n, nil), 10, 0)
 		if got := len(n.Calls()); got != 2 {
 			t.Errorf("%d calls; want an Acquire and a Release", got)
