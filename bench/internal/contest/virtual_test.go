@@ -15,57 +15,35 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 // far is a backend at the end of a network: half of a round trip away.
-type far struct {
-	backend.Backend
-	half  time.Duration
-	calls *atomic.Int64
-}
-
-// trip makes one call of a verb.
-func trip[T any](ctx context.Context, f far, verb func() (T, error)) (T, error) {
-	var none T
-	f.calls.Add(1)
-	if !sleep(ctx, f.half) {
-		return none, ctx.Err()
-	}
-	got, err := verb()
-	if !sleep(ctx, f.half) {
-		return none, ctx.Err()
-	}
-	return got, err
-}
-
-func (f far) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return trip(ctx, f, func() (backend.Lease, error) { return f.Backend.Acquire(ctx, want) })
-}
-
-func (f far) Renew(ctx context.Context, held backend.Lease) error {
-	_, err := trip(ctx, f, func() (struct{}, error) { return struct{}{}, f.Backend.Renew(ctx, held) })
-	return err
-}
-
-func (f far) Release(ctx context.Context, held backend.Lease) error {
-	_, err := trip(ctx, f, func() (struct{}, error) { return struct{}{}, f.Backend.Release(ctx, held) })
-	return err
+func far(half time.Duration, calls *atomic.Int64) *backendtest.Double {
+	return backendtest.Through(memory.New(nil), func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		calls.Add(1)
+		if !sleep(ctx, half) {
+			return backend.Lease{}, ctx.Err()
+		}
+		got, err := next(ctx, c.Lease)
+		if !sleep(ctx, half) {
+			return backend.Lease{}, ctx.Err()
+		}
+		return got, err
+	})
 }
 
 // news is far with waiting: the server keeps a line, and tells its head.
-type news struct{ far }
-
-func (f news) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	w := f.Backend.(backend.Waiter)
-	return trip(ctx, f.far, func() (backend.Lease, error) { return w.Wait(ctx, want) })
+func news(half time.Duration, calls *atomic.Int64) backend.Backend {
+	return backendtest.Waiting{Double: far(half, calls)}
 }
 
 // nodesAt makes a quorum of nodes with these round trips. It is for a bubble.
 func nodesAt(t *testing.T, calls *atomic.Int64, trips ...time.Duration) *quorum.Backend {
 	var nodes []backend.Backend
 	for _, d := range trips {
-		nodes = append(nodes, &far{memory.New(nil), d / 2, calls})
+		nodes = append(nodes, far(d/2, calls))
 	}
 	return quorumOf(t, nodes)
 }
@@ -142,7 +120,7 @@ func TestHandOverInALineCostsOneTrip(t *testing.T) {
 		t.Run(d.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var calls atomic.Int64
-				server := news{far{memory.New(nil), d / 2, &calls}}
+				server := news(d/2, &calls)
 				took := crowd(t, *lineLength, func() backend.Backend { return server })
 				each := took / time.Duration(*lineLength)
 				t.Logf("%d waiters, round trip %v: %v each, %.2f calls", *lineLength, d, each, float64(calls.Load())/float64(*lineLength))
@@ -164,7 +142,7 @@ func TestContendedQuorum(t *testing.T) {
 					var calls atomic.Int64
 					var nodes []backend.Backend
 					for range n {
-						nodes = append(nodes, &news{far{memory.New(nil), d / 2, &calls}})
+						nodes = append(nodes, news(d/2, &calls))
 					}
 					took := crowd(t, waiters, func() backend.Backend { return quorumOf(t, nodes) })
 					t.Logf("%d waiters, %d nodes, round trip %v: %v each, %.0f calls of nodes",
