@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/readme/table"
 )
 
@@ -48,50 +49,50 @@ var wrongs = map[string]wrong{
 	},
 	"a notification that nobody gets": {
 		id: "wait/woken", says: "If the Release sends a notification, it does not arrive where Wait listens",
-		of: func(db *sql.DB) backend.Backend { return deaf{table.New(db)} },
+		of: deaf,
 	},
 	"a row that stays locked": {
 		id: "crash/client", says: "Let each verb be one request",
-		of: func(db *sql.DB) backend.Backend { return stepwise{table.New(db), db} },
+		of: stepwise,
 	},
 }
 
 // deaf listens where nothing is sent, and looks again after a while.
-type deaf struct{ *table.Backend }
-
-func (d deaf) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if _, err := d.Acquire(ctx, want); err == nil || ctx.Err() != nil {
-		return want, err
-	}
-	select {
-	case <-time.After(300 * time.Millisecond):
-		return backend.Lease{}, nil
-	case <-ctx.Done():
-		return backend.Lease{}, &backend.Error{Op: "wait", Key: want.Key, Err: ctx.Err()}
-	}
+func deaf(db *sql.DB) backend.Backend {
+	b := table.New(db)
+	return backendtest.WithWait(b, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		if _, err := b.Acquire(ctx, want); err == nil || ctx.Err() != nil {
+			return want, err
+		}
+		select {
+		case <-time.After(300 * time.Millisecond):
+			return backend.Lease{}, nil
+		case <-ctx.Done():
+			return backend.Lease{}, &backend.Error{Op: "wait", Key: want.Key, Err: ctx.Err()}
+		}
+	})
 }
 
 // stepwise locks the row first, in a transaction.
-type stepwise struct {
-	*table.Backend
-	db *sql.DB
-}
-
-func (s stepwise) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	tx, err := s.db.BeginTx(ctx, nil)
-	if err != nil {
-		return backend.Lease{}, err
-	}
-	defer tx.Rollback()
-	if _, err := tx.ExecContext(ctx, "INSERT INTO lease (key) VALUES ($1) ON CONFLICT (key) DO UPDATE SET key = $1", []byte(want.Key)); err != nil {
-		return backend.Lease{}, err
-	}
-	err = tx.QueryRowContext(ctx, "SELECT lease_acquire($1, $2, $3, $4 * interval '1 ms')",
-		[]byte(want.Key), []byte(want.Owner), int64(want.Token), want.TTL.Milliseconds()).Scan(&want.Token)
-	if err != nil {
-		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
-	}
-	return want, tx.Commit()
+func stepwise(db *sql.DB) backend.Backend {
+	d := backendtest.New(table.New(db))
+	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return backend.Lease{}, err
+		}
+		defer tx.Rollback()
+		if _, err := tx.ExecContext(ctx, "INSERT INTO lease (key) VALUES ($1) ON CONFLICT (key) DO UPDATE SET key = $1", []byte(want.Key)); err != nil {
+			return backend.Lease{}, err
+		}
+		err = tx.QueryRowContext(ctx, "SELECT lease_acquire($1, $2, $3, $4 * interval '1 ms')",
+			[]byte(want.Key), []byte(want.Owner), int64(want.Token), want.TTL.Milliseconds()).Scan(&want.Token)
+		if err != nil {
+			return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
+		}
+		return want, tx.Commit()
+	})
+	return d
 }
 
 const (
