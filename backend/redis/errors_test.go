@@ -57,7 +57,11 @@ func TestServerThatWantsAPassword(t *testing.T) {
 		if err := s.Client().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
 			t.Fatal(err)
 		}
-		for op, call := range verbs(newBackend(t, c), lease("k", time.Second)) {
+		b := newBackend(t, c)
+		for op := range verbs(b, backend.Lease{}) {
+			// Each has its own owner. The server hangs up, so a release may be sent twice, and
+			// nothing more is sent for its owner then.
+			call := verbs(b, lease("k", time.Second))[op]
 			want := "NOAUTH"
 			if op != "renew" { // has more arguments than a server reads of a stranger
 				want = "Protocol error: unauthenticated"
