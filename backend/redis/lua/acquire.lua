@@ -28,8 +28,8 @@
 --          {-2}                           the marker is another, or the replication ID
 --
 -- The time is this server's, in microseconds. Tokens go out by '%.0f', which is exact
--- to 2^53; Lua's own text of a number rounds at 14 digits. Whatever can fail does so
--- before the lock is written.
+-- to 2^53; Lua's own text of a number rounds at 14 digits. After an error the lock is as
+-- it was before.
 
 -- Each lock runs this script, so it reads each number once, by arithmetic (tonumber parses
 -- twice), and does without the functions of lib/holder.lua, which every call would make anew.
@@ -44,6 +44,27 @@ local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 if KEYS[4] and ARGV[8] == '1' then
   return {-1, '0', now}
+end
+
+-- The usual case, in the fewest commands: the lock is free and not reserved, and the client's
+-- clock can be the token. The writes themselves find that out. If it is not so, they are undone
+-- before anybody can see them, and the general case below decides, or raises their error.
+local clock, reach = ARGV[3] + 0, ARGV[5] + 0
+if ARGV[4] == '0' and now - reach <= clock and clock <= now + reach
+  and not (KEYS[6] and (ARGV[9] ~= '' or redis.call('GET', KEYS[6])))
+  and not redis.pcall('ZSCORE', KEYS[3], ARGV[1]) then
+  local set = redis.pcall('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])
+  if set and not set.err then
+    local last = redis.pcall('SET', KEYS[2], ARGV[3], 'PX', ARGV[6], 'GET')
+    -- Nothing here may raise an error, which would skip the undoing.
+    if not last or not last.err and #last <= 16 and string.find(last, '^%d+$') and last + 0 < clock then
+      return {2, now}
+    end
+    if not last.err then
+      redis.call('SET', KEYS[2], last, 'KEEPTTL')
+    end
+    redis.call('DEL', KEYS[1])
+  end
 end
 
 local holder = redis.call('GET', KEYS[1])
@@ -78,28 +99,22 @@ if KEYS[6] and not holder and (ARGV[4] == '0' or ARGV[9] ~= '') then
   end
 end
 
--- As a rule the client's clock is the token as it is: ahead of the counter, and near
--- this server's clock.
-local clock, reach = ARGV[3] + 0, ARGV[5] + 0
-local asked = not holder and ARGV[4] == '0' and last < clock and math.abs(clock - now) <= reach
-local token, first = ARGV[3]
-if not asked then
-  token = math.max(last, tonumber(ARGV[4]))
-  if not holder or last == 0 then
-    if last == 2 ^ 53 then
-      return redis.error_reply('ERR the token counter of this lock has reached 2^53')
-    end
-    -- The clock is a hint for a new grant only: a repeated call has the token of
-    -- the first one. It is held near this server's clock, so that a client whose
-    -- clock is wrong can't push tokens ahead of everybody else's.
-    local hint = math.min(math.max(clock, now - reach), now + reach)
-    token = math.max(last + 1, hint, token)
+local token = math.max(last, tonumber(ARGV[4]))
+if not holder or last == 0 then
+  if last == 2 ^ 53 then
+    return redis.error_reply('ERR the token counter of this lock has reached 2^53')
   end
-  -- What lies between was never granted here, unless the counter was lost.
-  first = last > 0 and math.min(last + 1, token) or token
-  first = string.format('%.0f', first)
-  token = string.format('%.0f', token)
+  -- The clock is a hint for a new grant only: a repeated call has the token of
+  -- the first one. It is held near this server's clock, so that a client whose
+  -- clock is wrong can't push tokens ahead of everybody else's.
+  local hint = math.min(math.max(clock, now - reach), now + reach)
+  token = math.max(last + 1, hint, token)
 end
+-- What lies between was never granted here, unless the counter was lost.
+local first = last > 0 and math.min(last + 1, token) or token
+local proposed = not holder and ARGV[4] == '0' and token == clock and math.abs(clock - now) <= reach
+first = string.format('%.0f', first)
+token = string.format('%.0f', token)
 redis.call('SET', KEYS[2], token, 'PX', ARGV[6])
 
 if not holder then
@@ -107,7 +122,7 @@ if not holder then
 elseif redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then
   redis.call('PEXPIRE', KEYS[1], ARGV[2])
 end
-if asked then
+if proposed then
   return {2, now}
 end
 return {1, token, now, first}
