@@ -1,0 +1,173 @@
+package client
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/stack"
+)
+
+// pipeliner sends the requests of many goroutines to one server in shared pipelines: while
+// one is in progress, new requests are collected for the next.
+//
+// A pipeline has a goroutine of its own, so that callers can return when their contexts
+// end, which go-redis does not allow. Uncontended calls use the dedicated connection, which
+// needs none.
+type pipeliner struct {
+	redis     *goredis.Client
+	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
+	dedicated *dedicatedConn // nil: there is none
+	calls     *calls
+
+	mu       sync.Mutex
+	inFlight int         // pipelines, and calls on the dedicated connection
+	overdue  int         // of these, the ones that others do not wait for any more
+	lastSize int         // the number of requests in the last pipeline
+	requests int         // in all pipelines that wait or are in flight
+	waiting  []*pipeline // in the order in which they are sent
+	late     *time.Timer // set when one of them becomes the first
+}
+
+const (
+	maxInFlight  = 3   // pipelines;
+	worthAnother = 8   // one more is sent if so many requests wait
+	maxRequests  = 256 // in one pipeline
+
+	// Another pipeline is sent when those in flight take longer than maxWait, up to
+	// maxOverdue of them: the connection of one may be dead.
+	maxWait    = 100 * time.Millisecond
+	maxOverdue = maxInFlight + 2
+)
+
+// do is Client.Do.
+func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
+	if client := p.takeDedicated(); client != nil {
+		defer p.releaseDedicated()
+		p.dedicated.do(ctx, client, cmds)
+		return nil
+	}
+	next := p.add(request{ctx, cmds})
+	next.wait(ctx)
+	if err := ctx.Err(); err != nil {
+		return &abandoned{next.done, err}
+	}
+	return nil
+}
+
+// takeDedicated returns the client of the dedicated connection if no other call is in
+// progress, else nil.
+func (p *pipeliner) takeDedicated() *dedicatedClient {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.dedicated == nil || p.inFlight > 0 || p.lastSize > 1 {
+		return nil
+	}
+	client := p.dedicated.take()
+	if client != nil {
+		p.inFlight++
+	}
+	return client
+}
+
+// releaseDedicated sends the requests that came while the connection was in use.
+func (p *pipeliner) releaseDedicated() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.ended()
+	if len(p.waiting) > 0 {
+		p.startSending()
+	}
+}
+
+// ended is called with p.mu held.
+func (p *pipeliner) ended() {
+	p.inFlight--
+	p.overdue = min(p.overdue, p.inFlight)
+}
+
+// add puts a request into the last pipeline that waits, and starts sending if it is time.
+func (p *pipeliner) add(r request) *pipeline {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n := len(p.waiting); n == 0 || len(p.waiting[n-1].requests) >= p.capacity() {
+		p.waiting = append(p.waiting, newPipeline(p.lastSize+1))
+	}
+	last := p.waiting[len(p.waiting)-1]
+	last.requests = append(last.requests, r)
+	p.requests++
+	switch {
+	case p.inFlight <= p.overdue || p.inFlight < maxInFlight && len(last.requests) >= worthAnother:
+		p.startSending()
+	case len(last.requests) == 1 && len(p.waiting) == 1:
+		p.resetLate()
+	}
+	return last
+}
+
+// capacity is how many requests the last pipeline that waits takes: its share of all. If one took
+// them all, the server would be idle while their callers run, and the callers while the server
+// does. But a burst is not split into more pipelines than can be sent at once.
+func (p *pipeliner) capacity() int {
+	if len(p.waiting) >= maxInFlight {
+		return maxRequests
+	}
+	return min(max(p.requests/maxInFlight, worthAnother), maxRequests)
+}
+
+// resetLate gives the pipelines in flight maxWait from now. p.mu is held.
+func (p *pipeliner) resetLate() {
+	if p.late == nil {
+		p.late = time.AfterFunc(maxWait, p.sendAnother)
+	} else {
+		p.late.Reset(maxWait)
+	}
+}
+
+// startSending is called with p.mu held.
+func (p *pipeliner) startSending() {
+	p.inFlight++
+	p.calls.wg.Go(p.send)
+}
+
+// sendAnother does not wait any longer for the pipelines in flight.
+func (p *pipeliner) sendAnother() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.waiting) > 0 && p.inFlight < maxOverdue {
+		p.overdue = p.inFlight
+		p.startSending()
+	}
+}
+
+// send sends one pipeline after another, until none waits.
+func (p *pipeliner) send() {
+	stack.Grow()
+	for next := p.next(0); next != nil; next = p.next(len(next.requests)) {
+		next.send(p.redis, p.foreign)
+		next.end()
+		runtime.Gosched() // callers with a reply may have another request, for the same pipeline
+	}
+}
+
+// next returns the pipeline to send after one with so many requests; nil if none waits.
+func (p *pipeliner) next(answered int) *pipeline {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.requests -= answered
+	if len(p.waiting) == 0 {
+		p.waiting = nil
+		p.ended()
+		return nil
+	}
+	next := p.waiting[0]
+	p.lastSize = len(next.requests)
+	p.waiting[0] = nil // free its memory before that of the others
+	if p.waiting = p.waiting[1:]; len(p.waiting) > 0 {
+		p.resetLate()
+	}
+	return next
+}

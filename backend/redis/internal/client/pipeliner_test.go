@@ -1,0 +1,83 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+)
+
+// distant is a hook that stands for a server: the nth pipeline takes so long, and nothing is sent.
+type distant struct {
+	takes func(n int32) time.Duration
+	sent  atomic.Int32
+}
+
+func (*distant) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
+func (*distant) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+func (d *distant) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(context.Context, []goredis.Cmder) error {
+		time.Sleep(d.takes(d.sent.Add(1)))
+		return nil
+	}
+}
+
+// burst makes n calls at one instant, one after the other, and returns how long each took.
+func burst(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
+	redis := goredis.NewClient(&goredis.Options{
+		Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },
+	})
+	defer redis.Close()
+	redis.AddHook(&distant{takes: takes})
+	c, took, began := client.New(redis), make([]time.Duration, n), time.Now()
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() {
+			if err := incr(t, c, t.Context(), "k"); err != nil {
+				t.Error(err)
+			}
+			took[i] = time.Since(began)
+		})
+		synctest.Wait()
+	}
+	all.Wait()
+	return took
+}
+
+const roundTrip = 30 * time.Millisecond
+
+// A session renews up to 256 holds at once.
+func TestBurstTakesTwoRoundTrips(t *testing.T) {
+	for _, n := range []int{2, 20, 64, 256} {
+		synctest.Test(t, func(t *testing.T) {
+			took := burst(t, n, func(int32) time.Duration { return roundTrip })
+			if got := slices.Max(took); got != 2*roundTrip {
+				t.Errorf("%d calls took %v, want %v", n, got, 2*roundTrip)
+			}
+		})
+	}
+}
+
+func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		took := burst(t, 100, func(n int32) time.Duration {
+			if n <= 4 { // and the first one that is sent in their place
+				return time.Minute
+			}
+			return roundTrip
+		})
+		if got := took[len(took)-1]; got > time.Second {
+			t.Errorf("the last call took %v, want less than a second", got)
+		}
+	})
+}
