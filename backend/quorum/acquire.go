@@ -76,6 +76,7 @@ func (q *Backend) attempt(ctx context.Context, want backend.Lease, waited bool) 
 // meet on the same nodes, if they list them in the same order, and the load is spread.
 func (q *Backend) chooseFirst(key string) (first, later []int) {
 	now, prompt := time.Now(), 0
+	first, later = make([]int, 0, len(q.nodes)), make([]int, 0, len(q.nodes))
 	begin := int(crc32.ChecksumIEEE([]byte(key)) % uint32(len(q.nodes)))
 	for i := range q.nodes {
 		i = (begin + i) % len(q.nodes)
@@ -120,7 +121,7 @@ func (b *ballot) askOthers(others []int) {
 	defer b.q.inFlight.end()
 	defer b.call.endHedge(b.hedge)
 	defer b.votes.markLate()
-	if b.ctx.Err() != nil && !b.votes.won.Load() {
+	if !b.votes.won.Load() && b.ctx.Err() != nil {
 		return
 	}
 	for _, i := range others {
@@ -155,6 +156,9 @@ func (b *ballot) askNode(c *call, i int, l backend.Lease, holds bool) {
 
 // refuse answers for a node that is not asked, since the owner was released.
 func (b *ballot) refuse(i int) {
+	if b.votes.won.Load() {
+		return // nobody counts any more, as after each short hold
+	}
 	b.votes.cast(vote{node: i, err: b.q.nodes[i].wrap("acquire", b.want.Key, backend.ErrHeld)})
 }
 

@@ -173,7 +173,7 @@ func (b *ballot) hasWon() bool {
 func (b *ballot) lease() backend.Lease {
 	got := b.want
 	got.First = 0
-	var ends []time.Time
+	ends := make([]time.Time, 0, 8)
 	for _, r := range b.results {
 		if r.granted && r.token == b.token {
 			ends = append(ends, r.until)

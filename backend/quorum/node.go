@@ -100,7 +100,7 @@ func (p permit) request(ctx context.Context, verb func(ctx context.Context) erro
 	if !p.health.begin(begun, p.q.opts.MaxInFlight) {
 		return p.wrap(errBusy)
 	}
-	bound := lazy.WithDeadline(context.WithoutCancel(ctx), time.Now().Add(p.q.opts.NodeTimeout))
+	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(p.q.opts.NodeTimeout))
 	defer bound.Cancel(nil)
 	err := verb(bound)
 	if isAnswer(err) {

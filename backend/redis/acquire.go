@@ -54,13 +54,13 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		want.Start = time.Now()
 	}
 	proposed := want.Start.UnixMicro()
-	args := []any{
+	args := append(make([]any, 0, 8), // with room for those of a guarded node
 		want.TTL.Milliseconds(),
 		proposed,
 		int64(want.Token),                       // the floor
 		(s.maxTTL / 4).Microseconds(),           // how far from the server's clock the proposal may be
 		(want.TTL + counterLife).Milliseconds(), // when the counter expires
-	}
+	)
 	if s.guard != nil {
 		r, err = s.acquireGuarded(ctx, want, value, args, entry)
 	} else {

@@ -30,7 +30,7 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 		}
 		// A quarantined server grants nothing new. Else a call that is repeated later would
 		// count, with a token from the time of the quarantine.
-		compare, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, "0"
+		compare, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, any("0")
 		if compare {
 			flag = "1"
 		}

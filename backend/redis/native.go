@@ -63,9 +63,11 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 	if c == nil || c.release == "" {
 		return false, nil
 	}
-	del := redactedCmd{goredis.NewCmd(ctx, "delex", held.Key, "IFEQ", owner)}
-	if c.release == "delifeq" {
-		del = redactedCmd{goredis.NewCmd(ctx, "delifeq", held.Key, owner)}
+	var del redactedCmd
+	if c.release == "delex" {
+		del.Cmd = goredis.NewCmd(ctx, "delex", held.Key, "IFEQ", owner)
+	} else {
+		del.Cmd = goredis.NewCmd(ctx, "delifeq", held.Key, owner)
 	}
 	if err := s.Do(ctx, append([]goredis.Cmder{del}, others...)...); err != nil {
 		return false, err

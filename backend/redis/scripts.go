@@ -61,8 +61,9 @@ var doneIfOwned = forms{1: means(succeeded), 0: means(lockFree), -1: means(lockT
 
 // script is a script with the forms of its replies.
 type script struct {
-	text, hash string
-	forms      forms
+	text  string
+	hash  any // a string, converted once and not for each command
+	forms forms
 }
 
 func newScript(text string, f forms) script { return script{text, goredis.NewScript(text).Hash(), f} }

@@ -53,7 +53,7 @@ func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(er
 // After a planned failover the old primary is a replica, and keeps its connections, while its
 // name leads to the new primary. go-redis closes the connection on which a server refuses a
 // write as a replica. So the call is repeated until all old connections are closed.
-func (s *server) sendScript(ctx context.Context, by, script string, keys []string, owner *secret, args []any) ([]any, error) {
+func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, by, script, len(keys))
 	for _, k := range keys {
