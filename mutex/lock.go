@@ -85,7 +85,7 @@ func (c *lockCall) run() (h *Hold, err error) {
 		return nil, err // nothing is sent
 	}
 	if err := c.enterGate(); err != nil {
-		c.contended = true
+		c.contended = !c.gate.outage.on.Load() // in an outage the goroutine ahead has no lock either
 		return nil, err
 	}
 	defer func() {

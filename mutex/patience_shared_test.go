@@ -2,8 +2,10 @@ package mutex_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -100,6 +102,33 @@ func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
 		}
 		if last := calls[len(calls)-1].At.Sub(begin); last < time.Hour-time.Second {
 			t.Errorf("the last call came after %v, want it at the end of patience", last)
+		}
+	})
+}
+
+// A program skips its job after ErrHeld, so an outage must not look like it.
+func TestWaitBehindAGoroutineInAnOutageIsNotErrHeld(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		away(n, 10*time.Second)
+		m := newMutex(t, n, nil)
+		first := make(chan error)
+		go func() { first <- m.Lock(t.Context()) }()
+		synctest.Wait()
+		second := func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return m.Lock(ctx)
+		}
+		if err := second(); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, mutex.ErrHeld) {
+			t.Errorf("got %v, want the deadline and no ErrHeld", err)
+		}
+		if err := <-first; err != nil {
+			t.Fatal(err)
+		}
+		wantErr(t, second(), context.DeadlineExceeded, mutex.ErrHeld)
+		if err := m.Unlock(t.Context()); err != nil {
+			t.Error(err)
 		}
 	})
 }
