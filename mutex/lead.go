@@ -39,7 +39,7 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 		failures = 0
 		h.outlastDefault()
 		lost := false
-		err = h.do(ctx, func(ctx context.Context) error {
+		err = runAndUnlock(ctx, h, func(ctx context.Context) error {
 			err := f(ctx)
 			lost = h.Err() != nil
 			return err

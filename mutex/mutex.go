@@ -135,7 +135,7 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 	if err != nil {
 		return err
 	}
-	return h.do(ctx, f)
+	return runAndUnlock(ctx, h, f)
 }
 
 // TryDo is Do if the lock is free, and otherwise ErrHeld, without a call of f: for a job that
@@ -150,10 +150,6 @@ func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) e
 	if err != nil {
 		return err
 	}
-	return h.do(ctx, f)
-}
-
-func (h *Hold) do(ctx context.Context, f func(ctx context.Context) error) error {
 	return runAndUnlock(ctx, h, f)
 }
 

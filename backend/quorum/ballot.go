@@ -142,17 +142,13 @@ func (b *ballot) chooseToken() {
 
 // raise brings the nodes that granted less up to the token.
 func (b *ballot) raise() {
-	var low []int
-	for i, r := range b.results {
-		if r.granted && !r.pending && r.token < b.token {
-			low = append(low, i)
-		}
-	}
 	raised := b.want
 	raised.Token = b.token
-	for _, i := range low {
-		b.results[i].pending = true
-		b.askNode(b.call, i, raised, true)
+	for i, r := range b.results {
+		if r.granted && !r.pending && r.token < b.token {
+			b.results[i].pending = true
+			b.askNode(b.call, i, raised, true)
+		}
 	}
 }
 

@@ -44,9 +44,6 @@ func (o *order) begin(key, owner string) *call {
 	k := o.keys[key]
 	if k == nil {
 		k = &keyOrder{key: key, last: make([]lastRequests, o.nodes)}
-		if o.keys == nil {
-			o.keys = make(map[string]*keyOrder)
-		}
 		o.keys[key] = k
 	}
 	c := &call{order: o, key: k, owner: o.owner(owner)}

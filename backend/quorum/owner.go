@@ -44,9 +44,6 @@ func (o *order) owner(owner string) *ownerState {
 		o.dropExpired(time.Now())
 		o.sweepAt = 2*len(o.owners) + 64
 	}
-	if o.owners == nil {
-		o.owners = make(map[string]*ownerState)
-	}
 	s = &ownerState{owner: owner, nodes: make([]ownerOnNode, o.nodes)}
 	o.owners[owner] = s
 	return s

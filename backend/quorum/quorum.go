@@ -14,6 +14,7 @@ package quorum
 // for those before it (order.go), and is sent if its node is in use (node.go, health.go).
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -79,17 +80,13 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	case opts.MaxInFlight < 0:
 		return nil, &backend.InvalidError{Field: "MaxInFlight", Reason: "is negative"}
 	}
-	if opts.NodeTimeout == 0 {
-		opts.NodeTimeout = time.Second
-	}
-	if opts.MaxInFlight == 0 {
-		opts.MaxInFlight = 1024
-	}
+	opts.NodeTimeout = cmp.Or(opts.NodeTimeout, time.Second)
+	opts.MaxInFlight = cmp.Or(opts.MaxInFlight, 1024)
 	if err := checkNodes(nodes); err != nil {
 		return nil, err
 	}
 	q := &Backend{majority: len(nodes)/2 + 1, createdAt: time.Now(), opts: opts}
-	q.order.nodes = len(nodes)
+	q.order = order{nodes: len(nodes), keys: make(map[string]*keyOrder), owners: make(map[string]*ownerState)}
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}

@@ -32,13 +32,8 @@ func (q *Backend) newTally(ctx context.Context, op, key string) *tally {
 // run counts until the answer is known, and ends the vote. The answer is nil when a
 // majority agreed, ErrLost when so many nodes lost the lease that no majority can, and
 // an unknown outcome when none can for other reasons.
-func (t *tally) run() error {
-	err := t.count()
-	t.votes.close(err == nil)
-	return err
-}
-
-func (t *tally) count() error {
+func (t *tally) run() (err error) {
+	defer func() { t.votes.close(err == nil) }()
 	if err := t.ctx.Err(); err != nil {
 		return t.q.wrap(t.op, t.key, err) // be the answers ever so quick
 	}

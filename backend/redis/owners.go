@@ -105,9 +105,6 @@ func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 			delete(o.m, id)
 		}
 	})
-	if o.m == nil {
-		o.m = make(map[ownerID]*ownerState)
-	}
 	o.m[id] = s
 	change(s)
 }

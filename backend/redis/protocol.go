@@ -50,13 +50,6 @@ type protocol interface {
 	inspect(ctx context.Context, key string) (backend.Inspection, error)
 }
 
-var (
-	_ protocol = scripted{}
-	_ protocol = (*line)(nil)
-	_ protocol = queue{}
-	_ protocol = plain{}
-)
-
 // scripted keeps locks by scripts, and wakes all waiters when one is released. The protocols line
 // and queue embed it. Its verbs stand below those of Backend, in acquire.go, wait.go, renew.go and
 // release.go.

@@ -134,14 +134,7 @@ func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duratio
 		case !free:
 			return false, nil
 		case r.position == 1:
-			end = earlier(end, time.Now().Add(firstWaiterGrace))
+			end = time.Now().Add(min(time.Until(end), firstWaiterGrace))
 		}
 	}
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
 }

@@ -16,6 +16,7 @@ package redis
 // internal/wake receives notifications, and internal/guard quarantines a node of a quorum.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -132,15 +133,11 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	if o != nil {
 		opts = *o
 	}
-	if opts.MaxTTL == 0 {
-		opts.MaxTTL = defaultMaxTTL
-	}
+	opts.MaxTTL = cmp.Or(opts.MaxTTL, defaultMaxTTL)
 	if err := backend.ValidateTTL(opts.MaxTTL); err != nil {
 		return nil, &backend.InvalidError{Field: "MaxTTL", Reason: reason(err)}
 	}
-	if opts.Logger == nil {
-		opts.Logger = slog.Default()
-	}
+	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	b := &Backend{server: newServer(client.New(c), opts), log: opts.Logger}
 	base := scripted{server: b.server}
 	switch {

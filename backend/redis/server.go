@@ -25,7 +25,7 @@ type server struct {
 
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, hasScripts: !o.Plain}
-	s.owners.client, s.owners.maxTTL = c, o.MaxTTL
+	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 	})

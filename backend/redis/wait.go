@@ -72,14 +72,10 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	case r.outcome == succeeded:
 		return hint, nil
 	}
-	limit := jitter(pollInterval)
 	if !w.Live() {
-		limit = jitter(fallbackPoll)
+		r.position = -1 // without notifications, it polls often
 	}
-	if r.left >= 0 {
-		limit = min(limit, r.left+time.Millisecond+rand.N(expirySpread))
-	}
-	if _, err := w.Wait(ctx, limit); err != nil {
+	if _, err := w.Wait(ctx, r.pollDelay()); err != nil {
 		seen.Key = want.Key
 		return seen, r.explainEndless(ctx, err)
 	}
@@ -101,19 +97,16 @@ const (
 	maxSlowdown = 4
 )
 
-// pollDelay is how long a waiter in a line or a queue sleeps before it asks again: until the
+// pollDelay is how long a waiter sleeps before it asks again: until the
 // holder's term has ended, the first waiter first, or until it is time to poll.
 func (r *reply) pollDelay() time.Duration {
+	ahead := time.Duration(max(r.position, 0))
+	d := jitter(pollInterval + pollInterval*maxSlowdown*min(ahead, farPosition)/farPosition)
 	if r.position < 0 {
-		if r.left < 0 {
-			return jitter(fallbackPoll)
-		}
-		return min(jitter(fallbackPoll), r.left+time.Millisecond+rand.N(expirySpread))
+		d = jitter(fallbackPoll)
 	}
-	position := time.Duration(min(r.position, farPosition))
-	d := jitter(pollInterval + pollInterval*maxSlowdown*position/farPosition)
 	if r.left >= 0 {
-		d = min(d, r.left+time.Millisecond+rand.N(expirySpread)+time.Duration(r.position)*expirySpread)
+		d = min(d, r.left+time.Millisecond+rand.N(expirySpread)+ahead*expirySpread)
 	}
 	return d
 }
