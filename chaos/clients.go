@@ -121,7 +121,7 @@ func (s *slot) signal(sig syscall.Signal) {
 }
 
 // patient tells the process that the faults are over, so that whoever waits for a
-// lock does until he has it.
+// lock does until it is held.
 func (s *slot) patient() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

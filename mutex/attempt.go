@@ -94,7 +94,8 @@ func (c *lockCall) noteGrant(t term) {
 }
 
 // retryLateGrant says whether a grant that came after its term is worth another attempt. The first
-// one is: the process or the server may have stalled. A second one means that the term is too short.
+// one is: the process or the server may have stalled. A second one means that the term is too
+// short. Grants to a repeated call are not counted here, and always retried.
 func (c *lockCall) retryLateGrant() bool {
 	c.lateGrants++
 	return c.lateGrants == 1 && c.s.opts.Patience >= 0 && (!c.try || c.waitForServer)

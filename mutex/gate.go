@@ -43,8 +43,8 @@ type gateWaiter struct {
 
 // passage is what a caller gets from the gate when it passes.
 type passage struct {
-	from  *Hold // a hold that has ended, and whose lease can be taken over; nil: none
-	yield bool  // let other processes have the key first
+	previous *Hold // a hold that has ended, and whose lease can be taken over; nil: none
+	yield    bool  // let other processes have the key first
 }
 
 // enterGate passes the gate of the key, or says why not: the end of the caller's
@@ -141,7 +141,7 @@ func (c *lockCall) leaveGate() {
 	if c.gaveUp != nil {
 		c.gate.failWaiters(c.calledAt, c.gaveUp)
 	}
-	left := c.from
+	left := c.previous
 	if c.gate.admitNext(left) {
 		left = nil
 	}

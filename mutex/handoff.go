@@ -93,15 +93,15 @@ func (h *Hold) endLinger() {
 // takeOver makes a hold of the lease that was left at the gate. If the lease is not good enough,
 // the hold is nil, and the lease is given back before the next attempt.
 func (c *lockCall) takeOver() (*Hold, error) {
-	t, all := c.from.term, c.from.cohort // they don't change after the end of a hold
-	c.from = nil
+	t, shared := c.previous.term, c.previous.cohort // they don't change after the end of a hold
+	c.previous = nil
 	c.noteGrant(t)
-	good := all.next <= t.lease.Token || c.reserveTokens(&t, &all)
+	good := shared.next <= t.lease.Token || c.reserveTokens(&t, &shared)
 	now := c.s.clock.now()
 	if !good || t.validUntil(now)-now.at <= lossMargin {
 		return nil, c.cancelled()
 	}
-	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)
+	return c.newHold(now, now.at+c.s.opts.MaxHold, t, shared)
 }
 
 // reserveTokens gets the lease more tokens, four times as many each time, up to 4096.
@@ -109,7 +109,7 @@ func (c *lockCall) takeOver() (*Hold, error) {
 // If the key was lost, the same call is granted it anew, and tokens below may be
 // another's: within the old validity too, where somebody deleted the key by hand.
 // So got.First is the lowest token that is safe to use.
-func (c *lockCall) reserveTokens(t *term, all *cohort) bool {
+func (c *lockCall) reserveTokens(t *term, shared *cohort) bool {
 	ctx := c.untilClosed()
 	defer ctx.Cancel(nil)
 	c.calledAt = time.Since(c.s.clock.base)
@@ -117,13 +117,13 @@ func (c *lockCall) reserveTokens(t *term, all *cohort) bool {
 		defer t.Stop()
 	}
 	want := t.lease
-	want.Token += 16 << min(2*all.raises, 8)
+	want.Token += 16 << min(2*shared.raises, 8)
 	got, err := c.s.backend.Acquire(ctx, want)
 	if err != nil || got.Token < want.Token {
 		return false
 	}
-	all.raises++
-	all.next = max(all.next, cmp.Or(got.First, got.Token))
+	shared.raises++
+	shared.next = max(shared.next, cmp.Or(got.First, got.Token))
 	t.lease.Token = got.Token
 	c.want = t.lease
 	return true

@@ -93,7 +93,7 @@ func (c *lockCall) run() (h *Hold, err error) {
 			c.leaveGate()
 		}
 	}()
-	if c.from != nil {
+	if c.previous != nil {
 		h, err = c.takeOver()
 	}
 	if h == nil && err == nil {
@@ -105,7 +105,8 @@ func (c *lockCall) run() (h *Hold, err error) {
 	return h, err
 }
 
-// attempts asks the backend until the lock is granted, or there is a reason to give up.
+// attempts asks the backend until the lock is granted, or there is a reason to give up. A step
+// that returns neither a hold nor an error asks for another attempt.
 func (c *lockCall) attempts() (*Hold, error) {
 	ctx := c.untilClosed()
 	defer ctx.Cancel(nil)
@@ -186,7 +187,7 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 			c.needsRelease, c.inLine = wasInLine, wasInLine
 		}
 		if ctx.Err() == nil && !isInvalid(err) {
-			err = c.pause(ctx)
+			err = c.pause(ctx) // if Wait fails, Lock polls
 		}
 		return nil, err
 	}
@@ -220,13 +221,13 @@ func (c *lockCall) acceptGrant(ctx context.Context, t term) (*Hold, error) {
 
 // newHold makes a hold with the next token of its lease, unless the lease is not valid any more.
 // now must be a fresh reading of the clock.
-func (c *lockCall) newHold(now moment, limit time.Duration, t term, all cohort) (*Hold, error) {
+func (c *lockCall) newHold(now moment, limit time.Duration, t term, shared cohort) (*Hold, error) {
 	c.want = t.lease // what has to be released if this fails
 	valid := t.validUntil(now)
 	if min(valid, limit)-now.at <= lossMargin {
 		return nil, &backend.Error{Op: "acquire", Key: c.key, Err: errLate}
 	}
-	h := &Hold{s: c.s, gate: c.gate, token: all.nextToken(), term: t, cohort: all, since: now.at, maxHoldEnd: limit}
+	h := &Hold{s: c.s, gate: c.gate, token: shared.nextToken(), term: t, cohort: shared, since: now.at, maxHoldEnd: limit}
 	if c.s.observer != nil {
 		h.link = context.WithoutCancel(c.ctx)
 		c.s.happened(c.ctx, h.event(OpAcquired), nil)

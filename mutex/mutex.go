@@ -96,13 +96,13 @@ func (l *Leased) TryLock(ctx context.Context) error {
 // or when it is repeated after another goroutine has locked the key, it ends that
 // goroutine's hold. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
-	h := l.s.takeLocked(l.key)
+	h := l.s.takeCurrent(l.key)
 	if h == nil {
 		return withKey("unlock", l.key, ErrNotLocked)
 	}
 	err := h.Unlock(ctx)
 	if err != nil {
-		l.s.restoreLocked(h)
+		l.s.restoreCurrent(h)
 	}
 	return err
 }

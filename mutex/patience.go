@@ -93,9 +93,9 @@ func (c *lockCall) startPatienceTimer(ctx *lazy.Context) *time.Timer {
 	return time.AfterFunc(most, func() { ctx.Cancel(errPatience) })
 }
 
-// waitOutOutage pauses if err says that the backend is unavailable, so that the caller makes another
-// attempt. Otherwise, and when patience is over, it returns an error. Others in the line get it too
-// if nothing but errors came for all of Options.Patience, so that they don't wait for them in turn.
+// waitOutOutage pauses and returns nil if err says that the backend is unavailable, so that
+// another attempt follows. Otherwise, and when patience is over, it returns an error. By gaveUp
+// the goroutines at the gate get that error too, so that they don't each wait as long again.
 func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 	if c.cancelled() != nil || c.s.opts.Patience < 0 || isInvalid(err) {
 		return err

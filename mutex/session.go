@@ -121,8 +121,8 @@ func (s *Session) forgetLocked(h *Hold) {
 	s.unrefGate(g)
 }
 
-// takeLocked returns the hold that Leased.Unlock ends. Of concurrent calls only one gets it.
-func (s *Session) takeLocked(key string) *Hold {
+// takeCurrent returns the hold that Leased.Unlock ends. Of concurrent calls only one gets it.
+func (s *Session) takeCurrent(key string) *Hold {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.gates[key]
@@ -134,9 +134,9 @@ func (s *Session) takeLocked(key string) *Hold {
 	return h
 }
 
-// restoreLocked undoes takeLocked after an Unlock with an unknown outcome, so that it can be
+// restoreCurrent undoes takeCurrent after an Unlock with an unknown outcome, so that it can be
 // repeated: unless the key was locked again, or the lease has ended.
-func (s *Session) restoreLocked(h *Hold) {
+func (s *Session) restoreCurrent(h *Hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := h.gate; g != nil && g.locked == nil && g.holder == nil {

@@ -101,7 +101,7 @@ func (q *Backend) chooseFirst(key string) (first, later []int) {
 // refused or released by then.
 func (b *ballot) ask(first, later []int) {
 	for i := range b.results {
-		b.results[i].pending, b.results[i].hedged = true, slices.Contains(later, i)
+		b.results[i].pending, b.results[i].askLater = true, slices.Contains(later, i)
 	}
 	if len(later) > 0 {
 		b.q.inFlight.fork()

@@ -31,13 +31,13 @@ type ballot struct {
 
 // result is what has come of this attempt on one node.
 type result struct {
-	pending bool          // its answer has not come yet
-	hedged  bool          // it is one of those that are asked later, and may not have been asked yet
-	granted bool          // it holds the key for this owner
-	token   backend.Token // the last token that it granted or confirmed; if it refused, the last one of the key
-	first   backend.Token // nobody had the tokens from this one to token before, on this node
-	until   time.Time     // the end of the term it granted
-	err     error         // why it does not count
+	pending  bool          // its answer has not come yet
+	askLater bool          // it is one of those that are asked later, and may not have been asked yet
+	granted  bool          // it holds the key for this owner
+	token    backend.Token // the last token that it granted or confirmed; if it refused, the last one of the key
+	first    backend.Token // nobody had the tokens from this one to token before, on this node
+	until    time.Time     // the end of the term it granted
+	err      error         // why it does not count
 }
 
 func newBallot(ctx context.Context, q *Backend, c *call, want backend.Lease) *ballot {
@@ -79,7 +79,7 @@ func (b *ballot) run() (backend.Lease, error) {
 
 func (b *ballot) count(v vote) {
 	r := &b.results[v.node]
-	r.pending, r.hedged, r.granted, r.err = false, false, v.err == nil, v.err
+	r.pending, r.askLater, r.granted, r.err = false, false, v.err == nil, v.err
 	r.token = v.lease.Token
 	if v.err != nil {
 		return
@@ -98,17 +98,17 @@ func (b *ballot) askOthersIfNeeded() {
 	if b.hedge == nil {
 		return
 	}
-	grants, refusals := 0, 0
+	mayGrant, mayRefuse := 0, 0
 	for _, r := range b.results {
-		open := r.pending && !r.hedged
+		open := r.pending && !r.askLater
 		if open || r.granted {
-			grants++
+			mayGrant++
 		}
 		if open || errors.Is(r.err, backend.ErrHeld) {
-			refusals++
+			mayRefuse++
 		}
 	}
-	if grants < b.q.majority && refusals < b.q.majority {
+	if mayGrant < b.q.majority && mayRefuse < b.q.majority {
 		b.hedge.now()
 	}
 }
@@ -120,7 +120,7 @@ func (b *ballot) askOthersIfNeeded() {
 // grant can be younger than another holder's of the same token.
 func (b *ballot) chooseToken() {
 	b.dropSkewed()
-	granted, reach := 0, 0
+	granted, mayAgree := 0, 0
 	var top backend.Token
 	for _, r := range b.results {
 		if r.granted {
@@ -128,13 +128,13 @@ func (b *ballot) chooseToken() {
 			top = max(top, r.token)
 		}
 		if r.granted && r.token <= b.token || !r.granted && r.pending {
-			reach++
+			mayAgree++
 		}
 	}
 	if granted < b.q.majority {
 		return
 	}
-	if !b.chosen || reach < b.q.majority && !b.fixed {
+	if !b.chosen || mayAgree < b.q.majority && !b.fixed {
 		b.chosen, b.token = true, top
 	}
 	b.raise()

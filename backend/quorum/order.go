@@ -57,7 +57,7 @@ func (c *call) end() {
 	c.unref()
 }
 
-// ref keeps what is known of the key and the owner until drop. The order's mutex is held.
+// ref keeps what is known of the key and the owner until unref. The order's mutex is held.
 func (c *call) ref() {
 	c.key.refs++
 	c.owner.refs++

@@ -14,7 +14,8 @@ import (
 )
 
 // server is a simulated node with the semantics of a Redis one: a key with a
-// term, a counter of the last token owned, and a clock of its own.
+// term, a counter of the last token owned, and a clock of its own. Tests set its state
+// directly, which the nodes of internal/sim do not allow: those follow the plan of a seed.
 type server struct {
 	mu      sync.Mutex
 	owner   string

@@ -175,7 +175,7 @@ func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
 	})
 }
 
-// Who renewed in time for the servers is a holder, though the quorum had forgotten him.
+// A renewal in time for the servers keeps the hold, though the quorum had forgotten its owner.
 func TestHolderWhoRenewedLateIsRefusedByAMajorityOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

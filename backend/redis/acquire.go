@@ -19,7 +19,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	b.warnIfUnfit(ctx)
-	value := b.protocol.value(want)
+	value := b.protocol.value(want) // protocol.go says which one a server has, and what it sends
 	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return b.protocol.acquire(ctx, want, value) })
 	switch {
 	case err != nil:

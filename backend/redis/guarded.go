@@ -16,11 +16,11 @@ func guardedText(runID string) string {
 }
 
 // acquireGuarded runs the acquire script on a server that may have lost locks. The reply
-// says whether it counts. A server process that was not identified before, or whose data
-// have changed, does not run the script.
+// says whether it counts. After a restart the server does not know the script's hash, and after
+// another loss of data the script misses its marker. Then the guard identifies the server anew.
 func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, args []any, entry string) (reply, error) {
 	keys := []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
-	for range 4 {
+	for range 4 { // again after each change of the server, but not for ever
 		p, err := s.process(ctx)
 		switch {
 		case err != nil:
@@ -30,8 +30,8 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 		}
 		// A quarantined server grants nothing new. Else a call that is repeated later would
 		// count, with a token from the time of the quarantine.
-		compare, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, any("0")
-		if compare {
+		checkOnly, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, any("0")
+		if checkOnly {
 			flag = "1"
 		}
 		sent := time.Now()
@@ -45,7 +45,7 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 			continue
 		}
 		r.uncounted = s.guard.Answered(p, r.time, sent, time.Now())
-		if r.uncounted == nil && compare {
+		if r.uncounted == nil && checkOnly {
 			r.uncounted = &quorum.UncountedError{Reason: quorum.Recovering}
 		}
 		return r, nil

@@ -9,7 +9,8 @@ import (
 )
 
 // Release gives a lease up. It is carried out even if ctx has ended: in the background
-// then, and after the requests that earlier calls left in progress.
+// then, and after the requests that earlier calls left in progress. If an Acquire of this owner may
+// still arrive, a tombstone makes the server refuse it.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
@@ -58,8 +59,7 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	if err := client.WaitFor(ctx, last); err != nil {
 		return reply{}, err
 	}
-	// An acquire that arrives after this release would leave a lock that nobody holds. One may if
-	// the caller knows of no grant, or a request got no reply. A tombstone makes the server refuse it.
+	// An acquire may still arrive if the caller knows of no grant, or a request got no reply.
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).strayAcquire {
 		tombstone = owners.lateWindow(held)

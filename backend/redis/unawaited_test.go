@@ -32,7 +32,7 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 }
 
 // Whoever waits takes the mark off, and nothing else: the term stays, and the owner can
-// do all that he could before. Then he tells of the release.
+// do all that it could before. Its release then notifies the waiter.
 func TestWaiterTakesTheMarkOff(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": unordered} {
@@ -152,8 +152,8 @@ func TestWaiterLeavesAForeignLockAlone(t *testing.T) {
 	})
 }
 
-// Who waited in vain and then found the lock free may still have a place in line, which
-// his release takes out.
+// A client that waited in vain and then found the lock free may still have a place in line, which
+// its release takes out.
 func TestReleaseTakesThePlaceOfAWaitInVain(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c, b := s.Client(), newBackend(t, s.Client())

@@ -60,10 +60,10 @@ var turns = []fault{
 		{lockGo, "	if min(valid, limit)-now.at <= lossMargin {\n", "	if false {\n"},
 	}},
 	{"a turn takes tokens that were never got", sim.Truth, 500, []edit{
-		{handoffGo, "	good := all.next", "	good := true || all.next"},
+		{handoffGo, "	good := shared.next", "	good := true || shared.next"},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
-		{handoffGo, "	all.raises++\n", "	all.raises++\n	t.start.at = c.s.clock.now().at\n"},
+		{handoffGo, "	shared.raises++\n", "	shared.raises++\n	t.start.at = c.s.clock.now().at\n"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
 		{handoffGo, "		g.admitNext(h)\n", "		g.admitNext(h)\n		s.work++\n		go func() { defer s.finishWork(); _ = s.backend.Release(h.baseContext(), h.term.lease) }()\n"},

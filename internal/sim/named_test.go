@@ -101,7 +101,7 @@ var named = []schedule{
 		{termGo, "	return t.lessSuspension(t.start.at+t.lease.TTL, now)\n", "	return t.start.at + t.lease.TTL\n"},
 	}},
 	{"a sleep before a lease is passed on", "mutex", "TestLeaseIsPassedOnWithItsSleeps", "Until is", []edit{
-		{handoffGo, "	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)\n", "	t.start.suspended = now.suspended\n	return c.newHold(now, now.at+c.s.opts.MaxHold, t, all)\n"},
+		{handoffGo, "	return c.newHold(now, now.at+c.s.opts.MaxHold, t, shared)\n", "	t.start.suspended = now.suspended\n	return c.newHold(now, now.at+c.s.opts.MaxHold, t, shared)\n"},
 	}},
 }
 

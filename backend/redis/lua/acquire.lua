@@ -1,12 +1,12 @@
--- One attempt to hold a key. With a queue it follows lib/turn.lua.
+-- One attempt to hold a key. With a queue it is appended to lib/turn.lua.
 --
--- KEYS[1]  the lock: a string, the owner with its mark; it excludes any Redlock client
+-- KEYS[1]  the lock: a string with ARGV[1]; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
 -- KEYS[3]  the tombstones: a sorted set of owners that were released already
--- KEYS[4]  the marker, if the node is guarded
+-- KEYS[4]  the marker of a guarded node, which is gone or another if it has lost data
 -- KEYS[5]  the queue, with a marker
 -- KEYS[6]  the turn: the ticket for which the lock is reserved, with a marker
--- ARGV[1]  the owner
+-- ARGV[1]  the owner, after the prefix '\0unawaited\0' (see lib/holder.lua)
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the client's clock at the start of the attempt, in microseconds
 -- ARGV[4]  the floor that the caller insists on: a token, 0 for none
@@ -68,7 +68,7 @@ if ARGV[4] == '0' and now - reach <= clock and clock <= now + reach
 end
 
 local holder = redis.call('GET', KEYS[1])
-if holder and '\0unawaited\0' .. holder == ARGV[1] then
+if holder and '\0unawaited\0' .. holder == ARGV[1] then -- a waiter took the prefix off
   holder = ARGV[1]
 end
 local text = redis.call('GET', KEYS[2]) or '0'

@@ -1,4 +1,4 @@
--- Notes who has a lock, if it is the caller's. It follows lib/holder.lua.
+-- Notes who has a lock, if it is the caller's. It is appended to lib/holder.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the holder's description: a hash of the owner, the token, and a text

@@ -1,4 +1,5 @@
--- Says who has a lock. It follows lib/holder.lua and lib/description.lua, and changes nothing.
+-- Says who has a lock. It is appended to lib/holder.lua and lib/description.lua, and changes
+-- nothing.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter

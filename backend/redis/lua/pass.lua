@@ -1,4 +1,4 @@
--- Releases a lease, and passes the lock to the first of the line. It follows lib/free.lua,
+-- Releases a lease, and passes the lock to the first of the line. It is appended to lib/free.lua,
 -- which has read the holder and perhaps the line, lib/tombstone.lua and lib/line.lua.
 --
 -- KEYS     as in lib/line.lua

@@ -1,4 +1,4 @@
--- Joins the queue for a lock of a quorum, unless it is the caller's turn. It follows
+-- Joins the queue for a lock of a quorum, unless it is the caller's turn. It is appended to
 -- lib/holder.lua and lib/turn.lua.
 --
 -- KEYS[1]  the lock

@@ -1,4 +1,4 @@
--- Releases a lease. It follows lib/holder.lua and lib/tombstone.lua.
+-- Releases a lease. It is appended to lib/holder.lua and lib/tombstone.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the tombstones

@@ -1,4 +1,4 @@
--- Starts the term of a held lease anew and asserts its token. It follows lib/holder.lua.
+-- Starts the term of a held lease anew and asserts its token. It is appended to lib/holder.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter

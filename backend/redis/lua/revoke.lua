@@ -1,4 +1,4 @@
--- Takes a lock from its holder: it is nobody's for the rest of its term. It follows
+-- Takes a lock from its holder: it is nobody's for the rest of its term. It is appended to
 -- lib/holder.lua, lib/tombstone.lua and lib/description.lua.
 --
 -- KEYS[1]  the lock

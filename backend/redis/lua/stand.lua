@@ -1,4 +1,4 @@
--- Acquires a lock, or joins the line for it. It follows lib/holder.lua and lib/line.lua.
+-- Acquires a lock, or joins the line for it. It is appended to lib/holder.lua and lib/line.lua.
 --
 -- KEYS     as there
 -- ARGV[1]  the owner
@@ -18,7 +18,7 @@
 --                                                the line), when it joined
 --          {-1}                                  this owner was released before
 
-look()
+readClock()
 if redis.call('ZSCORE', KEYS[3], ARGV[1]) then
   return {-1}
 end

@@ -1,4 +1,4 @@
--- Makes another owner the holder of a lock. It follows lib/holder.lua and lib/tombstone.lua.
+-- Makes another owner the holder of a lock. It is appended to lib/holder.lua and lib/tombstone.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter

@@ -1,4 +1,4 @@
--- Tells a waiter how long the holder's term lasts. It follows lib/holder.lua.
+-- Tells a waiter how long the holder's term lasts. It is appended to lib/holder.lua.
 --
 -- KEYS[1]  the lock
 -- ARGV[1]  the owner of the waiter's attempt

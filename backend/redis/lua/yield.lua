@@ -1,5 +1,5 @@
--- Releases a lease of a quorum, removes its owner from the queue, and notifies the next
--- waiter. It follows lib/holder.lua, lib/tombstone.lua and lib/turn.lua.
+-- Releases a lease of a quorum, removes its owner from the queue, and notifies the next waiter. It
+-- is appended to lib/holder.lua, lib/tombstone.lua and lib/turn.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the tombstones

@@ -176,7 +176,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 }
 
 // middle is what the servers do in the middle half of a round: who begins to wait,
-// and who is cut off while he waits, costs commands that belong to no cycle.
+// and who is cut off while waiting, costs commands that belong to no cycle.
 func (f *fleet) middle(ctx context.Context, o order) (info, error) {
 	if f.faulty || len(f.servers.clients) == 0 {
 		return info{}, nil

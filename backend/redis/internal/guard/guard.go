@@ -82,7 +82,7 @@ func (g *Guard) Known() *Process {
 	return g.current
 }
 
-// Identify identifies the process that answers and prepares it. Calls at the same time share
+// Identify finds out which process answers, and prepares it. Calls at the same time share
 // one check.
 func (g *Guard) Identify(ctx context.Context) (*Process, error) {
 	v, err, _ := g.identifying.Do("", func() (any, error) { return g.identify(context.WithoutCancel(ctx)) })

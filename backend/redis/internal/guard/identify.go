@@ -26,7 +26,7 @@ var (
 	ErrUnsettled = errors.New("the server was replaced or emptied each time it was checked")
 )
 
-// identify identifies the server process and prepares it: it writes the marker if needed, and
+// identify checks the server process and prepares it: it writes the marker if needed, and
 // loads the script that is bound to the process. All of it uses one connection, and so
 // reaches one process.
 func (g *Guard) identify(ctx context.Context) (p *Process, err error) {

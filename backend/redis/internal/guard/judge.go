@@ -72,9 +72,10 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	older := m.generation != known.generation && known.generation != "" && m.server.Add(markerDelay).Before(known.seen)
 	switch {
 	case s.text == "" && known.generation == "" && s.isOld(maxTTL):
-		m = s.newGeneration(time.Time{}, time.Time{})
-	case !s.hasSameData() || older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
-		m = s.newGeneration(s.server, s.local)
+		m = s.newGeneration(time.Time{}, time.Time{}) // never used, and up for long: no quarantine
+	case !s.hasSameData(), // restarted, emptied or promoted
+		older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
+		m = s.newGeneration(s.server, s.local) // the quarantine begins now
 	}
 	m.runID, m.replID, m.maxTTL = s.runID, s.replID, maxTTL
 	if older {

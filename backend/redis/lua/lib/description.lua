@@ -1,4 +1,4 @@
--- Shared by the scripts for operators. It follows lib/holder.lua.
+-- Shared by the scripts for operators. It is appended to lib/holder.lua.
 
 -- nobody is before the token in the value of a lock that was taken from its holder.
 local nobody = '\0revoked\0'

@@ -11,9 +11,9 @@
 -- KEYS[3]  the tombstones
 -- KEYS[4]  the line
 
-local now, stamp -- the server's clock in microseconds, after look()
+local now, stamp -- the server's clock in microseconds, after readClock()
 
-local function look()
+local function readClock()
   if now then
     return
   end
@@ -38,20 +38,20 @@ local function grant(owner, term, floor, life)
   return not set.err and token
 end
 
--- pass grants the lock to the first waiter whose process is subscribed, for most
+-- pass grants the lock to the first waiter whose process is subscribed, for maxTerm
 -- milliseconds at most, and returns whether there was one. If not, the lock may have been
--- granted to a waiter that has gone, and the caller deletes it. The counter expires after
--- life and the line after keep. The head may have been removed from the line already.
-local function pass(most, life, keep, head)
+-- granted to a waiter that has gone, and the caller deletes it. head is the first entry,
+-- if the caller has removed it from the line already.
+local function pass(maxTerm, counterLife, lineLife, head)
   for _ = 1, 1000 do
     head = head or redis.call('ZPOPMIN', KEYS[4])
     local id, inbox, term, floor, owner = string.match(head[1] or '', '^(%d+) (%S+) (%d+) (%d+) (.+)$')
     if not id then
       return false
     end
-    look()
-    term = math.min(tonumber(term), most)
-    local token, heard = grant(owner, term, tonumber(floor), life)
+    readClock()
+    term = math.min(tonumber(term), maxTerm)
+    local token, heard = grant(owner, term, tonumber(floor), counterLife)
     if token and redis.set_repl then
       redis.set_repl(redis.REPL_NONE) -- subscribers at a replica are not counted, so they must not get it
       heard = redis.pcall('PUBLISH', inbox, table.concat({id, token, term, stamp}, ' '))
@@ -62,7 +62,7 @@ local function pass(most, life, keep, head)
     end
     if type(heard) ~= 'number' then -- the grant failed, or the user may not publish: let them poll
       redis.call('ZADD', KEYS[4], head[2], head[1])
-      redis.call('PEXPIRE', KEYS[4], keep) -- it may have been empty, and is a new key then
+      redis.call('PEXPIRE', KEYS[4], lineLife) -- it may have been empty, and is a new key then
       return false
     end
     if heard > 0 then
