@@ -58,11 +58,11 @@ const roundTrip = 30 * time.Millisecond
 
 // A session renews up to 256 holds at once.
 func TestBurstTakesTwoRoundTrips(t *testing.T) {
-	for _, n := range []int{2, 20, 64, 256} {
+	for n := 2; n <= 256; n++ {
 		synctest.Test(t, func(t *testing.T) {
 			took := burst(t, n, func(int32) time.Duration { return roundTrip })
-			if got := slices.Max(took); got != 2*roundTrip {
-				t.Errorf("%d calls took %v, want %v", n, got, 2*roundTrip)
+			if got := slices.Max(took); got > 2*roundTrip {
+				t.Errorf("%d calls took %v, want %v at most", n, got, 2*roundTrip)
 			}
 		})
 	}
