@@ -79,7 +79,7 @@ func (c *client) open() error {
 	if err != nil {
 		return err
 	}
-	c.meter(s)
+	c.replaceClock(s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.session = s

@@ -17,7 +17,7 @@ func (c *client) openJobs() (err error) {
 	}
 	c.jobs, err = mutex.NewSession(c.layers, &mutex.Options{TTL: p.TTL, Wait: c.pace, MinHold: p.Every, MaxHold: c.maxHold()})
 	if err == nil {
-		c.meter(c.jobs)
+		c.replaceClock(c.jobs)
 	}
 	return err
 }

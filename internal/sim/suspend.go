@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"reflect"
 	"sync/atomic"
 	"time"
@@ -41,17 +42,27 @@ func (c *client) slept(since time.Duration) (d time.Duration) {
 	return d
 }
 
-// meter puts the client's machine in the place of the kernel, which the session
-// would ask. No program may do that, so there is no option for it.
-func (c *client) meter(s *mutex.Session) {
-	m := reflect.ValueOf(s).Elem().FieldByName("meter").Elem()
-	known := (*atomic.Bool)(m.FieldByName("known").Addr().UnsafePointer())
-	read := (*func(time.Duration) time.Duration)(m.FieldByName("read").Addr().UnsafePointer())
+// replaceClock makes the session ask the client's machine how long it was suspended, in place of
+// the kernel. No program may do that, so there is no option for it.
+func (c *client) replaceClock(s *mutex.Session) {
+	clock := field(reflect.ValueOf(s), "clock")
+	known := (*atomic.Bool)(field(clock, "known").Addr().UnsafePointer())
+	read := (*func(time.Duration) time.Duration)(field(clock, "read").Addr().UnsafePointer())
 	*read = func(time.Duration) time.Duration {
 		known.Store(false) // the bubble's wall clock does not show a sleep: ask again
 		return c.slept(-1)
 	}
 	known.Store(false)
+}
+
+// field returns an unexported field of the struct that v points to. The compiler does not notice
+// when that is renamed, so the panic says what to do.
+func field(v reflect.Value, name string) reflect.Value {
+	f := v.Elem().FieldByName(name)
+	if !f.IsValid() {
+		panic(fmt.Sprintf("sim: %v has no field %q: use its new name in replaceClock", v.Type(), name))
+	}
+	return f
 }
 
 // shorten ends a client's locks so much earlier.
