@@ -1,5 +1,5 @@
-// Package faultlink puts a faulty way in front of a backend, for tests: it loses
-// replies, and holds requests back.
+// Package faultlink gives a backendtest.Double the faults that package conformance asks a
+// harness for: it loses replies, and holds requests back.
 package faultlink
 
 import (
@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // ErrReply is what a call gets whose reply was lost.
@@ -18,7 +19,7 @@ var ErrReply = errors.New("the reply was lost")
 // end; what they left on its way arrives all the same, before what the same
 // owner asks for later.
 type Link struct {
-	to backend.Backend
+	*backendtest.Double
 
 	mu    sync.Mutex
 	last  map[string]<-chan struct{} // by owner, closed when its last call has ended
@@ -42,14 +43,12 @@ var (
 
 // New is a link to a backend.
 func New(to backend.Backend) *Link {
-	l := &Link{to: to, last: make(map[string]<-chan struct{}), lose: make(map[string]*atomic.Bool),
+	l := &Link{last: make(map[string]<-chan struct{}), lose: make(map[string]*atomic.Bool),
 		delay: make(map[string]*parcel), open: make(chan struct{}), pass: -1}
 	close(l.open)
+	l.Double = backendtest.Through(to, l.carry)
 	return l
 }
-
-// To is the backend at the other end.
-func (l *Link) To() backend.Backend { return l.to }
 
 // LoseReply loses the reply to the owner's next request, which is carried out. Lost
 // says whether that has happened.
@@ -108,7 +107,7 @@ func (l *Link) hears() bool {
 }
 
 // delayed keeps a request back that is to be late, and says whether it is.
-func (l *Link) delayed(lease backend.Lease, call verb) bool {
+func (l *Link) delayed(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.delay[lease.Owner]
@@ -134,29 +133,10 @@ func (l *Link) Hold() (deliver func()) {
 	return sync.OnceFunc(func() { close(open) })
 }
 
-func (l *Link) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return l.carry(ctx, "acquire", want, l.to.Acquire)
-}
-
-func (l *Link) Renew(ctx context.Context, held backend.Lease) error {
-	_, err := l.carry(ctx, "renew", held, func(ctx context.Context, held backend.Lease) (backend.Lease, error) {
-		return held, l.to.Renew(ctx, held)
-	})
-	return err
-}
-
-func (l *Link) Release(ctx context.Context, held backend.Lease) error {
-	_, err := l.carry(ctx, "release", held, func(ctx context.Context, held backend.Lease) (backend.Lease, error) {
-		return held, l.to.Release(ctx, held)
-	})
-	return err
-}
-
-type verb func(context.Context, backend.Lease) (backend.Lease, error)
-
 // carry sends a request behind the owner's last one, and waits for its reply or
 // the end of ctx.
-func (l *Link) carry(ctx context.Context, op string, lease backend.Lease, call verb) (got backend.Lease, err error) {
+func (l *Link) carry(ctx context.Context, c backendtest.Call, call backendtest.Grant) (got backend.Lease, err error) {
+	op, lease := c.Verb, c.Lease
 	if err := lease.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
@@ -227,7 +207,7 @@ func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	case <-ctx.Done():
 		return backend.Lease{}, fail("wait", want, ctx.Err())
 	}
-	got, err := w.to.(backend.Waiter).Wait(ctx, want)
+	got, err := w.Inner.(backend.Waiter).Wait(ctx, want)
 	if err == nil && w.loses(want.Owner) {
 		return backend.Lease{}, fail("wait", want, ErrReply)
 	}
