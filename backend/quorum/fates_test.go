@@ -51,7 +51,7 @@ func attempt(t *testing.T, befall []int) {
 	for i, f := range befall {
 		count[f]++
 		if f == refuses {
-			c[i].owner, c[i].ends = "other", time.Now().Add(time.Hour)
+			c[i].giveTo("other", time.Hour)
 		}
 	}
 	q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
@@ -92,7 +92,7 @@ func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 			var up []int
 			for i := range n - (n/2 + 1) + 1 {
 				up = append(up, i)
-				c[i].owner, c[i].ends = "other", time.Now().Add(time.Hour)
+				c[i].giveTo("other", time.Hour)
 			}
 			begun := time.Now()
 			_, err := c.client(t, nil, only(up...)).Acquire(t.Context(), lease("a"))

@@ -125,9 +125,7 @@ func TestRepeatGivesBackWhatOtherNodesGranted(t *testing.T) {
 		first := probe.of("acquire")
 		for node, s := range c { // another's, but for two of the first
 			if !slices.Contains(first[:2], node) {
-				s.mu.Lock()
-				s.owner, s.ends = "other", time.Now().Add(time.Hour)
-				s.mu.Unlock()
+				s.giveTo("other", time.Hour)
 			}
 		}
 		var sick atomic.Bool
@@ -228,7 +226,7 @@ func TestOthersAreNotAskedOnceTheLeaseIsRefused(t *testing.T) {
 		first := a.of("acquire")
 		last.Store(int32(first[0])) // what it grants comes behind the refusals
 		for _, node := range first[1:] {
-			c[node].owner, c[node].ends = "other", time.Now().Add(time.Hour)
+			c[node].giveTo("other", time.Hour)
 		}
 		if _, err := q.Acquire(t.Context(), lease("a")); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)

@@ -198,7 +198,7 @@ func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		for i, owner := range []string{"y", "x"} { // the third is dead
-			c[i].owner, c[i].ends = owner, time.Now().Add(time.Hour)
+			c[i].giveTo(owner, time.Hour)
 		}
 		var q *quorum.Backend
 		var both sync.WaitGroup

@@ -79,7 +79,7 @@ func TestHeldIsDefinite(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
 				for _, i := range tc.held {
-					c[i].owner, c[i].ends = "other", time.Now().Add(time.Hour)
+					c[i].giveTo("other", time.Hour)
 				}
 				q := c.client(t, nil, dead(tc.up...))
 				_, err := q.Acquire(t.Context(), lease("a"))

@@ -68,7 +68,7 @@ func schedule(t *testing.T, seed int64) int {
 	r.nodes = newCluster(make([]backend.Token, size)...)
 	for _, s := range r.nodes {
 		s.clocked = r.n(4) > 0
-		s.counter = backend.Token(r.n(3))
+		s.lock.Counter = backend.Token(r.n(3))
 		s.ahead = r.within(2 * ms)
 	}
 	sick := r.n(size/2 + 1)

@@ -92,7 +92,7 @@ func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 		go func() {
 			time.Sleep(10 * ms)
 			c[1].mu.Lock()
-			c[1].owner = ""
+			c[1].lock.Delete()
 			c[1].mu.Unlock()
 		}()
 		begun := time.Now()
@@ -102,7 +102,7 @@ func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 		}
 		at := 0
 		for _, s := range c {
-			if s.counter >= got.Token {
+			if s.lock.Counter >= got.Token {
 				at++
 			}
 		}
@@ -149,8 +149,8 @@ func TestTokensIncreaseOverAClockJump(t *testing.T) {
 func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		c[1].owner, c[1].ends = "other", time.Now().Add(20*ms)
-		c[2].owner, c[2].ends = "other", time.Now().Add(20*ms)
+		c[1].giveTo("other", 20*ms)
+		c[2].giveTo("other", 20*ms)
 		a := c.client(t, nil, func(_ int, op string, l backend.Lease) fate {
 			if op == "release" && l.Owner == "a1" {
 				return fate{there: 200 * ms}
@@ -232,9 +232,9 @@ func TestRepeatHasTheFirstToken(t *testing.T) {
 	for late := range 5 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0, 0, 0)
-			c[late].counter = 1000
+			c[late].lock.Counter = 1000
 			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
-				if node == late && c[late].counter == 1000 {
+				if node == late && c[late].lock.Counter == 1000 {
 					return fate{there: 20 * ms}
 				}
 				return fate{there: time.Duration(node) * ms}

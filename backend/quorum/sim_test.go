@@ -11,83 +11,66 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/redismodel"
 )
 
-// server is a simulated node with the semantics of a Redis one: a key with a
-// term, a counter of the last token owned, and a clock of its own. Tests set its state
-// directly, which the nodes of internal/sim do not allow: those follow the plan of a seed.
+// server is a node with the model of one Redis lock, whatever the key, and a clock of its own.
 type server struct {
 	mu      sync.Mutex
-	owner   string
-	ends    time.Time
-	counter backend.Token
-	clocked bool          // new grants are floored by the lease's Start
+	lock    redismodel.Lock[string]
+	clocked bool          // the lease's Start is proposed as the token
 	tells   bool          // beside ErrHeld it tells the holder's token
 	ahead   time.Duration // of this server's clock
-	dead    map[string]bool
 }
 
-func (s *server) now() time.Time { return time.Now().Add(s.ahead) }
+// always is longer than any test lasts, and a time after its end.
+const always = 100 * 365 * 24 * time.Hour
 
-func (s *server) holder() string {
-	if s.owner != "" && !s.now().Before(s.ends) {
-		s.owner = ""
-	}
-	return s.owner
+// newServer returns a server whose last token is counter.
+func newServer(counter backend.Token) *server {
+	return &server{lock: redismodel.Lock[string]{Counter: counter, CounterEnds: always}}
+}
+
+func (s *server) now() time.Duration { return time.Duration(time.Now().UnixNano()) + s.ahead }
+
+func (s *server) term(l backend.Lease) redismodel.Term {
+	return redismodel.Term{Now: s.now(), TTL: l.TTL, CounterLife: always}
 }
 
 func (s *server) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch h := s.holder(); {
-	case s.dead[want.Owner]:
-		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
-	case h == want.Owner:
-		s.counter = max(s.counter, want.Token)
-	case h != "":
+	if s.lock.At(s.now()).Refuses(want.Owner, s.now()) {
 		var seen backend.Lease
 		if s.tells {
-			seen.Token = s.counter
+			seen.Token = s.lock.Counter
 		}
 		return seen, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
-	default:
-		floor := want.Token
-		if s.clocked {
-			floor = max(floor, backend.Token(want.Start.UnixMicro()))
-		}
-		s.counter = max(s.counter+1, floor)
 	}
-	if ends := s.now().Add(want.TTL); s.owner != want.Owner || ends.After(s.ends) {
-		s.owner, s.ends = want.Owner, ends
+	var proposed backend.Token
+	if s.clocked {
+		proposed = backend.Token(want.Start.UnixMicro())
 	}
-	want.Token = s.counter
+	want.Token, _ = s.lock.Grant(want.Owner, s.term(want), want.Token, proposed)
 	return want, nil
 }
 
 func (s *server) Renew(_ context.Context, held backend.Lease) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.holder() != held.Owner {
+	if s.lock.At(s.now()).Renew(held.Owner, s.term(held), held.Token) != redismodel.Done {
 		return &backend.Error{Op: "renew", Key: held.Key, Err: backend.ErrLost}
 	}
-	s.ends, s.counter = s.now().Add(held.TTL), max(s.counter, held.Token)
 	return nil
 }
 
 func (s *server) Release(_ context.Context, held backend.Lease) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.holder()
-	if held.Token == 0 {
-		if s.dead == nil {
-			s.dead = make(map[string]bool)
-		}
-		s.dead[held.Owner] = true
-	}
-	switch {
-	case h == held.Owner:
-		s.owner = ""
-	case held.Token != 0 && (h != "" || held.Ended(time.Now())):
+	switch outcome := s.lock.At(s.now()).Release(held.Owner); {
+	case held.Token == 0:
+		s.lock.AddTombstone(held.Owner, always)
+	case outcome == redismodel.Taken, outcome == redismodel.Free && held.Ended(time.Now()):
 		return &backend.Error{Op: "release", Key: held.Key, Err: backend.ErrLost}
 	}
 	return nil
@@ -97,13 +80,20 @@ func (s *server) Release(_ context.Context, held backend.Lease) error {
 func (s *server) wipe() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.owner, s.counter, s.dead = "", 0, nil
+	s.lock = redismodel.Lock[string]{}
+}
+
+// giveTo makes an owner the holder for a time, without a token.
+func (s *server) giveTo(owner string, d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lock.Holder, s.lock.Ends = owner, s.now()+d
 }
 
 func (s *server) held() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.holder()
+	return s.lock.At(s.now()).Holder
 }
 
 type fate struct {
@@ -153,7 +143,7 @@ type cluster []*server
 func newCluster(counters ...backend.Token) cluster {
 	var c cluster
 	for _, n := range counters {
-		c = append(c, &server{counter: n})
+		c = append(c, newServer(n))
 	}
 	return c
 }

@@ -16,7 +16,7 @@ func TestRefusedOwnerIsSpentWhileItsReleaseIsOwed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		for _, s := range c[:2] {
-			s.owner, s.ends = "other", time.Now().Add(100*ms)
+			s.giveTo("other", 100*ms)
 		}
 		var healed atomic.Bool
 		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {

@@ -34,9 +34,7 @@ func held(t *testing.T, c cluster, route func(node int) fate) (q backend.Backend
 // others makes the key another's on these nodes.
 func others(c cluster) {
 	for _, s := range c {
-		s.mu.Lock()
-		s.owner, s.ends = "other", time.Now().Add(time.Minute)
-		s.mu.Unlock()
+		s.giveTo("other", time.Minute)
 	}
 }
 

@@ -14,6 +14,7 @@ const (
 	orderGo   = "backend/quorum/order.go"
 	tallyGo   = "backend/quorum/tally.go"
 	nodeGo    = "internal/sim/node.go"
+	modelGo   = "internal/redismodel/lock.go"
 )
 
 var faults = slices.Concat(votes, tokens, releases, holds, turns, lingers, asleep, several, jobs, transfers, revocations)
@@ -90,8 +91,8 @@ var tokens = []fault{
 		{"fencing/gate.go", "if token < g.largest {", "if false {"},
 	}},
 	{"nodes forget their counters with the lock", sim.Tokens, 1000, []edit{
-		{nodeGo, "	*c = counter{token, max(c.ends, now+term+n.w.plan.Life)}\n", "	*c = counter{token, now + term}\n"},
-		{nodeGo, "near := max(min(hint, Stamp(now+reach)), Stamp(now-reach))", "near := hint"},
+		{modelGo, "max(l.CounterEnds, t.Now+t.TTL+t.CounterLife)", "t.Now+t.TTL"},
+		unclamped[0],
 	}},
 	{"clocks of clients are believed", sim.Tokens, 300, unclamped},
 }
@@ -99,7 +100,7 @@ var tokens = []fault{
 // releases are faults in how what is not needed is given back.
 var releases = []fault{
 	{"released by name", sim.Exclusion, 100, []edit{
-		{nodeGo, "	case l.owner != o:\n		r.status = no\n", ""},
+		{modelGo, "	if outcome == Done {\n		l.Delete()\n", "	if outcome != Free {\n		outcome = Done\n		l.Delete()\n"},
 	}},
 	{"only what was granted is released", sim.Quiet, 300, []edit{
 		{verdictGo, "		if !errors.Is(r.err, backend.ErrHeld) {\n			nodes = append", "		if r.granted {\n			nodes = append"},
@@ -110,9 +111,7 @@ var releases = []fault{
 	{"a release overtakes its acquire", sim.Quiet, 300, []edit{
 		{orderGo, "		<-before\n", ""},
 	}},
-	{"an acquire is granted behind its release", sim.Quiet, 300, []edit{
-		{nodeGo, "	case n.buried(o):\n", "	case false:\n"},
-	}},
+	{"an acquire is granted behind its release", sim.Quiet, 300, noTombstones},
 	{"what was given back is asked for again", sim.Protocol, 300, []edit{
 		{retryGo, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},

@@ -7,7 +7,7 @@ const revokeGo = "internal/sim/revoke.go"
 // revocations are faults in how a lock is taken from its holder.
 var revocations = []fault{
 	{"a revocation deletes the lock", sim.Exclusion, 300, []edit{
-		{revokeGo, "		l.owner = nobody\n", "		*l = lock{}\n"},
+		{revokeGo, "		l.Holder = nobody\n", "		l.Delete()\n"},
 	}},
 	{"a revocation does not wait for the end of the term", sim.Exclusion, 300, []edit{
 		{"mutex/revoke.go", "sleep.For(ctx, left+backend.Drift(left))", "sleep.For(ctx, 1)"},

@@ -15,7 +15,7 @@ var transfers = []fault{
 	}},
 	{"the importer has the giver's token", sim.Tokens, 300, []edit{
 		{transferGo, "max(to.Token, from.Token+1)", "0"},
-		{transferGo, "max(c.last+1, Stamp(now), least)", "c.last"},
+		{transferGo, "r.token, _ = l.Grant(to, n.term(term), least, Stamp(now))", "l.Counter--\n		r.token, _ = l.Grant(to, n.term(term), 0, 0)"},
 	}},
 	{"an exported hold is released by Unlock", sim.Truth, 300, []edit{
 		{"mutex/unlock.go", "	if h.leaseState == exported {\n", "	if false {\n"},

@@ -61,8 +61,8 @@ func (l *ledger) pair(a, b *hold) {
 func (w *world) quiet() {
 	for _, n := range w.nodes {
 		n.mu.Lock()
-		for key := range n.data.locks {
-			if o := n.lock(key).owner; o != none {
+		for key := range n.data {
+			if o := n.lock(key).Holder; o != none {
 				w.log.breach(Quiet, "node %d still has lock %d for %v", n.id, key, o)
 			}
 		}

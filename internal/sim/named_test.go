@@ -49,11 +49,12 @@ var named = []schedule{
 	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", ofGranting},
 	{"the same, where a third node stood there", here, "TestPlans/majority_of_the_granting", "tokens:", ofGranting},
 	{"a node stores the first token of a range", here, "TestPlans/range_of_tokens", "tokens:", []edit{
-		{nodeGo, "	*c = counter{token, max(c.ends, now+term+n.w.plan.Life)}\n", `	first := token
-	if l.owner == o && c.last > 0 {
-		first = c.last
+		{modelGo, "	l.extend(t, token)\n	l.Holder = o\n", `	stored := token
+	if l.Holder == o && l.Counter > 0 {
+		stored = l.Counter
 	}
-	*c = counter{first, max(c.ends, now+term+n.w.plan.Life)}
+	l.extend(t, stored)
+	l.Holder = o
 `},
 	}},
 	{"clients' clocks over a wiped minority", here, "TestPlans/fast_clock_and_a_wipe", "tokens:", unclamped},
@@ -82,9 +83,7 @@ var named = []schedule{
 	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
 		{ballotGo, "	if granted >= b.want.Token {\n", "	if granted < 0 {\n"},
 	}},
-	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", []edit{
-		{nodeGo, "	case n.buried(o):\n", "	case false:\n"},
-	}},
+	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", noTombstones},
 	{"the same, and no tombstone", here, "TestPlans/late_acquire", "quiet:", []edit{
 		{"internal/sim/driver.go", "held.Token == 0 || d.doubts(o)", "held.Token == 0"},
 	}},
@@ -119,9 +118,10 @@ var (
 		{ballotGo, "return b.chosen && at >= b.q.majority", "return b.chosen && at >= granted/2+1"},
 		{ballotGo, "ends[b.q.majority-1]", "ends[len(ends)-1]"},
 	}
-	unclamped  = []edit{{nodeGo, "near := max(min(hint, Stamp(now+reach)), Stamp(now-reach))", "near := hint"}}
-	fromAnswer = []edit{{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"}}
-	unslept    = []edit{{termGo, "	if d := now.suspended - t.start.suspended; d >= minSuspension {\n", "	if d := now.suspended - t.start.suspended; d < 0 {\n"}}
+	unclamped    = []edit{{nodeGo, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
+	noTombstones = []edit{{modelGo, " || l.HasTombstone(o, now)", ""}}
+	fromAnswer   = []edit{{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"}}
+	unslept      = []edit{{termGo, "	if d := now.suspended - t.start.suspended; d >= minSuspension {\n", "	if d := now.suspended - t.start.suspended; d < 0 {\n"}}
 )
 
 // Each schedule notices the wording that broke.

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/redismodel"
 )
 
-// node is a simulated server, with the semantics of a Redis one (doc/wire.md): a
-// lock with a term, a counter of the last token owned, tombstones, and a clock of
-// its own by which all of them end.
+// node is a simulated Redis server: its locks, a clock of its own by which they end, and the
+// quarantine and the queues of a node of a quorum.
 type node struct {
 	w    *world
 	id   int
@@ -28,26 +28,7 @@ type node struct {
 }
 
 // data is all that a node keeps. It is copied as a whole.
-type data struct {
-	locks    [locks]lock
-	counters [locks]counter
-	tombs    []tomb
-}
-
-type lock struct {
-	owner owner
-	ends  time.Duration // by the node's clock, as all in data
-}
-
-type counter struct {
-	last backend.Token
-	ends time.Duration
-}
-
-type tomb struct {
-	owner owner
-	ends  time.Duration
-}
+type data [locks]redismodel.Lock[owner]
 
 type snapshot struct {
 	at   time.Duration
@@ -77,10 +58,10 @@ type reply struct {
 
 func newNode(w *world, id int, p NodePlan) *node {
 	n := &node{w: w, id: id, rate: 1 + float64(p.Rate)/1e6, offset: p.Offset, born: -day, forgot: make(map[owner]bool), dead: make(map[owner]time.Duration)}
-	for i := range n.data.counters {
-		n.data.counters[i] = counter{p.Counter, day}
+	for i := range n.data {
+		n.data[i].Counter, n.data[i].CounterEnds = p.Counter, day
 		if w.plan.Fresh {
-			n.data.counters[i].ends = w.plan.Life
+			n.data[i].CounterEnds = w.plan.Life
 		}
 	}
 	n.save()
@@ -95,31 +76,12 @@ func (n *node) clock() time.Duration {
 // save notes the state for a Rewind.
 func (n *node) save() { n.past = append(n.past, snapshot{n.w.now(), n.data}) }
 
-// lock is who holds the key now, if anybody.
-func (n *node) lock(key int) *lock {
-	l := &n.data.locks[key]
-	if l.ends <= n.clock() {
-		*l = lock{}
-	}
-	return l
-}
+// lock is what the node has for the key now.
+func (n *node) lock(key int) *redismodel.Lock[owner] { return n.data[key].At(n.clock()) }
 
-func (n *node) counter(key int) *counter {
-	c := &n.data.counters[key]
-	if c.ends <= n.clock() {
-		*c = counter{}
-	}
-	return c
-}
-
-func (n *node) buried(o owner) bool {
-	now := n.clock()
-	for _, t := range n.data.tombs {
-		if t.owner == o && t.ends > now {
-			return true
-		}
-	}
-	return false
+// term is one that begins now.
+func (n *node) term(ttl time.Duration) redismodel.Term {
+	return redismodel.Term{Now: n.clock(), TTL: ttl, CounterLife: n.w.plan.Life}
 }
 
 // acquire is one attempt. Its hint is the client's clock in microseconds.
@@ -133,32 +95,18 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 			return r
 		}
 	}
-	l, c := n.lock(o.key), n.counter(o.key)
-	switch {
-	case l.owner != none && l.owner != o:
-		r.status, r.token, r.left = no, c.last, l.ends-now
-		return r
-	case n.buried(o):
-		r.status, r.token = no, c.last
-		return r
-	case l.owner == none && (want.Token == 0 || want.Ticket != "") && !n.enter(o.key, want.Ticket):
-		r.status, r.token = no, c.last
+	l := n.lock(o.key)
+	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.enter(o.key, want.Ticket) {
+		r.status, r.token = no, l.Counter
+		if !l.IsFree() && l.Holder != o {
+			r.left = l.Ends - now
+		}
 		return r
 	}
 	if until, ok := n.dead[o]; ok && now < until {
 		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
 	}
-	token := max(c.last, want.Token)
-	if l.owner == none || c.last == 0 {
-		near := max(min(hint, Stamp(now+reach)), Stamp(now-reach))
-		token = max(c.last+1, near, token)
-	}
-	r.token, r.first = token, token
-	if c.last > 0 {
-		r.first = min(c.last+1, token)
-	}
-	*c = counter{token, max(c.ends, now+term+n.w.plan.Life)}
-	*l = lock{o, max(l.ends, now+term)}
+	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), reach))
 	n.save()
 	if r.until > 0 {
 		r.status = uncounted
@@ -166,40 +114,26 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 	return r
 }
 
+// statusOf is the answer to a renewal or a release.
+var statusOf = map[redismodel.Outcome]status{redismodel.Done: yes, redismodel.Free: gone, redismodel.Taken: no}
+
 func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
-	now := n.clock()
-	l, c := n.lock(o.key), n.counter(o.key)
-	switch {
-	case l.owner == none:
-		return reply{status: gone, clock: now}
-	case l.owner != o:
-		return reply{status: no, clock: now}
+	r := reply{status: statusOf[n.lock(o.key).Renew(o, n.term(term), token)], clock: n.clock()}
+	if r.status == yes {
+		n.save()
 	}
-	l.ends = max(l.ends, now+term)
-	*c = counter{max(c.last, token), max(c.ends, now+term+n.w.plan.Life)}
-	n.save()
-	return reply{status: yes, clock: now}
+	return r
 }
 
 // release deletes the owner's lock. If bury is set, an acquire that arrives later
 // is refused. Whoever shows a ticket leaves the queue.
 func (n *node) release(o owner, bury bool, ticket string) reply {
-	now := n.clock()
-	l := n.lock(o.key)
-	r := reply{status: yes, clock: now}
+	r := reply{status: statusOf[n.lock(o.key).Release(o)], clock: n.clock()}
 	switch {
-	case l.owner == none:
-		r.status = gone
-	case l.owner != o:
-		r.status = no
-	default:
-		*l = lock{}
-		if ticket == "" {
-			n.tell(o.key, news{})
-		}
-	}
-	if ticket != "" {
+	case ticket != "":
 		n.yield(o.key, ticket, r.status == yes)
+	case r.status == yes:
+		n.tell(o.key, news{})
 	}
 	n.dead[o] = 1000 * day // whoever sends no tombstone knows that nothing follows
 	if bury {
@@ -213,7 +147,7 @@ func (n *node) release(o owner, bury bool, ticket string) reply {
 func (n *node) bury(o owner) {
 	until := n.clock() + 2*maxTTL
 	n.dead[o] = until
-	n.data.tombs = append(n.data.tombs[:len(n.data.tombs):len(n.data.tombs)], tomb{o, until})
+	n.data[o.key].AddTombstone(o, until)
 }
 
 // Stamp is a clock as a token.
@@ -224,8 +158,8 @@ func Stamp(clock time.Duration) backend.Token { return backend.Token((epoch + cl
 func (n *node) holds(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l := n.lock(o.key); l.owner == o {
-		return n.w.now() + time.Duration(float64(l.ends-n.clock())/n.rate), n.forgot[o]
+	if l := n.lock(o.key); l.Holder == o {
+		return n.w.now() + time.Duration(float64(l.Ends-n.clock())/n.rate), n.forgot[o]
 	}
 	return 0, n.forgot[o]
 }

@@ -19,9 +19,9 @@ func (n *node) suffer(f Fault) {
 	case Leap:
 		n.leap(f.By)
 	case Steal:
-		if l := n.lock(f.Key); l.owner != none {
-			n.forgot[l.owner] = true
-			*l = lock{}
+		if l := n.lock(f.Key); l.Holder != none {
+			n.forgot[l.Holder] = true
+			l.Delete()
 			n.save()
 		}
 	}
@@ -57,8 +57,8 @@ func (n *node) before(at time.Duration) (d data) {
 // forget puts an older state in place of the present one, which the node will not
 // remember for as long as the delay lasts.
 func (n *node) forget(d data) {
-	for key := range n.data.locks { // what it has now, and what comes back
-		for _, o := range []owner{n.data.locks[key].owner, d.locks[key].owner} {
+	for key := range n.data { // what it has now, and what comes back
+		for _, o := range []owner{n.data[key].Holder, d[key].Holder} {
 			if o != none {
 				n.forgot[o] = true
 			}
@@ -73,9 +73,9 @@ func (n *node) forget(d data) {
 func (n *node) leap(by time.Duration) {
 	n.offset += by
 	now := n.clock()
-	for _, l := range n.data.locks {
-		if l.owner != none && l.ends <= now {
-			n.forgot[l.owner] = true
+	for _, l := range n.data {
+		if l.Holder != none && l.Ends <= now {
+			n.forgot[l.Holder] = true
 		}
 	}
 }

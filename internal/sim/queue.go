@@ -108,12 +108,12 @@ func (n *node) offer(key int) bool {
 func (n *node) wait(o owner, ticket string) reply {
 	r := reply{status: no, clock: n.clock()}
 	l, q := n.lock(o.key), n.queue(o.key)
-	r.left = l.ends - r.clock
-	if l.owner == o || n.buried(o) {
+	r.left = l.Ends - r.clock
+	if l.Holder == o || l.HasTombstone(o, r.clock) {
 		r.status = yes
 		return r
 	}
-	if l.owner == none {
+	if l.Holder == none {
 		if q.turn == "" && len(q.line) > 0 && ahead(q.line[0], ticket) < 0 {
 			n.offer(o.key)
 		}
@@ -137,7 +137,7 @@ func (n *node) yield(key int, ticket string, released bool) {
 	q := n.queue(key)
 	led := len(q.line) > 0 && q.line[0] == ticket
 	q.drop(ticket)
-	if n.lock(key).owner == none && q.turn == ticket {
+	if n.lock(key).Holder == none && q.turn == ticket {
 		q.turn, released = "", true
 	}
 	switch {

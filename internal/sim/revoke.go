@@ -13,15 +13,15 @@ import (
 // revoke makes a lock nobody's for the rest of its term, if the hold with this token has it.
 func (n *node) revoke(key int, token backend.Token) reply {
 	l, now := n.lock(key), n.clock()
-	r := reply{status: yes, clock: now, left: l.ends - now}
-	nobody := owner{l.owner.client, key, -int(token)} // whose sleep still shortens the term
+	r := reply{status: yes, clock: now, left: l.Ends - now}
+	nobody := owner{l.Holder.client, key, -int(token)} // whose sleep still shortens the term
 	switch {
-	case l.owner == none, l.owner != nobody && n.counter(key).last != token:
+	case l.Holder == none, l.Holder != nobody && l.Counter != token:
 		r.status = gone
-	case l.owner != nobody:
-		n.forgot[l.owner] = true
-		n.bury(l.owner)
-		l.owner = nobody
+	case l.Holder != nobody:
+		n.forgot[l.Holder] = true
+		n.bury(l.Holder)
+		l.Holder = nobody
 		n.save()
 	}
 	return r

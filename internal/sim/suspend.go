@@ -69,9 +69,9 @@ func field(v reflect.Value, name string) reflect.Value {
 func (n *node) shorten(client int, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for i := range n.data.locks {
-		if l := &n.data.locks[i]; l.owner != none && l.owner.client == client {
-			l.ends -= time.Duration(float64(by) * n.rate)
+	for i := range n.data {
+		if l := &n.data[i]; l.Holder != none && l.Holder.client == client {
+			l.Ends -= time.Duration(float64(by) * n.rate)
 		}
 	}
 	n.save()

@@ -16,15 +16,15 @@ func (n *node) transfer(from, to owner, least backend.Token, term time.Duration)
 	if until := n.born + delay; n.w.plan.Wild != Forgetful && n.w.now() < until {
 		r.until = until
 	}
-	l, c := n.lock(to.key), n.counter(to.key)
+	l := n.lock(to.key)
 	switch {
-	case l.owner == to:
-		l.ends = max(l.ends, now+term)
-		r.status, r.token = yes, c.last
-	case l.owner != none && l.owner == from && !n.buried(to):
-		*c = counter{max(c.last+1, Stamp(now), least), max(c.ends, now+term+n.w.plan.Life)}
-		*l = lock{to, now + term}
-		r.status, r.token = yes, c.last
+	case l.Holder == to:
+		l.Ends = max(l.Ends, now+term)
+		r.status, r.token = yes, l.Counter
+	case !l.IsFree() && l.Holder == from && !l.HasTombstone(to, now):
+		l.Delete()
+		r.status = yes
+		r.token, _ = l.Grant(to, n.term(term), least, Stamp(now))
 	}
 	n.bury(from)
 	n.save()

@@ -42,10 +42,10 @@ func (n *node) look(o owner, ticket string) reply {
 		return n.wait(o, ticket)
 	}
 	now, l := n.clock(), n.lock(o.key)
-	if l.owner == none || l.owner == o {
+	if l.Holder == none || l.Holder == o {
 		return reply{status: yes, clock: now}
 	}
-	return reply{status: no, clock: now, left: l.ends - now}
+	return reply{status: no, clock: now, left: l.Ends - now}
 }
 
 // await says whether it is the caller's turn, or is time to look again.

@@ -1,0 +1,127 @@
+package redis_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/redismodel"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// The simulation and the tests of package quorum run on the model, so what they show is true of
+// Redis only if the scripts do the same.
+func TestScriptsDoWhatTheModelDoes(t *testing.T) {
+	onReal(t, func(t *testing.T, s *redistest.Server) {
+		c := s.Client()
+		for seed := range uint64(100) {
+			m := &modelled{t: t, c: c, dice: rand.New(rand.NewPCG(seed, 0))}
+			if err := c.Del(t.Context(), "lock", "counter", "tombstones").Err(); err != nil {
+				t.Fatal(err)
+			}
+			var steps []string
+			for range 20 {
+				step, got, want := m.step()
+				steps = append(steps, step)
+				got, want = got+m.onServer(), want+m.inModel()
+				if got != want {
+					t.Fatalf("seed %d, after %q:\nserver: %s\nmodel:  %s", seed, steps, got, want)
+				}
+			}
+		}
+	})
+}
+
+// modelled is one lock on a server, and its model. The clocks of both stand still.
+type modelled struct {
+	t     *testing.T
+	c     *goredis.Client
+	dice  *rand.Rand
+	model redismodel.Lock[string]
+}
+
+const (
+	modelClock = backend.Token(1_800_000_000_000_000)
+	modelReach = 10 * time.Microsecond
+)
+
+// statusOf is what the scripts renew and release reply.
+var statusOf = map[redismodel.Outcome]int{redismodel.Done: 1, redismodel.Free: 0, redismodel.Taken: -1}
+
+// step does one random thing to both, and returns their replies.
+func (m *modelled) step() (step, got, want string) {
+	owner := redis.Unawaited + string(rune('a'+m.dice.IntN(3)))
+	term := redismodel.Term{TTL: time.Duration(1+m.dice.IntN(3)) * time.Hour, CounterLife: 24 * time.Hour}
+	ttl, life := term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
+	token := []backend.Token{0, 0, m.nearClock()}[m.dice.IntN(3)]
+	switch m.dice.IntN(10) {
+	case 0:
+		m.model.Delete()
+		return "the term ends", fmt.Sprint(m.c.Del(m.t.Context(), "lock").Err()), "<nil>"
+	case 1:
+		m.model.Counter = 0
+		return "the counter is evicted", fmt.Sprint(m.c.Del(m.t.Context(), "counter").Err()), "<nil>"
+	case 2, 3:
+		r := m.run(redis.Lua("lib/holder", "renew"), []string{"lock", "counter"}, owner, ttl, int64(token), life)
+		return fmt.Sprint("renew ", owner, term, token), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Renew(owner, term, token)])
+	case 4, 5:
+		keep := []time.Duration{0, 0, 0, time.Hour}[m.dice.IntN(4)]
+		m.model.AddTombstone(owner, keep)
+		r := m.run(redis.Lua("lib/holder", "lib/tombstone", "release"), []string{"lock", "tombstones"}, owner, keep.Milliseconds(), "channel")
+		return fmt.Sprint("release ", owner, keep), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Release(owner)])
+	}
+	proposed := m.nearClock()
+	got, want = m.acquire(owner, term, token, proposed)
+	return fmt.Sprint("acquire ", owner, term, token, proposed), got, want
+}
+
+func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed backend.Token) (got, want string) {
+	script := strings.Replace(redis.Lua("acquire"), "redis.call('TIME')", "{1800000000, 0}", 1)
+	r := m.run(script, []string{"lock", "counter", "tombstones"}, owner, term.TTL.Milliseconds(),
+		int64(proposed), int64(floor), modelReach.Microseconds(), (term.TTL + term.CounterLife).Milliseconds())
+	if m.model.Refuses(owner, 0) {
+		return fmt.Sprint("granted: ", r[0].(int64) > 0), "granted: false"
+	}
+	token, first := m.model.Grant(owner, term, floor, redismodel.Clamp(proposed, modelClock, modelReach))
+	switch r[0] {
+	case int64(2): // as proposed; this reply has no first token
+		return fmt.Sprint(proposed), fmt.Sprint(token)
+	case int64(1):
+		return fmt.Sprintf("%v to %v", r[3], r[1]), fmt.Sprintf("%v to %v", first, token)
+	}
+	return fmt.Sprint(r), "a grant"
+}
+
+// nearClock is a token that is within reach of the server's clock half of the time.
+func (m *modelled) nearClock() backend.Token { return modelClock - 20 + backend.Token(m.dice.IntN(41)) }
+
+func (m *modelled) run(script string, keys []string, args ...any) []any {
+	reply, err := m.c.Eval(m.t.Context(), script, keys, args...).Slice()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return reply
+}
+
+const storedFormat = "; held by %q for %v, counter %d"
+
+func (m *modelled) inModel() string {
+	return fmt.Sprintf(storedFormat, m.model.Holder, m.model.Ends, m.model.Counter)
+}
+
+func (m *modelled) onServer() string {
+	ctx, p := m.t.Context(), m.c.Pipeline()
+	holder, counter, left := p.Get(ctx, "lock"), p.Get(ctx, "counter"), p.PTTL(ctx, "lock")
+	_, _ = p.Exec(ctx) // a key may be missing
+	if err := left.Err(); err != nil {
+		m.t.Fatal(err)
+	}
+	last, _ := counter.Int64()
+	return fmt.Sprintf(storedFormat, holder.Val(), left.Val().Round(time.Hour), last)
+}

@@ -1,0 +1,138 @@
+// Package redismodel is a model of one lock on a Redis server, for tests in virtual time: what the
+// server stores, and what the scripts acquire, renew and release do with it (doc/wire.md). A test
+// of package redis compares it with those scripts on real servers.
+//
+// It has no clock and no mutex. All times are readings of the server's clock, since any moment.
+package redismodel
+
+import (
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Lock is what a server stores for one key, whose owners are of type O. The zero value is a free
+// lock, and a copy is a snapshot.
+type Lock[O comparable] struct {
+	Holder O // zero: the lock is free
+	Ends   time.Duration
+
+	Counter     backend.Token // the last token owned; zero: there is no counter
+	CounterEnds time.Duration
+
+	tombstones []tombstone[O]
+}
+
+type tombstone[O comparable] struct {
+	owner O
+	ends  time.Duration
+}
+
+// Term is what a grant or a renewal starts. The counter outlives it by CounterLife.
+type Term struct {
+	Now, TTL, CounterLife time.Duration
+}
+
+// Outcome is the reply to a renewal or a release.
+type Outcome int
+
+const (
+	Done  Outcome = iota
+	Free          // nobody holds the lock
+	Taken         // another owner holds it
+)
+
+// At removes what has expired by now, and returns l. The other methods rely on that.
+func (l *Lock[O]) At(now time.Duration) *Lock[O] {
+	if l.Ends <= now {
+		l.Delete()
+	}
+	if l.CounterEnds <= now {
+		l.Counter, l.CounterEnds = 0, 0
+	}
+	return l
+}
+
+// IsFree says whether nobody holds the lock.
+func (l *Lock[O]) IsFree() bool {
+	var nobody O
+	return l.Holder == nobody
+}
+
+// Delete frees the lock, whoever holds it.
+func (l *Lock[O]) Delete() {
+	var nobody O
+	l.Holder, l.Ends = nobody, 0
+}
+
+// Refuses says whether an acquire of the owner fails. If it does not, Grant is its effect.
+func (l *Lock[O]) Refuses(o O, now time.Duration) bool {
+	return l.check(o) == Taken || l.HasTombstone(o, now)
+}
+
+// Grant gives the lock to the owner, and returns the last and the first of the tokens that belong
+// to it. The proposed token counts only for a new grant, and has been through Clamp.
+func (l *Lock[O]) Grant(o O, t Term, floor, proposed backend.Token) (token, first backend.Token) {
+	token = max(l.Counter, floor)
+	if l.IsFree() || l.Counter == 0 {
+		token = max(l.Counter+1, proposed, token)
+	}
+	first = token
+	if l.Counter > 0 {
+		first = min(l.Counter+1, token)
+	}
+	l.extend(t, token)
+	l.Holder = o
+	return token, first
+}
+
+// Clamp keeps the token that a client proposes within reach of the server's clock.
+func Clamp(proposed, clock backend.Token, reach time.Duration) backend.Token {
+	by := backend.Token(reach.Microseconds())
+	return max(min(proposed, clock+by), clock-by)
+}
+
+// Renew starts the owner's term anew, and asserts its token.
+func (l *Lock[O]) Renew(o O, t Term, token backend.Token) Outcome {
+	outcome := l.check(o)
+	if outcome == Done {
+		l.extend(t, token)
+	}
+	return outcome
+}
+
+// Release frees the lock if it is the owner's.
+func (l *Lock[O]) Release(o O) Outcome {
+	outcome := l.check(o)
+	if outcome == Done {
+		l.Delete()
+	}
+	return outcome
+}
+
+// AddTombstone has acquires of the owner refused until then.
+func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
+	l.tombstones = append(slices.Clip(l.tombstones), tombstone[O]{o, until}) // snapshots keep theirs
+}
+
+// HasTombstone says whether acquires of the owner are refused since it was released.
+func (l *Lock[O]) HasTombstone(o O, now time.Duration) bool {
+	return slices.ContainsFunc(l.tombstones, func(t tombstone[O]) bool { return t.owner == o && t.ends > now })
+}
+
+func (l *Lock[O]) check(o O) Outcome {
+	switch {
+	case l.IsFree():
+		return Free
+	case l.Holder != o:
+		return Taken
+	}
+	return Done
+}
+
+// extend never shortens a term, and never lowers the counter.
+func (l *Lock[O]) extend(t Term, token backend.Token) {
+	l.Ends = max(l.Ends, t.Now+t.TTL)
+	l.Counter, l.CounterEnds = max(l.Counter, token), max(l.CounterEnds, t.Now+t.TTL+t.CounterLife)
+}
