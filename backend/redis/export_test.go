@@ -81,7 +81,7 @@ var Lua = lua
 // Scripts are the texts of all scripts that are the same for every server.
 func Scripts() (texts []string) {
 	for _, s := range []script{
-		acquireScript, renewScript, releaseScript, waitScript, passScript, standScript, yieldScript, queueScript,
+		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
 		describeScript, inspectScript, revokeScript, transferScript,
 	} {
 		texts = append(texts, s.text)

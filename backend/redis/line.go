@@ -26,7 +26,7 @@ const (
 type line struct {
 	scripted
 	entries             entries
-	releaseInBackground func(backend.Lease) // releases in the background
+	releaseInBackground func(backend.Lease) // of the Backend
 }
 
 // wait joins the line and waits for a grant, which arrives as a message. Its term counts from
@@ -50,10 +50,10 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 	first, joinedAt := time.Now(), int64(0)
 	ask := func() (reply, error) {
 		if !w.Live() {
-			return l.stand(ctx, want, "", joinedAt) // the message of a grant would not arrive
+			return l.join(ctx, want, "", joinedAt) // the message of a grant would not arrive
 		}
 		joined = true
-		return l.stand(ctx, want, entry, joinedAt)
+		return l.join(ctx, want, entry, joinedAt)
 	}
 	for {
 		sent := time.Now()
@@ -86,11 +86,11 @@ func (l *line) wait(ctx context.Context, want backend.Lease) (seen backend.Lease
 	}
 }
 
-// stand asks for the lock, and joins the line if another holds it; not with an empty entry.
-func (l *line) stand(ctx context.Context, want backend.Lease, entry string, joinedAt int64) (reply, error) {
+// join asks for the lock, and joins the line if another holds it. With an empty entry it only asks.
+func (l *line) join(ctx context.Context, want backend.Lease, entry string, joinedAt int64) (reply, error) {
 	value := l.value(want)
 	return l.owners.doGrant(ctx, want, value, func() (reply, error) {
-		return l.runScript(ctx, standScript, lineKeys(want.Key), value,
+		return l.runScript(ctx, joinScript, lineKeys(want.Key), value,
 			want.TTL.Milliseconds(), int64(want.Token), (want.TTL + counterLife).Milliseconds(),
 			&secret{owner: entry}, joinedAt, passedTerm.Milliseconds(), lineLife.Milliseconds())
 	})

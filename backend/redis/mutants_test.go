@@ -63,7 +63,7 @@ var mutants = map[string]mutant{
 	"a waiter's floor that is ignored":       {"lib/line", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
 	"passed on for ever":                     {"lib/line", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
 	"told for longer than it is":             {"lib/line", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
-	"had by whoever stands in line":          {"stand", "if not holder then\n  local token", "if true then\n  local token", "wait/grant"},
+	"had by whoever stands in line":          {"join", "if not holder then\n  local token", "if true then\n  local token", "wait/grant"},
 
 	"described by whoever asks":      {"describe", "if holder ~= ARGV[1] then", "if not holder then", "inspect/holder"},
 	"described as the holder before": {"lib/description", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
@@ -77,17 +77,17 @@ var mutants = map[string]mutant{
 	"transferred with the token before":   {"transfer", "math.max(last + 1, time[1] * 1000000 + time[2], tonumber(ARGV[4]))", "last", "transfer/holder"},
 	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', KEYS[3], ARGV[1])", "", "moved"},
 
-	"a queue by the text of tickets":     {"queue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
-	"a place that nobody takes":          {"queue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
-	"whoever looks is the first":         {"queue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
+	"a queue by the text of tickets":     {"enqueue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
+	"a place that nobody takes":          {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
+	"whoever looks is the first":         {"enqueue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
 	"one who was told stays in front":    {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
 	"a turn that is not kept":            {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
 	"a turn that is kept for ever":       {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
 	"a turn that is not told":            {"lib/turn", "tell(first, '') ~= 0", "true", "turns"},
-	"yielded, and not released":          {"yield", "redis.call('DEL', KEYS[1])", "", "turns"},
-	"yielded by whoever releases":        {"yield", "if holder == ARGV[1] then", "if holder then", "turns"},
-	"a turn that is kept after all":      {"yield", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
-	"a place that is kept, in the queue": {"yield", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
+	"reserved, and not released":         {"reserve", "redis.call('DEL', KEYS[1])", "", "turns"},
+	"reserved by whoever releases":       {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
+	"a turn that is kept after all":      {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
+	"a place that is kept, in the queue": {"reserve", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
 }
 
 // hidden are mistakes that a simulation does not show: its Lua rounds no number, and

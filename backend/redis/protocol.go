@@ -18,16 +18,17 @@ import (
 //
 // They send these scripts of the folder lua, each by one EVALSHA:
 //
-//	          acquire  renew  wait   release
-//	line      acquire  renew  stand  pass
-//	queue     acquire  renew  queue  yield; release if the holder has not waited
-//	scripted  acquire  renew  wait   release
+//	          acquire  renew  wait     release
+//	line      acquire  renew  join     pass
+//	queue     acquire  renew  enqueue  reserve; release if the holder has not waited
+//	scripted  acquire  renew  wait     release
 //
-// While nobody waits, native commands take the place of renew, release and pass on servers that
-// have them (native.go). So to lock and unlock a free key takes two round trips:
+// The value of a lock is its owner, after a mark that the first waiter takes off. While the mark
+// is there, native commands replace renew, release and pass on servers that have them (native.go).
+// So to lock and unlock a free key takes two round trips (keys.go names the keys):
 //
-//	EVALSHA acquire       sets the lock to the owner, and the counter to the token
-//	DELEX key IFEQ owner  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
+//	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token
+//	DELEX key IFEQ value  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
 type protocol interface {
 	// value is the string that the lock has while it is the lease's.
 	value(l backend.Lease) *secret

@@ -43,7 +43,7 @@ func (q queue) release(ctx context.Context, held backend.Lease, value *secret, t
 		return q.scripted.release(ctx, held, value, tombstone)
 	}
 	keys := []string{held.Key, tombstonesKey(held.Key), queueKey(held.Key), turnKey(held.Key)}
-	r, err := q.runScript(ctx, yieldScript, keys, value,
+	r, err := q.runScript(ctx, reserveScript, keys, value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), turnLife.Milliseconds())
 	if err != nil && client.IsReply(err) { // a user without rights for the queue can still release
 		value.answered()
@@ -71,7 +71,7 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease) (seen backen
 	defer w.Leave()
 	for {
 		sent := time.Now()
-		r, err := q.stand(ctx, want)
+		r, err := q.enqueue(ctx, want)
 		switch {
 		case err != nil:
 			return seen, err
@@ -101,12 +101,12 @@ func earliestTurn(position int, roundTrip time.Duration) time.Duration {
 	return jitter(min(time.Duration(min(position, 10_000))*max(2*roundTrip, expirySpread), lineLife/3))
 }
 
-// stand asks whether it is the caller's turn, and joins the queue if not.
-func (q queue) stand(ctx context.Context, want backend.Lease) (reply, error) {
+// enqueue asks whether it is the caller's turn, and joins the queue if not.
+func (q queue) enqueue(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
 		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombstonesKey(want.Key)}
-		return q.runScript(ctx, queueScript, keys, value,
+		return q.runScript(ctx, enqueueScript, keys, value,
 			q.entry(want), turnLife.Milliseconds(), lineLife.Milliseconds())
 	})
 }

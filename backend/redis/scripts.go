@@ -23,8 +23,8 @@ var (
 	})
 
 	// The line of one server.
-	passScript  = newScript(lua("lib/holder", "lib/free", "lib/tombstone", "lib/line", "pass"), doneIfOwned)
-	standScript = newScript(lua("lib/holder", "lib/line", "stand"), forms{
+	passScript = newScript(lua("lib/holder", "lib/free", "lib/tombstone", "lib/line", "pass"), doneIfOwned)
+	joinScript = newScript(lua("lib/holder", "lib/line", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
 		-1: means(ownerReleased),
@@ -33,8 +33,8 @@ var (
 	// A node of a guarded quorum, and its queue. Each server process gets an acquire script with
 	// a hash of its own: see guardedText.
 	guardedScript = newScript(lua("lib/turn", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
-	yieldScript   = newScript(lua("lib/holder", "lib/tombstone", "lib/turn", "yield"), doneIfOwned)
-	queueScript   = newScript(lua("lib/holder", "lib/turn", "queue"), forms{
+	reserveScript = newScript(lua("lib/holder", "lib/tombstone", "lib/turn", "reserve"), doneIfOwned)
+	enqueueScript = newScript(lua("lib/holder", "lib/turn", "enqueue"), forms{
 		1: means(succeeded),
 		0: means(lockTaken, leftField, positionField),
 	})
