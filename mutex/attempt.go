@@ -18,19 +18,22 @@ type attemptState uint8
 const (
 	fresh    attemptState = iota // no lease; perhaps a place in line
 	noAnswer                     // perhaps the lease: an Acquire got no answer, and can be repeated
-	repeated                     // the same, after the Acquire was repeated
+	resent                       // the same, after the Acquire was repeated
 	unusable                     // a lease that can't be used, and has to be released before the next attempt
 )
+
+// needsRelease says whether want has to be released if no hold comes of it.
+func (c *lockCall) needsRelease() bool { return c.state != fresh || c.inLine }
 
 // prepare sets what the next Acquire asks for. If the last one got no answer, it is repeated with
 // the same owner and Start, as long as enough of its term is left: with a new owner, it could find
 // the key held by the old one. After that the old owner is released first.
 func (c *lockCall) prepare(ctx context.Context) error {
-	switch c.attempt {
-	case noAnswer, repeated:
+	switch c.state {
+	case noAnswer, resent:
 		t, now := term{c.want, c.start}, c.s.clock.now()
 		if c.s.worthHolding(t, t.validUntil(now)-now.at) {
-			c.attempt = repeated
+			c.state = resent
 			return nil
 		}
 		fallthrough
@@ -55,7 +58,7 @@ func (c *lockCall) releaseAttempt(ctx context.Context) error {
 		}
 		c.inLine, c.want.Ticket = false, ""
 	}
-	c.attempt, c.needsRelease, c.want.Owner = fresh, c.inLine, ""
+	c.state, c.want.Owner = fresh, ""
 	return nil
 }
 
@@ -79,17 +82,16 @@ func (c *lockCall) noteFailure(err error) {
 	switch {
 	case errors.Is(err, ErrHeld):
 		c.endOutage()
-		c.attempt = fresh
+		c.state = fresh
 	case !isInvalid(err) && !backend.Unsent(err):
-		c.attempt = max(c.attempt, noAnswer)
+		c.state = max(c.state, noAnswer)
 		c.expires = time.Since(c.s.clock.base) + c.want.TTL
 	}
-	c.needsRelease = c.inLine || c.attempt != fresh
 }
 
 // noteGrant notes that want is granted, and has to be given back if no hold comes of it.
 func (c *lockCall) noteGrant(t term) {
-	c.want, c.start, c.attempt, c.needsRelease = t.lease, t.start, unusable, true
+	c.want, c.start, c.state = t.lease, t.start, unusable
 	c.expires = c.s.clock.now().at + t.lease.TTL
 }
 

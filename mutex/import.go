@@ -41,7 +41,7 @@ func (s *Session) Import(ctx context.Context, c Credential) (h *Hold, err error)
 	if err == nil {
 		return h, nil
 	}
-	if call.needsRelease {
+	if call.needsRelease() {
 		s.releaseLater(ctx, call.want, nil)
 	}
 	return nil, call.callerError(err)
@@ -73,7 +73,9 @@ func (c *lockCall) takeFrom(from backend.Lease) (*Hold, error) {
 		if backend.IsDefinite(err) || errors.Is(err, errors.ErrUnsupported) {
 			return nil, err
 		}
-		c.needsRelease = c.needsRelease || !backend.Unsent(err)
+		if !backend.Unsent(err) {
+			c.state = noAnswer
+		}
 		t, now := term{c.want, c.start}, c.s.clock.now()
 		if !errors.Is(err, backend.ErrUnavailable) || !c.s.worthHolding(t, t.validUntil(now)-now.at) || !sleep.For(ctx, pause) {
 			return nil, err

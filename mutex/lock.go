@@ -62,14 +62,13 @@ type lockCall struct {
 	gate    *gate
 	passage // what the last holder left there
 
-	want         backend.Lease // what this attempt asks for
-	start        moment        // want.Start by the session's clock
-	attempt      attemptState
-	needsRelease bool          // want must be released if no hold comes of it
-	calledAt     time.Duration // when the last call of the backend began, by the session's clock
-	expires      time.Duration // when the term of want has ended on the server, released or not
+	want     backend.Lease // what this attempt asks for
+	start    moment        // want.Start by the session's clock
+	state    attemptState  // what the backend may have of it
+	inLine   bool          // the backend may have put this caller in a line, and Release removes it
+	calledAt time.Duration // when the last call of the backend began, by the session's clock
+	expires  time.Duration // when the term of want has ended on the server, released or not
 
-	inLine     bool  // the backend may have put this caller in a line, and Release removes it
 	contended  bool  // another was seen to hold the lock
 	shortWaits int   // how often in a row the backend's Wait returned nearly at once
 	splits     int   // how many split votes there were
@@ -99,7 +98,7 @@ func (c *lockCall) run() (h *Hold, err error) {
 	if h == nil && err == nil {
 		h, err = c.attempts()
 	}
-	if err != nil && c.needsRelease {
+	if err != nil && c.needsRelease() {
 		c.s.releaseLater(c.ctx, c.want, nil)
 	}
 	return h, err
@@ -152,14 +151,13 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 		return nil, withKey("acquire", c.key, err)
 	}
 	c.endOutage()
-	c.needsRelease = true
 	// Validity counts from before the request, whatever the backend says.
 	if got.Start.After(c.want.Start) {
 		got.Start = c.want.Start
 	}
-	again := c.attempt == repeated
+	wasResent := c.state == resent // with its old Start, so if it is late, the TTL is not to blame
 	h, err := c.acceptGrant(ctx, c.termOf(got))
-	if errors.Is(err, errLate) && (again || c.retryLateGrant()) { // the term of a repeated call began long before
+	if errors.Is(err, errLate) && (wasResent || c.retryLateGrant()) {
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}
 	}
 	return h, err
@@ -175,16 +173,15 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 	}
 	c.want.Owner = newOwner()
 	if c.s.waiter == nil {
-		c.needsRelease = false
 		return nil, c.pause(ctx)
 	}
 	c.startTerm()
 	wasInLine := c.inLine
-	c.needsRelease, c.inLine = true, true
+	c.inLine = true
 	got, err := c.s.waiter.Wait(ctx, c.want)
 	if err != nil {
 		if backend.Unsent(err) {
-			c.needsRelease, c.inLine = wasInLine, wasInLine
+			c.inLine = wasInLine // this call has changed nothing
 		}
 		if ctx.Err() == nil && !isInvalid(err) {
 			err = c.pause(ctx) // if Wait fails, Lock polls
