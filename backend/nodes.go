@@ -36,7 +36,7 @@ func (e *QuorumError) Error() string {
 	sep := ": "
 	for i, err := range e.Nodes {
 		if err != nil {
-			fmt.Fprintf(&b, "%s%s", sep, brief(i, err))
+			fmt.Fprintf(&b, "%s%s", sep, nodeText(i, err))
 			sep = "; "
 		}
 	}
@@ -78,8 +78,8 @@ func (e *QuorumError) ErrorType() string {
 	return "unreachable"
 }
 
-// brief is a node's error without the verb and the key, which the whole names.
-func brief(i int, err error) string {
+// nodeText is a node's error without the verb and the key, which the whole names.
+func nodeText(i int, err error) string {
 	var e *Error
 	switch {
 	case !errors.As(err, &e):

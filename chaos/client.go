@@ -122,7 +122,7 @@ func (w *worker) work(ctx context.Context) {
 		}
 		id := fmt.Sprintf("%s/%s.%d", w.c.ID, w.name, n)
 		w.log.Add(history.Invoke, id, key)
-		limit, cancel := w.patience(ctx)
+		limit, cancel := w.waitLimit(ctx)
 		h, err := w.l.lock(limit, key)
 		cancel()
 		if err != nil {
@@ -135,8 +135,8 @@ func (w *worker) work(ctx context.Context) {
 	}
 }
 
-// patience is for how long a lock is waited for.
-func (w *worker) patience(ctx context.Context) (context.Context, context.CancelFunc) {
+// waitLimit is for how long a lock is waited for.
+func (w *worker) waitLimit(ctx context.Context) (context.Context, context.CancelFunc) {
 	select {
 	case <-w.calm:
 		return context.WithCancel(ctx)

@@ -68,7 +68,7 @@ func repeat(t *trial) {
 
 func repeatRenews(t *trial) {
 	t.timed(func(term time.Duration) string {
-		first, ok := t.brief(t.b, t.lease(term))
+		first, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}

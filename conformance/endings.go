@@ -41,7 +41,7 @@ func (t *trial) variously(b backend.Backend) {
 		t.cancelled(b)
 		w := t.queue(b, long, 0)
 		t.release(b, held)
-		held = t.served(w, patience)
+		held = t.served(w, waitLimit)
 	}
 	t.release(b, held)
 	for _, d := range []time.Duration{0, rand.N(2 * time.Millisecond)} {

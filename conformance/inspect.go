@@ -88,7 +88,7 @@ func inspectWaiting(t *trial) {
 	next := t.queue(t.peer, long, 0)
 	t.countsWaiters(1, "while one waits")
 	t.release(t.b, held)
-	held = t.served(next, patience)
+	held = t.served(next, waitLimit)
 	t.countsWaiters(0, "after the only waiter got the key")
 	t.release(t.peer, held)
 }
@@ -96,7 +96,7 @@ func inspectWaiting(t *trial) {
 // countsWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
 func (t *trial) countsWaiters(want int, when string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitLimit); ; time.Sleep(10 * time.Millisecond) {
 		got := t.inspect().Waiting
 		if got == want || got == -1 {
 			return

@@ -96,7 +96,7 @@ func lateRelease(t *trial) { t.overdue("Release", t.b.Release) }
 // has the key.
 func (t *trial) overdue(verb string, call func(context.Context, backend.Lease) error) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -149,8 +149,8 @@ func lateGrant(t *trial) {
 		var err error
 		select {
 		case err = <-answer:
-		case <-time.After(patience):
-			t.TB.Fatalf("nothing was checked: what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", patience)
+		case <-time.After(waitLimit):
+			t.TB.Fatalf("nothing was checked: what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", waitLimit)
 		}
 		switch {
 		case err == nil && got.Start.After(want.Start):

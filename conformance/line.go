@@ -52,7 +52,7 @@ func lineCancelledHead(t *trial) {
 	cancel()
 	wg.Wait() // gone, and its place given up
 	t.release(t.b, held)
-	t.release(t.b, t.served(second, patience))
+	t.release(t.b, t.served(second, waitLimit))
 	t.free()
 }
 
@@ -67,6 +67,6 @@ func lineDeadHead(t *trial) {
 	cancel() // and no Release follows, as if its process had died
 	t.release(t.b, held)
 	wg.Wait()
-	t.release(t.b, t.served(second, dead.TTL+t.late+patience))
+	t.release(t.b, t.served(second, dead.TTL+t.late+waitLimit))
 	t.free()
 }

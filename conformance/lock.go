@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// patience is how long a case waits for a wake-up: the bound within which Wait
+// waitLimit is how long a case waits for a wake-up: the bound within which Wait
 // returns is the backend's to choose, and must be less.
-const patience = 10 * time.Second
+const waitLimit = 10 * time.Second
 
 // lock takes the key as a patient caller does: Wait and Acquire in turns, a new
 // owner after each refusal, the place in line kept.
@@ -67,11 +67,11 @@ func (t *trial) fits(want, got backend.Lease) {
 // locked is lock for those who must get the key.
 func (t *trial) locked(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, patience)
+	ctx, cancel := context.WithTimeout(t.ctx, waitLimit)
 	defer cancel()
 	got, err := t.lock(ctx, b, ttl, floor)
 	if err != nil {
-		t.Fatalf("a waiter for a key that is free did not get it within %v: %v", patience, err)
+		t.Fatalf("a waiter for a key that is free did not get it within %v: %v", waitLimit, err)
 	}
 	return got
 }

@@ -122,9 +122,9 @@ func inNaps(bound time.Duration, ok func() bool) bool {
 func (t *trial) haveEnded(all []*mortal) {
 	t.Helper()
 	var left []string
-	if !inNaps(patience, func() bool { left = leftBy(all); return len(left) == 0 }) {
+	if !inNaps(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {
 		t.Fatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
-			len(all), patience, strings.Join(left, "\n"))
+			len(all), waitLimit, strings.Join(left, "\n"))
 	}
 }
 

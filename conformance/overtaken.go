@@ -62,7 +62,7 @@ func overtaken(t *trial) {
 		}
 	}
 	if !slices.ContainsFunc(all, func(s *straggler) bool { return s.told }) {
-		t.notChecked(fmt.Sprintf("no Release said nil for %v while an Acquire of its owner was on its way", patience))
+		t.notChecked(fmt.Sprintf("no Release said nil for %v while an Acquire of its owner was on its way", waitLimit))
 	}
 }
 
@@ -76,7 +76,7 @@ func (t *trial) overtakes(s *straggler) {
 	if err == nil { // by a repeat of the client's own, if the first was kept back
 		held = got
 	}
-	patient, cancel := context.WithTimeout(t.ctx, patience)
+	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
 	defer cancel()
 	if s.repeat && err != nil {
 		if got, err := t.b.Acquire(patient, s.want); err == nil {

@@ -70,7 +70,7 @@ func releaseAfterExpiry(t *trial) {
 
 func releaseAfterRenewal(t *trial) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}

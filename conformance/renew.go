@@ -22,7 +22,7 @@ var renewChecks = []check{
 
 func renewExtends(t *trial) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -47,7 +47,7 @@ func renewExtends(t *trial) {
 
 func renewLonger(t *trial) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -72,7 +72,7 @@ func renewLonger(t *trial) {
 
 func renewEnds(t *trial) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}

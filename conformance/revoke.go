@@ -47,7 +47,7 @@ func revokeHolder(t *trial) {
 func revokeTerm(t *trial) {
 	t.timed(func(term time.Duration) string {
 		want := t.lease(term)
-		held, ok := t.brief(t.b, want)
+		held, ok := t.acquireShort(t.b, want)
 		if !ok {
 			return stalled
 		}

@@ -186,7 +186,7 @@ func (c *canvas) box(x *call) {
 	c.rect(from+1, y+8, max(to-from-2, 8), row-16, fill, stroke, tip)
 	label := x.verb
 	if to-from < 2*column {
-		label = brief[x.verb]
+		label = shortVerbs[x.verb]
 	}
 	color := "black"
 	if x.granted() {
@@ -195,8 +195,8 @@ func (c *canvas) box(x *call) {
 	c.text(from+4, y+19, 10, color, "normal", label)
 }
 
-// brief are the verbs where there is little room.
-var brief = map[string]string{"acquire": "acq", "wait": "wt", "renew": "ren", "release": "rel"}
+// shortVerbs are the verbs where there is little room.
+var shortVerbs = map[string]string{"acquire": "acq", "wait": "wt", "renew": "ren", "release": "rel"}
 
 func (c *canvas) legend(y int) {
 	x := 12

@@ -16,7 +16,7 @@ var termChecks = []check{
 
 func termLasts(t *trial) {
 	t.timed(func(term time.Duration) string {
-		held, ok := t.brief(t.b, t.lease(term))
+		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -34,7 +34,7 @@ func termLasts(t *trial) {
 
 func termEnds(t *trial) {
 	t.timed(func(term time.Duration) string {
-		if _, ok := t.brief(t.b, t.lease(term)); !ok {
+		if _, ok := t.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
 		t.ends(term)
@@ -60,7 +60,7 @@ func (t *trial) ends(term time.Duration) {
 			return
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
-		case over > patience+t.late:
+		case over > waitLimit+t.late:
 			t.h.endless.Store(true)
 			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}

@@ -56,9 +56,9 @@ func (t *trial) gone(what string, call func() error) string {
 	return judged
 }
 
-// brief takes the key for a term that has to pass. It returns false if so much
+// acquireShort takes the key for a term that has to pass. It returns false if so much
 // of it has passed already that nothing can be judged.
-func (t *trial) brief(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
+func (t *trial) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, want)
 	if time.Since(want.Start) > want.TTL/2 {
@@ -73,7 +73,7 @@ func (t *trial) brief(b backend.Backend, want backend.Lease) (backend.Lease, boo
 // lapsed takes the key and lets the term pass.
 func (t *trial) lapsed(term time.Duration) (backend.Lease, bool) {
 	t.Helper()
-	held, ok := t.brief(t.b, t.lease(term))
+	held, ok := t.acquireShort(t.b, t.lease(term))
 	if ok {
 		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.grace))
 	}

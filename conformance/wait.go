@@ -56,18 +56,18 @@ func waitRelease(t *trial) {
 		held := t.acquire(t.b, t.lease(long))
 		w := t.queue(b, long, 0)
 		t.release(t.b, held)
-		t.release(b, t.served(w, patience))
+		t.release(b, t.served(w, waitLimit))
 		t.free()
 	}
 }
 
 func waitExpiry(t *trial) {
 	t.timed(func(term time.Duration) string {
-		if _, ok := t.brief(t.b, t.lease(term)); !ok {
+		if _, ok := t.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
 		w := t.queue(t.peer, long, 0)
-		t.release(t.peer, t.served(w, term+t.late+patience))
+		t.release(t.peer, t.served(w, term+t.late+waitLimit))
 		return judged
 	})
 }
@@ -76,7 +76,7 @@ func waitGrant(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	w := t.queue(t.b, long, 0)
 	t.release(t.b, held)
-	got := t.served(w, patience)
+	got := t.served(w, waitLimit)
 	if !t.unfenced && got.Token <= held.Token {
 		t.Errorf("token %d for a waiter, want more than the %d before", got.Token, held.Token)
 	}
@@ -94,7 +94,7 @@ func waitFloor(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	w := t.queue(t.b, long, held.Token+1000)
 	t.release(t.b, held)
-	got := t.served(w, patience) // lock has looked at its token
+	got := t.served(w, waitLimit) // lock has looked at its token
 	t.release(t.b, got)
 	t.rising(t.peer, t.lease(long), got.Token)
 }
@@ -104,7 +104,7 @@ func waitTerm(t *trial) {
 		held := t.acquire(t.b, t.lease(long))
 		w := t.queue(t.b, term, 0)
 		t.release(t.b, held)
-		got := t.served(w, patience)
+		got := t.served(w, waitLimit)
 		if time.Until(got.Until()) < term/2 {
 			return stalled
 		}

@@ -47,7 +47,7 @@ func (t *trial) handOvers() (hands []time.Duration, call time.Duration) {
 		time.Sleep(rand.N(100 * time.Millisecond))
 		began = time.Now()
 		t.release(t.b, held)
-		got := t.served(w, patience)
+		got := t.served(w, waitLimit)
 		hands = append(hands, time.Since(began))
 		t.release(t.peer, got)
 	}

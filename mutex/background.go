@@ -3,57 +3,12 @@ package mutex
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
-
-// maxCalls bounds the renewals, and the releases, that one session makes by itself
-// at a time. It is far more than a healthy server needs, and keeps a dead one from
-// collecting a goroutine for each of ten thousand holds.
-const maxCalls = 256
-
-// workQueue runs jobs in order, maxCalls at a time. Jobs that wait have no goroutine.
-type workQueue[T any] struct {
-	mu      sync.Mutex
-	active  int
-	waiting []T
-}
-
-// serve runs a job, and then those that have come meanwhile. If maxCalls are running already, it
-// only queues the job.
-func (b *workQueue[T]) serve(work T, do func(T)) {
-	for ok := b.enter(work); ok; work, ok = b.next() {
-		do(work)
-	}
-}
-
-func (b *workQueue[T]) enter(work T) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.active == maxCalls {
-		b.waiting = append(b.waiting, work)
-		return false
-	}
-	b.active++
-	return true
-}
-
-func (b *workQueue[T]) next() (work T, ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.waiting) == 0 {
-		b.active--
-		b.waiting = nil
-		return work, false
-	}
-	work, b.waiting[0] = b.waiting[0], work
-	b.waiting = b.waiting[1:]
-	return work, true
-}
 
 // orphan is a lease whose release nobody waits for.
 type orphan struct {

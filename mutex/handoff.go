@@ -24,8 +24,8 @@ const (
 // other, each with a token of its own, and only the last one releases it (Dice, Marathe,
 // Shavit, "Lock Cohorting", PPoPP 2012).
 //
-// The backend is asked for many tokens at a time that nobody had. Later grants are above
-// them, so one call is good for many holds.
+// One Acquire reserves a range of unused tokens, and holds take theirs from it without a request.
+// Later grants are above the range.
 type cohort struct {
 	since  time.Duration // when the backend granted the lease
 	next   backend.Token // the first token that no hold has had; zero: the backend has no tokens
@@ -46,21 +46,26 @@ func (c *cohort) nextToken() backend.Token {
 // time. If it does neither, h.leaseState stays owed, and Unlock releases it. h.mu is held.
 func (h *Hold) handOff(now, valid, linger time.Duration) {
 	s := h.s
-	if s.opts.HandOver < 0 || s.opts.MinHold > 0 || h.calling || h.described { // the next holder is another
+	switch {
+	case s.opts.HandOver < 0, s.opts.MinHold > 0: // the options rule it out
+		return
+	case h.calling: // a call for this owner is in progress, and the next holder's would overlap it
+		return
+	case h.described: // Inspect would name this holder for the next one too
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := h.gate
-	first, left, turn := g.first(), valid-now, s.opts.HandOver-(now-h.cohort.since)
+	first, left, handOverLeft := g.first(), valid-now, s.opts.HandOver-(now-h.cohort.since)
 	switch {
 	case s.closed.Load() || first == nil && linger == 0 || !s.worthHolding(h.term, left):
-	case turn <= 0:
+	case handOverLeft <= 0:
 		g.yield = true
 	case first == nil:
 		h.leaseState = kept
 		g.keep(h)
-		h.schedule(min(linger, turn, left-s.minValidity(h.term)))
+		h.schedule(min(linger, handOverLeft, left-s.minValidity(h.term)))
 	case now-first.since < bargingWindow:
 		h.leaseState = kept
 		g.keep(h)

@@ -54,6 +54,9 @@ func (s *Session) lock(ctx context.Context, r request) (h *Hold, err error) {
 //	    newHold        checks that the grant is still valid (term.go), and plans its renewal (renew.go)
 //
 // If no hold comes of it, whatever the backend may have granted is released (background.go).
+//
+// Acquire and Wait go on in backend/redis/protocol.go for one server, and in
+// backend/quorum/acquire.go for several.
 type lockCall struct {
 	request
 	s   *Session

@@ -14,15 +14,17 @@ import (
 )
 
 const (
-	shortestPause = 20 * time.Millisecond // bounds the first pause while the backend is unavailable
+	// While the backend is unavailable, a random pause follows each failure. Its limit doubles
+	// from twice pauseBase to longestPause, and after time-outs to overloadPause.
+	pauseBase     = 20 * time.Millisecond
 	longestPause  = time.Second
-	overloadPause = 16 * time.Second // the longest one after time-outs
+	overloadPause = 16 * time.Second
 
 	// lastCallTimeout is how long one call may take when all of Options.Patience is over.
 	lastCallTimeout = 5 * time.Second
 
 	// maxResends is how often TryLock and Unlock send a call again, in case a connection turns out
-	// to be dead. If a call took slow to fail, they do so once.
+	// to be dead. After a call that took slowCall or longer, they do so only once.
 	maxResends = 2
 	slowCall   = time.Second
 )
@@ -138,7 +140,7 @@ func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 // is quick and cheap. A time-out may come from overload, which lasts for as long as all clients
 // keep connecting anew, so its pauses grow longer. They leave time for further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
-	limit := min(shortestPause<<min(n, 10), longestPause)
+	limit := min(pauseBase<<min(n, 10), longestPause)
 	if took >= slowCall && n > 1 { // the first may have met a dead connection
 		limit = max(limit, min(slowCall<<(2*min(n-1, 10)), overloadPause, left/2))
 	}
@@ -151,7 +153,7 @@ func (s *Session) pauseBeforeResend(ctx context.Context, err error, n int, owner
 	switch {
 	case s.opts.Patience < 0, n > maxResends, n > 1 && took > slowCall:
 	case !errors.Is(err, backend.ErrUnavailable), backend.UnavailableFor(err) > 0:
-	case sleep.For(ctx, jitter.Of(owner, n, shortestPause)):
+	case sleep.For(ctx, jitter.Of(owner, n, pauseBase)):
 		return nil
 	}
 	return err

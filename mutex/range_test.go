@@ -35,7 +35,7 @@ func stolen(t *testing.T, n *backendtest.Double) (first, other, second backend.T
 }
 
 // A raise within the old validity is granted anew where the key was deleted by
-// hand; the tokens below it are others'. Found by a soak: seed 7030036039.
+// hand; the tokens below it are others'.
 func TestLeaseThatWasDeletedByHandIsPassedOnWithNoTokenOfAnother(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		if first, other, second := stolen(t, newNetwork()); first >= other || other >= second {

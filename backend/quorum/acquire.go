@@ -111,7 +111,7 @@ func (b *ballot) ask(first, later []int) {
 	b.call.key.attempt.Lock()
 	defer b.call.key.attempt.Unlock()
 	for _, i := range first {
-		b.askNode(b.call, i, b.want, b.repeated)
+		b.askNode(b.call, i, b.want, b.grantedBefore)
 	}
 }
 
@@ -164,13 +164,13 @@ func (b *ballot) refuse(i int) {
 
 // sendInOrder runs f in a goroutine, when the node has answered the key's earlier requests.
 func (q *Backend) sendInOrder(c *call, node int, holds bool, f func()) {
-	turn := c.queue(node, holds)
+	request := c.queue(node, holds)
 	q.inFlight.fork()
 	go func() {
 		defer q.inFlight.end()
-		defer turn.done()
+		defer request.done()
 		stack.Grow()
-		turn.wait()
+		request.wait()
 		f()
 	}()
 }

@@ -13,7 +13,13 @@ import (
 // ballot counts the votes on one attempt. One goroutine owns it.
 //
 // The attempt succeeds when a majority of all nodes stands at the same token, which means that
-// this token is the last one that each of them granted or confirmed to this owner.
+// this token is the last one that each of them granted or confirmed to this owner. Its steps:
+//
+//	ask            asks a majority, and the others after hedgeDelay (acquire.go)
+//	run            repeats until hasWon, or there is a verdict (verdict.go):
+//	  count        notes a node's vote
+//	  chooseToken  takes the largest token that a majority granted
+//	    raise      asks the nodes that granted a smaller one again, with it as the floor
 type ballot struct {
 	q     *Backend
 	ctx   context.Context
@@ -21,12 +27,12 @@ type ballot struct {
 	want  backend.Lease
 	votes *votes
 
-	results  []result      // of each node
-	hedge    *hedge        // asks the nodes that are asked later; nil: there are none
-	repeated bool          // the caller was granted the lease before
-	chosen   bool          // token was chosen
-	fixed    bool          // token is the one that the caller was told before, and can't change
-	token    backend.Token // the token at which a majority has to stand
+	results       []result      // of each node
+	hedge         *hedge        // asks the nodes that are asked later; nil: there are none
+	grantedBefore bool          // the call is repeated, and its caller was told of a grant
+	chosen        bool          // token was chosen
+	fixed         bool          // token is the one that the caller was told before, and can't change
+	token         backend.Token // the token at which a majority has to stand
 }
 
 // result is what has come of this attempt on one node.
@@ -47,7 +53,7 @@ func newBallot(ctx context.Context, q *Backend, c *call, want backend.Lease) *ba
 
 // repeat says that the caller was granted this token before. A repeated call aims at it.
 func (b *ballot) repeat(granted backend.Token) {
-	b.repeated = true
+	b.grantedBefore = true
 	if granted >= b.want.Token {
 		b.chosen, b.fixed, b.token = true, true, granted
 	}

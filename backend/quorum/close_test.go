@@ -16,13 +16,13 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// brief is a context that ends when it is watched.
-type brief struct {
+// endsWhenWatched is a context that ends when it is watched.
+type endsWhenWatched struct {
 	context.Context
 	end context.CancelFunc
 }
 
-func (c brief) Done() <-chan struct{} {
+func (c endsWhenWatched) Done() <-chan struct{} {
 	c.end()
 	return c.Context.Done()
 }
@@ -50,7 +50,7 @@ func TestCloseWaitsForTheComparisonOfTheNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		_, _ = q.Acquire(brief{ctx, cancel}, lease("a"))
+		_, _ = q.Acquire(endsWhenWatched{ctx, cancel}, lease("a"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}

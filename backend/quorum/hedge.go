@@ -3,8 +3,8 @@ package quorum
 import "time"
 
 // hedgeDelay is how long a majority may take to grant or release a lease before the
-// other nodes are asked as well. A lease that lasts longer is on all nodes, so that a
-// minority can fail; one that does not has cost the others nothing.
+// other nodes are asked as well. So a short lease touches only a majority, and a longer one
+// spreads to all nodes, of which a minority can then fail.
 const hedgeDelay = 2 * time.Millisecond
 
 // hedge asks the other nodes, once.

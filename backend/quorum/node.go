@@ -94,7 +94,7 @@ func (p permit) done() {
 // caller that goes away does not cut short what others must clean up.
 func (p permit) request(ctx context.Context, verb func(ctx context.Context) error) error {
 	begun := time.Now()
-	if !p.forced && p.health.isAside(begun) && !p.q.tooFewUsable() { // by now: it may have waited for its turn
+	if !p.forced && p.health.isAside(begun) && !p.q.tooFewUsable() { // by now: it may have waited for earlier requests
 		return p.setAsideError()
 	}
 	if !p.health.begin(begun, p.q.opts.MaxInFlight) {

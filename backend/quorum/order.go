@@ -70,50 +70,50 @@ func (c *call) unref() {
 	}
 }
 
-// turn is the place of one request in the queue of a node.
-type turn struct {
+// queued is a request to a node that waits for earlier ones.
+type queued struct {
 	call  *call
 	node  int
 	ahead [3]chan struct{} // closed when what is ahead was answered; nil: nothing is
 	mine  chan struct{}    // closed when this one was
 }
 
-// queue takes a place behind all earlier requests to the node; or behind those of the owner
-// alone, if it has the lock and goes on to hold it. It is given up with done.
-func (c *call) queue(node int, holds bool) *turn {
+// queue puts a request behind all earlier ones to the node; or behind those of the owner
+// alone, if it has the lock and goes on to hold it. done has to follow.
+func (c *call) queue(node int, holds bool) *queued {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	own, all := &c.owner.nodes[node].last, &c.key.last[node]
-	t := &turn{call: c, node: node, mine: make(chan struct{})}
+	r := &queued{call: c, node: node, mine: make(chan struct{})}
 	if holds {
-		t.ahead[0] = *own
-		all.holder = t.mine
+		r.ahead[0] = *own
+		all.holder = r.mine
 	} else {
-		t.ahead = [3]chan struct{}{*own, all.other, all.holder}
-		all.other = t.mine
+		r.ahead = [3]chan struct{}{*own, all.other, all.holder}
+		all.other = r.mine
 	}
-	*own = t.mine
+	*own = r.mine
 	c.ref()
-	return t
+	return r
 }
 
 // wait returns when the requests ahead were answered. Each is bounded by the node's time-out.
-func (t *turn) wait() {
-	for _, before := range t.ahead {
+func (r *queued) wait() {
+	for _, before := range r.ahead {
 		if before != nil {
 			<-before
 		}
 	}
 }
 
-func (t *turn) done() {
-	close(t.mine)
-	c := t.call
+func (r *queued) done() {
+	close(r.mine)
+	c := r.call
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	all := &c.key.last[t.node]
-	for _, last := range []*chan struct{}{&c.owner.nodes[t.node].last, &all.other, &all.holder} {
-		if *last == t.mine {
+	all := &c.key.last[r.node]
+	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].last, &all.other, &all.holder} {
+		if *last == r.mine {
 			*last = nil
 		}
 	}

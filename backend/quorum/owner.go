@@ -20,7 +20,7 @@ type ownerState struct {
 	token   backend.Token // of this token,
 	ends    time.Time     // and it lasts until then; a caller that was told nothing may have one
 
-	forgetAt time.Time // when all of this can be forgotten; zero: as soon as users is 0
+	forgetAt time.Time // when all of this can be forgotten; zero: as soon as refs is 0
 	complete bool      // the owner was new when this state began, so nodes has all of its requests
 	nodes    []ownerOnNode
 }
@@ -177,9 +177,9 @@ func (c *call) noteReleaseOn(node int) {
 	c.owner.nodes[node].released = true
 }
 
-// noteRelease notes that the owner's release was asked for, so that nothing of it that still waits
-// for its turn is sent. It returns the nodes that have nothing to release, and never will, and
-// what was to ask them.
+// noteRelease notes that the owner's release was asked for, so that none of its queued requests
+// is sent. It returns the nodes that have nothing to release, and never will, and the hedge that
+// was to ask them.
 func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

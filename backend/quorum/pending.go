@@ -122,9 +122,9 @@ func (p *pendingReleases) next() (pendingRelease, bool) {
 }
 
 func (p *pendingReleases) sendOne(r pendingRelease) error {
-	turn := r.call.queue(p.node.index, false)
-	defer turn.done()
-	turn.wait()
+	request := r.call.queue(p.node.index, false)
+	defer request.done()
+	request.wait()
 	return p.node.forcePermit("release", r.lease.Key).request(context.Background(), func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, p.node.withOwnerSuffix(r.lease))
 	})

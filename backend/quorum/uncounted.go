@@ -16,10 +16,12 @@ const (
 	ClockAhead = "clock"      // its clock ran ahead, so it may have ended leases early
 )
 
-// UncountedError is what the Acquire of a node returns that is well, but may have
-// forgotten leases or ended them early. Neither its grants nor its refusals count until
+// UncountedError is what the Acquire of a quarantined node returns: one that answers, but
+// may have lost leases or ended them early. Neither its grants nor its refusals count until
 // those leases would have ended; its renewals and releases do. errors.As finds it in
 // what the quorum's Acquire returns.
+//
+// The node finds that out itself: for Redis, see backend/redis/guarded.go.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // until it counts again; zero: not known

@@ -35,7 +35,7 @@ func (b *ballot) verdict() error {
 	for _, r := range b.results {
 		err.Nodes = append(err.Nodes, r.err)
 	}
-	if refused >= need || answers >= need && !b.repeated {
+	if refused >= need || answers >= need && !b.grantedBefore {
 		err.Verdict = backend.ErrHeld
 		if b.isSplit() {
 			err.Verdict = backend.ErrSplit
@@ -57,7 +57,7 @@ func (b *ballot) stillPossible() (n int) {
 				n++
 			}
 		case r.pending:
-			if b.repeated || !b.q.nodes[i].health.isAside(now) {
+			if b.grantedBefore || !b.q.nodes[i].health.isAside(now) {
 				n++
 			}
 		}

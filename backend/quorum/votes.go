@@ -25,7 +25,7 @@ type votes struct {
 	late    atomic.Bool // the call has taken longer than hedgeDelay
 
 	closed chan struct{} // closed when nobody counts any more
-	won    atomic.Bool   // set before over is closed
+	won    atomic.Bool   // set before closed is
 }
 
 func newVotes(nodes, need int) *votes {

@@ -28,8 +28,8 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 		case p.Unguarded():
 			return s.runScript(ctx, acquireScript, keys[:3], value, args...)
 		}
-		// A quarantined server grants nothing new. Else a call that is repeated later would
-		// count, with a token from the time of the quarantine.
+		// A quarantined server grants nothing new. Otherwise a retry after the quarantine
+		// could win with a token that was issued during it.
 		checkOnly, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, any("0")
 		if checkOnly {
 			flag = "1"

@@ -75,6 +75,7 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	return r, err
 }
 
+// release wakes all waiters. One server has line.release instead: see protocol.go.
 func (s scripted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
 	if done, err := s.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
 		return reply{outcome: succeeded}, err

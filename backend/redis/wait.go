@@ -43,10 +43,10 @@ func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 }
 
 // Waiters poll besides, since no notification is sent when a term ends, or when a plain
-// client deletes the lock.
+// client deletes the lock. A pause lasts up to twice its interval.
 const (
-	pollInterval = time.Second            // while notifications arrive; up to twice that
-	fallbackPoll = 200 * time.Millisecond // while they don't; up to twice that
+	pollInterval = time.Second            // while notifications arrive; longer further back in line
+	fallbackPoll = 200 * time.Millisecond // while they don't
 	expirySpread = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
 )
 

@@ -55,7 +55,7 @@ func (b *ballot) verdict() error {
 		{tallyGo, "case agreed >= t.q.majority:", "case agreed >= 1:"},
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
-		{verdictGo, "if refused >= need || answers >= need && !b.repeated {", "if answers > 0 {"},
+		{verdictGo, "if refused >= need || answers >= need && !b.grantedBefore {", "if answers > 0 {"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
 		{tallyGo, "case lost > len(t.nodes)-t.q.majority:", "case lost > 0:"},

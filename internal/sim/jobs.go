@@ -67,7 +67,7 @@ func (w *world) tick() {
 		all.Go(func() {
 			r := rollsOf(w.plan.Seed, 15, c.id)
 			time.Sleep(r.below(w.plan.Every * 3 / 4))
-			u := &use{c: c, step: Step{Verb: Job, Patience: w.plan.TTL, Writes: 1, Work: ms}, name: [2]int{6, 0}}
+			u := &use{c: c, step: Step{Verb: Job, Timeout: w.plan.TTL, Writes: 1, Work: ms}, name: [2]int{6, 0}}
 			u.run()
 		})
 	}

@@ -25,7 +25,7 @@ func calm(nodes int, clients ...sim.ClientPlan) sim.Plan {
 // takes is a program that takes lock 0 once, after a pause, and keeps it for a
 // while in which it uses the resource n times.
 func takes(pause, work time.Duration, n int) []sim.Step {
-	return []sim.Step{{Verb: sim.Hold, Pause: pause, Patience: 500 * ms, Writes: n, Work: work / time.Duration(n)}}
+	return []sim.Step{{Verb: sim.Hold, Pause: pause, Timeout: 500 * ms, Writes: n, Work: work / time.Duration(n)}}
 }
 
 func does(programs ...[]sim.Step) sim.ClientPlan { return sim.ClientPlan{Programs: programs} }

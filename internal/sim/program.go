@@ -16,7 +16,7 @@ func (c *client) greet() {
 		return
 	}
 	c.point(int(opApp))
-	u := &use{c: c, step: Step{Verb: TryLock, Patience: c.w.plan.NodeTimeout, Writes: 1}, name: [2]int{9, 0}}
+	u := &use{c: c, step: Step{Verb: TryLock, Timeout: c.w.plan.NodeTimeout, Writes: 1}, name: [2]int{9, 0}}
 	u.run()
 }
 
@@ -41,7 +41,7 @@ type use struct {
 }
 
 func (u *use) run() {
-	ctx, cancel := context.WithTimeout(context.Background(), u.step.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), u.step.Timeout)
 	defer cancel()
 	s := u.c.now()
 	if u.step.Verb == Close {
@@ -128,13 +128,13 @@ func (u *use) close(ctx context.Context, s *mutex.Session) {
 func (u *use) failed(ctx context.Context, begun time.Duration, err error) {
 	w := u.c.w
 	ended := ctx.Err() != nil
-	late := w.now() - begun - u.step.Patience
+	late := w.now() - begun - u.step.Timeout
 	switch {
 	case errors.Is(err, mutex.ErrLost):
 		w.log.breach(Truth, "client %d: Lock says %v", u.c.id, err)
 	case !ended && errors.Is(err, context.DeadlineExceeded):
 		w.log.breach(Truth, "client %d: Lock says %v, and its context has not ended", u.c.id, err)
-	case ended && late > 5*ms && !w.wasStopped(u.c.id, begun+u.step.Patience, w.now()):
+	case ended && late > 5*ms && !w.wasStopped(u.c.id, begun+u.step.Timeout, w.now()):
 		w.log.breach(Truth, "client %d: Lock returned %v after its context ended", u.c.id, late)
 	}
 }
@@ -180,7 +180,7 @@ func (u *use) hold(h *mutex.Hold, unlock func(context.Context) error) {
 // givesUp cancels a Lock somewhere on the way. It leaves nothing behind.
 func (c *client) givesUp(key int) {
 	r := rollsOf(c.w.plan.Seed, 8, c.id, key)
-	u := &use{c: c, step: Step{Verb: Hold, Key: key, Patience: 1 + r.below(5*c.w.plan.Latency), Writes: 1}, name: [2]int{8, key}}
+	u := &use{c: c, step: Step{Verb: Hold, Key: key, Timeout: 1 + r.below(5*c.w.plan.Latency), Writes: 1}, name: [2]int{8, key}}
 	u.run()
 }
 

@@ -96,7 +96,7 @@ func (w *world) revoke() {
 	}
 	var all sync.WaitGroup
 	takes := func(c *client, after time.Duration, keep bool) {
-		u := &use{c: c, step: Step{Verb: Hold, Key: stuck, Patience: 10 * w.plan.TTL, Writes: 1, Work: ms, Keep: keep}, name: [2]int{4, c.id}}
+		u := &use{c: c, step: Step{Verb: Hold, Key: stuck, Timeout: 10 * w.plan.TTL, Writes: 1, Work: ms, Keep: keep}, name: [2]int{4, c.id}}
 		all.Go(func() {
 			time.Sleep(after)
 			u.run()

@@ -106,7 +106,7 @@ var verbNames = [verbs]string{"hold", "lock", "try", "do", "close", "slots", "gr
 
 func (s Step) String() string {
 	return fmt.Sprintf("%s %d (after %v, within %v, %d writes after %v, stop %v)",
-		verbNames[s.Verb], s.Key, short(s.Pause), short(s.Patience), s.Writes, short(s.Work), short(s.Stop))
+		verbNames[s.Verb], s.Key, short(s.Pause), short(s.Timeout), s.Writes, short(s.Work), short(s.Stop))
 }
 
 func (f *Fault) String() string {

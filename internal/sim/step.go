@@ -22,15 +22,15 @@ const (
 
 // Step is one thing that a client does.
 type Step struct {
-	Verb     Verb
-	Key      int           // of Slots: how many; of Group: with which key it begins; of a Job or Lead: none
-	Pause    time.Duration // before
-	Patience time.Duration // after which it gives up; so it also cancels at any moment
-	Writes   int           // how often it uses the resource
-	Work     time.Duration // before each write
-	Stop     time.Duration // between the check and the use of the last write
-	Keep     bool          // it does not unlock: the hold ends as it may
-	Hasty    bool          // it unlocks with a context that has ended
+	Verb    Verb
+	Key     int           // of Slots: how many; of Group: with which key it begins; of a Job or Lead: none
+	Pause   time.Duration // before
+	Timeout time.Duration // after which it gives up; so it also cancels at any moment
+	Writes  int           // how often it uses the resource
+	Work    time.Duration // before each write
+	Stop    time.Duration // between the check and the use of the last write
+	Keep    bool          // it does not unlock: the hold ends as it may
+	Hasty   bool          // it unlocks with a context that has ended
 }
 
 func (p *Plan) program(r *rolls) []Step {
@@ -43,13 +43,13 @@ func (p *Plan) program(r *rolls) []Step {
 
 func (p *Plan) step(r *rolls) Step {
 	s := Step{
-		Verb:     []Verb{Hold, Hold, Lock, Lock, TryLock, Do}[r.n(6)],
-		Pause:    r.below(60 * ms),
-		Patience: r.between(20*ms, 500*ms),
-		Writes:   1 + r.n(3),
-		Work:     r.below(30 * ms),
-		Keep:     r.percent(8),
-		Hasty:    r.percent(10),
+		Verb:    []Verb{Hold, Hold, Lock, Lock, TryLock, Do}[r.n(6)],
+		Pause:   r.below(60 * ms),
+		Timeout: r.between(20*ms, 500*ms),
+		Writes:  1 + r.n(3),
+		Work:    r.below(30 * ms),
+		Keep:    r.percent(8),
+		Hasty:   r.percent(10),
 	}
 	switch {
 	case r.percent(25):
@@ -64,7 +64,7 @@ func (p *Plan) step(r *rolls) Step {
 		s.Stop = r.below(3 * p.TTL)
 	}
 	if r.percent(20) {
-		s.Patience = r.below(30 * ms)
+		s.Timeout = r.below(30 * ms)
 	}
 	return s
 }

@@ -67,7 +67,7 @@ func deleteOwned(ctx context.Context, c *goredis.Client, key, owner string) erro
 // own release.
 type bareNodes struct {
 	all   []*goredis.Client
-	lanes []chan func()
+	queues []chan func()
 	ttl   time.Duration
 }
 
@@ -79,10 +79,10 @@ const behind = 1 << 12
 func newBareNodes(s *spec) *bareNodes {
 	b := &bareNodes{all: dialAll(s.Addrs), ttl: s.ttl()}
 	for range b.all {
-		lane := make(chan func(), behind)
-		b.lanes = append(b.lanes, lane)
+		queue := make(chan func(), behind)
+		b.queues = append(b.queues, queue)
 		go func() {
-			for f := range lane {
+			for f := range queue {
 				f()
 			}
 		}()
@@ -93,8 +93,8 @@ func newBareNodes(s *spec) *bareNodes {
 func (b *bareNodes) Mutex(key string) Lock { return &bareNodesLock{b: b, key: key} }
 
 func (b *bareNodes) Close() {
-	for _, lane := range b.lanes {
-		close(lane)
+	for _, queue := range b.queues {
+		close(queue)
 	}
 	closeAll(b.all)
 }
@@ -138,7 +138,7 @@ func (b *bareNodes) most(f func(*goredis.Client) error) error {
 	answers := make(chan error, n)
 	for i, c := range b.all {
 		select {
-		case b.lanes[i] <- func() { answers <- f(c) }:
+		case b.queues[i] <- func() { answers <- f(c) }:
 		default:
 			answers <- errBehind
 		}

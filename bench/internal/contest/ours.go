@@ -60,11 +60,11 @@ func newOurs(s *spec) (*session, error) {
 			return nil, err
 		}
 	}
-	return newSession(s, b, func() { b.Close(brief()) })
+	return newSession(s, b, func() { b.Close(cancelled()) })
 }
 
-// brief is a context that has ended: servers may be frozen, and nobody waits.
-func brief() context.Context {
+// cancelled is a context that has ended: servers may be frozen, and nobody waits.
+func cancelled() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
@@ -73,7 +73,7 @@ func brief() context.Context {
 func (s *session) Mutex(key string) Lock { return &leased{m: s.s.Mutex(key)} }
 
 func (s *session) Close() {
-	s.s.Close(brief())
+	s.s.Close(cancelled())
 	s.clean()
 }
 

@@ -141,15 +141,15 @@ func (h *host) enlist(ctx context.Context, s settings, sc scenario) (fleets []*f
 	return fleets, nil
 }
 
-// patience is how many rounds a peer takes part in that needs far longer for
+// slowRounds is how many rounds a peer takes part in that needs far longer for
 // them than it should: a few tell enough about it.
-const patience = 2
+const slowRounds = 2
 
 // turn is one round of each peer.
 func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw *os.File) error {
 	for i := range fleets {
 		f := fleets[(i+n)%len(fleets)] // nobody is always the first
-		if f.gone || f.slow && n > patience {
+		if f.gone || f.slow && n > slowRounds {
 			continue
 		}
 		began := time.Now()

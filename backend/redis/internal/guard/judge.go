@@ -60,22 +60,22 @@ type lastSeen struct {
 
 // judge returns the marker that the server should have, and for how long it has kept all
 // locks.
-//
-// What this process remembers overrides the server's clock. The uptime is not trusted then:
-// a step of the clock changes it, and a server that is emptied or promoted keeps it. Nor is
-// a marker that claims to be older than the one seen before. But a marker that only seems
-// older, since the server's clock was set back, is kept: if each client that returns
-// replaced it, the server would be quarantined again each time.
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)
 	older := m.generation != known.generation && known.generation != "" && m.server.Add(markerDelay).Before(known.seen)
 	switch {
 	case s.text == "" && known.generation == "" && s.isOld(maxTTL):
-		m = s.newGeneration(time.Time{}, time.Time{}) // never used, and up for long: no quarantine
-	case !s.hasSameData(), // restarted, emptied or promoted
-		older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
-		m = s.newGeneration(s.server, s.local) // the quarantine begins now
+		// Never used, and up for long: no quarantine. If this process has seen a marker, the uptime
+		// is not trusted: a step of the clock changes it, and a server that is emptied keeps it.
+		m = s.newGeneration(time.Time{}, time.Time{})
+	case !s.hasSameData():
+		// Restarted, emptied or promoted: the quarantine begins now.
+		m = s.newGeneration(s.server, s.local)
+	case older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
+		// An older copy of the data is back. A marker that only seems older, since the server's
+		// clock was set back, is kept: or each client that returns would begin a new quarantine.
+		m = s.newGeneration(s.server, s.local)
 	}
 	m.runID, m.replID, m.maxTTL = s.runID, s.replID, maxTTL
 	if older {
