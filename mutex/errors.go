@@ -44,10 +44,10 @@ type LostError struct {
 
 func (e *LostError) Error() string {
 	why := string(e.Reason)
-	switch e.Reason {
-	case Taken:
-		why = "the key is gone or taken over"
-	case Together:
+	switch {
+	case e.Reason == Taken && e.Err != nil: // the backend knows whether the key is gone or taken over
+		return fmt.Sprintf("lost %q: %v", e.Key, e.Err)
+	case e.Reason == Together:
 		why = "together with another"
 	}
 	if e.Err == nil {

@@ -45,5 +45,5 @@ func ExampleSession_Revoke() {
 	// Output:
 	// revoked: <nil>
 	// <nil>
-	// lost "report": the key is gone or taken over: renew "report": lease lost
+	// lost "report": renew "report": lease lost
 }

@@ -88,7 +88,7 @@ func TestLogOfLosses(t *testing.T) {
 				r.server.steal(t)
 				r.m.Unlock(t.Context())
 			},
-			want: []string{`level=ERROR msg="lock lost" key=k duration=0s token=1 reason=taken error="lost \"k\": the key is gone or taken over: release \"k\": lease lost"`}},
+			want: []string{`level=ERROR msg="lock lost" key=k duration=0s token=1 reason=taken error="lost \"k\": release \"k\": lease lost"`}},
 		"not renewed": {
 			options: &mutex.Options{TTL: ttl, MaxHold: time.Minute},
 			run: func(t *testing.T, r *rig) {

@@ -41,6 +41,17 @@ func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.
 	return failed
 }
 
+// lostError is the error of a renewal or release that did not find the lock to be its owner's.
+func lostError(found outcome) error {
+	switch found {
+	case lockFree:
+		return fmt.Errorf("%w: the key is gone", backend.ErrLost)
+	case lockTaken:
+		return fmt.Errorf("%w: taken over or revoked", backend.ErrLost)
+	}
+	return backend.ErrLost
+}
+
 // markTemporary adds backend.ErrUnavailable to an error that is likely to pass.
 func markTemporary(err error) error {
 	_, quarantined := errors.AsType[*quorum.UncountedError](err)

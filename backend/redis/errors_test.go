@@ -240,3 +240,23 @@ func TestServerThatIsLoadingItsData(t *testing.T) {
 		<-reloaded
 	})
 }
+
+// An operator looks for a restart in one case, and for a second holder in the other.
+func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		c, ctx := s.Client(), t.Context()
+		b := newBackend(t, c)
+		wantLost := func(err error, why string) {
+			t.Helper()
+			if !errors.Is(err, backend.ErrLost) || !strings.HasSuffix(err.Error(), "lease lost: "+why) {
+				t.Errorf("got %v, want ErrLost: %s", err, why)
+			}
+		}
+		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		c.Del(ctx, "k")
+		wantLost(b.Renew(ctx, held), "the key is gone")
+		mustAcquire(t, b, lease("k", 20*time.Second))
+		wantLost(b.Renew(ctx, held), "taken over or revoked")
+		wantLost(b.Release(ctx, held), "taken over or revoked")
+	})
+}

@@ -23,7 +23,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
 	}
-	return b.wrap(ctx, "release", held.Key, backend.ErrLost)
+	return b.wrap(ctx, "release", held.Key, lostError(r.outcome))
 }
 
 // release gives a lease up. If ctx ends, it repeats that in the background, which

@@ -21,7 +21,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	case err != nil:
 		return b.wrap(ctx, "renew", held.Key, err)
 	case r.outcome != succeeded:
-		return b.wrap(ctx, "renew", held.Key, backend.ErrLost)
+		return b.wrap(ctx, "renew", held.Key, lostError(r.outcome))
 	}
 	return nil
 }

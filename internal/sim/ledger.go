@@ -140,7 +140,7 @@ func (l *ledger) standing(o owner, until time.Duration) {
 	}
 }
 
-// acquired and lostOn note what a node answered.
+// acquired notes what a node answered.
 func (l *ledger) acquired(node int, o owner, r reply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
