@@ -124,8 +124,7 @@ func (p *prefixed) rename(key string, call func(full string) error) error {
 	if len(full) > MaxKey {
 		full = fmt.Sprintf("%s%x", p.prefix, sha256.Sum256([]byte(key)))
 	}
-	var invalid *InvalidError
-	if errors.As(ValidateKey(full), &invalid) {
+	if invalid, ok := errors.AsType[*InvalidError](ValidateKey(full)); ok {
 		return &InvalidError{Field: "Prefix", Reason: "leads to a key that " + invalid.Reason}
 	}
 	if err := call(full); err != nil {

@@ -29,8 +29,7 @@ func Unsent(err error) bool {
 	if errors.As(err, &repeated) && repeated.SentAgain() {
 		return false
 	}
-	var q *QuorumError
-	if errors.As(err, &q) {
+	if q, ok := errors.AsType[*QuorumError](err); ok {
 		return !slices.ContainsFunc(q.Nodes, func(err error) bool { return !errors.Is(err, ErrHeld) && !Unsent(err) })
 	}
 	var e *Error
@@ -41,12 +40,10 @@ func Unsent(err error) bool {
 // Error.For, or on a quorum the time after which a majority can. Zero: nobody knows. It is
 // for an err that is ErrUnavailable.
 func UnavailableFor(err error) time.Duration {
-	var q *QuorumError
-	if errors.As(err, &q) {
+	if q, ok := errors.AsType[*QuorumError](err); ok {
 		return q.unavailableFor()
 	}
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.For
 	}
 	return 0

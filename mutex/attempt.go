@@ -31,8 +31,7 @@ func (c *lockCall) needsRelease() bool { return c.state != fresh || c.inLine }
 func (c *lockCall) prepare(ctx context.Context) error {
 	switch c.state {
 	case noAnswer, resent:
-		t, now := term{c.want, c.start}, c.s.clock.now()
-		if c.s.worthHolding(t, t.validUntil(now)-now.at) {
+		if c.worthResending() {
 			c.state = resent
 			return nil
 		}
@@ -47,6 +46,11 @@ func (c *lockCall) prepare(ctx context.Context) error {
 	}
 	c.startTerm()
 	return nil
+}
+
+// worthResending says whether a grant of want would still be valid for long enough.
+func (c *lockCall) worthResending() bool {
+	return c.s.worthHolding(term{c.want, c.start}, c.s.clock.now())
 }
 
 // releaseAttempt releases want, unless its term is over, so that the next attempt has a new owner.

@@ -112,7 +112,7 @@ func (h *Hold) giveBack(ctx context.Context) {
 	valid := h.checkExpiry(now)
 	if h.state == held {
 		h.end(unlocked, now.at)
-		h.handOff(now.at, valid, 0)
+		h.handOff(now, 0)
 	}
 	if h.state == unlocked && h.settled() {
 		return

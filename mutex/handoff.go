@@ -44,7 +44,7 @@ func (c *cohort) nextToken() backend.Token {
 // handOff passes the lease, whose hold has just ended, to another goroutine of the session: to
 // the first that waits or, if none does and linger is not zero, to one that comes within that
 // time. If it does neither, h.leaseState stays owed, and Unlock releases it. h.mu is held.
-func (h *Hold) handOff(now, valid, linger time.Duration) {
+func (h *Hold) handOff(now moment, linger time.Duration) {
 	s := h.s
 	switch {
 	case s.opts.HandOver < 0, s.opts.MinHold > 0: // the options rule it out
@@ -57,16 +57,16 @@ func (h *Hold) handOff(now, valid, linger time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := h.gate
-	first, left, handOverLeft := g.first(), valid-now, s.opts.HandOver-(now-h.cohort.since)
+	first, handOverLeft := g.first(), s.opts.HandOver-(now.at-h.cohort.since)
 	switch {
-	case s.closed.Load() || first == nil && linger == 0 || !s.worthHolding(h.term, left):
+	case s.closed.Load() || first == nil && linger == 0 || !s.worthHolding(h.term, now):
 	case handOverLeft <= 0:
 		g.yield = true
 	case first == nil:
 		h.leaseState = kept
 		g.keep(h)
-		h.schedule(min(linger, handOverLeft, left-s.minValidity(h.term)))
-	case now-first.since < bargingWindow:
+		h.schedule(min(linger, handOverLeft, h.term.validUntil(now)-now.at-s.minValidity(h.term)))
+	case now.at-first.since < bargingWindow:
 		h.leaseState = kept
 		g.keep(h)
 		first.wake()

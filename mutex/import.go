@@ -76,8 +76,7 @@ func (c *lockCall) takeFrom(from backend.Lease) (*Hold, error) {
 		if !backend.Unsent(err) {
 			c.state = noAnswer
 		}
-		t, now := term{c.want, c.start}, c.s.clock.now()
-		if !errors.Is(err, backend.ErrUnavailable) || !c.s.worthHolding(t, t.validUntil(now)-now.at) || !sleep.For(ctx, pause) {
+		if !errors.Is(err, backend.ErrUnavailable) || !c.worthResending() || !sleep.For(ctx, pause) {
 			return nil, err
 		}
 	}

@@ -56,11 +56,12 @@ func (t *term) lessSuspension(end time.Duration, now moment) time.Duration {
 // Acquire confirms it, which starts the term anew.
 func (s *Session) canHoldAtOnce(t term) bool {
 	now := s.clock.now()
-	return s.worthHolding(t, t.validUntil(now)-now.at) && t.ends(now)-now.at >= s.leastForMinHold()
+	return s.worthHolding(t, now) && t.ends(now)-now.at >= s.leastForMinHold()
 }
 
 // worthHolding reports whether enough validity is left to begin a hold.
-func (s *Session) worthHolding(t term, left time.Duration) bool {
+func (s *Session) worthHolding(t term, now moment) bool {
+	left := t.validUntil(now) - now.at
 	return left > lossMargin && left >= s.minValidity(t)
 }
 

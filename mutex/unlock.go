@@ -31,7 +31,7 @@ func (h *Hold) Unlock(ctx context.Context) error {
 	valid := h.checkExpiry(now)
 	if h.state == held {
 		h.end(unlocked, now.at)
-		h.handOff(now.at, valid, h.s.opts.Linger)
+		h.handOff(now, h.s.opts.Linger)
 	}
 	if h.state == unlocked && h.settled() {
 		return nil

@@ -171,11 +171,4 @@ func (e *timeoutError) Timeout() bool { return true }
 func (e *timeoutError) Is(target error) bool { return target == backend.ErrUnavailable }
 
 // isAnswer says whether the outcome is known.
-func isAnswer(err error) bool {
-	return err == nil || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) || isInvalid(err) || isUncounted(err)
-}
-
-func isInvalid(err error) bool {
-	_, ok := errors.AsType[*backend.InvalidError](err)
-	return ok
-}
+func isAnswer(err error) bool { return err == nil || backend.IsDefinite(err) || isUncounted(err) }

@@ -17,6 +17,7 @@ package quorum
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"sync"
@@ -156,7 +157,7 @@ func (q *Backend) allNodes() []int {
 
 // wrap names the key in an error that is not a node's.
 func (q *Backend) wrap(op, key string, err error) error {
-	if isInvalid(err) {
+	if _, invalid := errors.AsType[*backend.InvalidError](err); invalid {
 		return err
 	}
 	return &backend.Error{Op: op, Key: key, Err: err}

@@ -59,12 +59,12 @@ func (p permit) renew(ctx context.Context, held backend.Lease, c *call, votes *v
 }
 
 // refill gives the key to a node that does not have it, once a majority has
-// renewed and while the hold is valid and not released. It keeps the node's
-// turn, so that a release comes behind it.
+// renewed and while the hold is valid and not released. It runs as a part of the
+// renewal's request, so that a release comes behind it.
 func (n *node) refill(ctx context.Context, held backend.Lease, c *call, votes *votes) {
 	select {
 	case <-votes.closed:
-	case <-time.After(n.q.opts.NodeTimeout): // the majority may wait for a call that waits for this turn
+	case <-time.After(n.q.opts.NodeTimeout): // the majority may wait for a call that is queued behind this one
 		return
 	}
 	p, err := n.admit("acquire", held.Key)

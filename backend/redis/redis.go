@@ -134,8 +134,8 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 		opts = *o
 	}
 	opts.MaxTTL = cmp.Or(opts.MaxTTL, defaultMaxTTL)
-	if err := backend.ValidateTTL(opts.MaxTTL); err != nil {
-		return nil, &backend.InvalidError{Field: "MaxTTL", Reason: reason(err)}
+	if bad, ok := errors.AsType[*backend.InvalidError](backend.ValidateTTL(opts.MaxTTL)); ok {
+		return nil, &backend.InvalidError{Field: "MaxTTL", Reason: bad.Reason}
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	b := &Backend{server: newServer(client.New(c), opts), log: opts.Logger}
@@ -172,14 +172,5 @@ func (b *Backend) Close(ctx context.Context) (err error) {
 	if err == nil {
 		b.server.owners.dropAll() // not before: releases in progress need them
 	}
-	err = errors.Join(err, b.server.Close())
-	return err
-}
-
-func reason(err error) string {
-	var e *backend.InvalidError
-	if errors.As(err, &e) {
-		return e.Reason
-	}
-	return err.Error()
+	return errors.Join(err, b.server.Close())
 }

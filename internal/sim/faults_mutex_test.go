@@ -55,7 +55,7 @@ var turns = []fault{
 		{handoffGo, "		c.next++\n", ""},
 	}},
 	{"a lease is handed on past its validity", sim.Truth, 3000, []edit{
-		{handoffGo, "|| !s.worthHolding(h.term, left):", ":"},
+		{handoffGo, "|| !s.worthHolding(h.term, now):", ":"},
 		{handoffGo, "	if !good || t.validUntil(now)-now.at <= lossMargin {\n", "	if !good {\n"},
 		{lockGo, "	if min(valid, limit)-now.at <= lossMargin {\n", "	if false {\n"},
 	}},
