@@ -16,10 +16,10 @@ import (
 type attemptState uint8
 
 const (
-	fresh    attemptState = iota // no lease; perhaps a place in line
+	fresh    attemptState = iota // nothing that an Acquire left; see inLine for Wait
 	noAnswer                     // perhaps the lease: an Acquire got no answer, and can be repeated
 	resent                       // the same, after the Acquire was repeated
-	unusable                     // a lease that can't be used, and has to be released before the next attempt
+	granted                      // the lease; if no hold comes of it, it is released before the next attempt
 )
 
 // needsRelease says whether want has to be released if no hold comes of it.
@@ -36,7 +36,7 @@ func (c *lockCall) prepare(ctx context.Context) error {
 			return nil
 		}
 		fallthrough
-	case unusable:
+	case granted:
 		if err := c.releaseAttempt(ctx); err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func (c *lockCall) noteFailure(err error) {
 
 // noteGrant notes that want is granted, and has to be given back if no hold comes of it.
 func (c *lockCall) noteGrant(t term) {
-	c.want, c.start, c.state = t.lease, t.start, unusable
+	c.want, c.start, c.state = t.lease, t.start, granted
 	c.expires = c.s.clock.now().at + t.lease.TTL
 }
 

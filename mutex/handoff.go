@@ -24,8 +24,8 @@ const (
 // other, each with a token of its own, and only the last one releases it (Dice, Marathe,
 // Shavit, "Lock Cohorting", PPoPP 2012).
 //
-// One Acquire reserves a range of unused tokens, and holds take theirs from it without a request.
-// Later grants are above the range.
+// The grant has one token. At the first hand-over, reserveTokens gets a range of unused ones, and
+// holds take theirs from it without a request. Later grants are above the range.
 type cohort struct {
 	since  time.Duration // when the backend granted the lease
 	next   backend.Token // the first token that no hold has had; zero: the backend has no tokens

@@ -63,12 +63,12 @@ type lockCall struct {
 	ctx context.Context // the caller's
 
 	gate    *gate
-	passage // what the last holder left there
+	passage // what the last holder left there: previous, yield
 
 	want     backend.Lease // what this attempt asks for
 	start    moment        // want.Start by the session's clock
 	state    attemptState  // what the backend may have of it
-	inLine   bool          // the backend may have put this caller in a line, and Release removes it
+	inLine   bool          // Wait may have left a place in line, or a grant; Release undoes both
 	calledAt time.Duration // when the last call of the backend began, by the session's clock
 	expires  time.Duration // when the term of want has ended on the server, released or not
 
@@ -160,14 +160,14 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	}
 	wasResent := c.state == resent // with its old Start, so if it is late, the TTL is not to blame
 	h, err := c.acceptGrant(ctx, c.termOf(got))
-	if errors.Is(err, errLate) && (wasResent || c.retryLateGrant()) {
+	if errors.Is(err, errLate) && (wasResent || c.retryLateGrant()) { // waitOutOutage retries ErrUnavailable
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}
 	}
 	return h, err
 }
 
-// wait returns when the next attempt has a chance, for which it sets a new owner. If the
-// backend granted the lock meanwhile, and enough of the term is left, it begins the hold.
+// wait takes a new owner and waits. It returns a hold if the lock was passed to it with enough of
+// the term left, or nil and nil when it is time for the next attempt.
 func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 	if c.shortWaits > 2 { // a Waiter that never waits must not cause a busy loop
 		if err := c.pause(ctx); err != nil {

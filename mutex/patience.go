@@ -96,8 +96,8 @@ func (c *lockCall) startPatienceTimer(ctx *lazy.Context) *time.Timer {
 }
 
 // waitOutOutage pauses and returns nil if err says that the backend is unavailable, so that
-// another attempt follows. Otherwise, and when patience is over, it returns an error. By gaveUp
-// the goroutines at the gate get that error too, so that they don't each wait as long again.
+// another attempt follows. Otherwise, and when patience is over, it returns an error. It stores that
+// in gaveUp, so that the goroutines at the gate fail too, and don't each wait as long again.
 func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 	if c.cancelled() != nil || c.s.opts.Patience < 0 || isInvalid(err) {
 		return err

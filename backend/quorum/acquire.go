@@ -11,6 +11,19 @@ import (
 	"github.com/distmutex/distmutex/internal/stack"
 )
 
+// The steps of an Acquire, in the order in which they run:
+//
+//	attempt
+//	  chooseFirst      picks a majority of prompt nodes, beginning at a hash of the key
+//	  ask              asks those at once, and the others after hedgeDelay (hedge.go)
+//	    askNode        skips a node that is set aside (health.go), and keeps requests in order (order.go)
+//	  run              counts votes until a majority has the same token (ballot.go), or can't (verdict.go)
+//	    chooseToken    takes the largest token that a majority granted
+//	      raise        asks the nodes that granted a smaller one again, with that token as the floor
+//
+// A node that may have lost data answers with an UncountedError, which is neither a grant nor a
+// refusal (uncounted.go). A Redis node finds that out in backend/redis/guarded.go.
+
 // Acquire asks the nodes for the lease. When a majority answered and too few of them
 // granted it, it gives those grants back and returns ErrHeld. When too few answered, it
 // returns a *backend.QuorumError that is not ErrHeld.

@@ -13,13 +13,7 @@ import (
 // ballot counts the votes on one attempt. One goroutine owns it.
 //
 // The attempt succeeds when a majority of all nodes stands at the same token, which means that
-// this token is the last one that each of them granted or confirmed to this owner. Its steps:
-//
-//	ask            asks a majority, and the others after hedgeDelay (acquire.go)
-//	run            repeats until hasWon, or there is a verdict (verdict.go):
-//	  count        notes a node's vote
-//	  chooseToken  takes the largest token that a majority granted
-//	    raise      asks the nodes that granted a smaller one again, with it as the floor
+// this token is the last one that each of them granted or confirmed to this owner.
 type ballot struct {
 	q     *Backend
 	ctx   context.Context
@@ -37,13 +31,13 @@ type ballot struct {
 
 // result is what has come of this attempt on one node.
 type result struct {
-	pending  bool          // its answer has not come yet
-	askLater bool          // it is one of those that are asked later, and may not have been asked yet
-	granted  bool          // it holds the key for this owner
-	token    backend.Token // the last token that it granted or confirmed; if it refused, the last one of the key
-	first    backend.Token // nobody had the tokens from this one to token before, on this node
-	until    time.Time     // the end of the term it granted
-	err      error         // why it does not count
+	pending    bool          // its answer has not come yet
+	askLater   bool          // it is one of those that are asked later, and may not have been asked yet
+	granted    bool          // it holds the key for this owner
+	token      backend.Token // the last token that it granted or confirmed; if it refused, the last one of the key
+	firstToken backend.Token // nobody had the tokens from this one to token before, on this node
+	until      time.Time     // the end of the term it granted
+	err        error         // why it does not count
 }
 
 func newBallot(ctx context.Context, q *Backend, c *call, want backend.Lease) *ballot {
@@ -95,7 +89,7 @@ func (b *ballot) count(v vote) {
 		start = v.lease.Start
 	}
 	r.until = start.Add(v.lease.TTL)
-	r.first = cmp.Or(v.lease.First, v.lease.Token)
+	r.firstToken = cmp.Or(v.lease.First, v.lease.Token)
 }
 
 // askOthersIfNeeded has the others asked at once, if the nodes that were asked first can't decide
@@ -122,8 +116,8 @@ func (b *ballot) askOthersIfNeeded() {
 // chooseToken chooses one as soon as a majority has granted, and again, larger, if the last
 // choice can't be reached any more; nodes below it are raised.
 //
-// A node above the token never counts as standing at it: under a clock jump its
-// grant can be younger than another holder's of the same token.
+// A node above the token never counts. It may have granted this very token to another holder,
+// and ended that lease early by a jump of its clock: two holds would share a token.
 func (b *ballot) chooseToken() {
 	b.dropSkewed()
 	granted, mayAgree := 0, 0
@@ -179,7 +173,7 @@ func (b *ballot) lease() backend.Lease {
 	for _, r := range b.results {
 		if r.granted && r.token == b.token {
 			ends = append(ends, r.until)
-			got.First = max(got.First, r.first)
+			got.First = max(got.First, r.firstToken)
 		}
 	}
 	slices.SortFunc(ends, func(x, y time.Time) int { return y.Compare(x) })

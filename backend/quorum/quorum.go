@@ -9,10 +9,7 @@
 // the background, in order, node by node.
 package quorum
 
-// To read the code, follow an Acquire: acquire.go asks the nodes, ballot.go counts their votes, and
-// verdict.go says why an attempt failed. Renew and Release count with tally.go. Each request waits
-// for those before it (order.go), and is sent if its node is in use (node.go, health.go).
-// A node that may have lost its data is quarantined, and its vote does not count (uncounted.go).
+// To read the code, begin with the outline in acquire.go. Renew and Release count with tally.go.
 
 import (
 	"cmp"

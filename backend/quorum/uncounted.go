@@ -20,8 +20,6 @@ const (
 // may have lost leases or ended them early. Neither its grants nor its refusals count until
 // those leases would have ended; its renewals and releases do. errors.As finds it in
 // what the quorum's Acquire returns.
-//
-// The node finds that out itself: for Redis, see backend/redis/guarded.go.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // until it counts again; zero: not known

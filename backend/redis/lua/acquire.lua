@@ -1,20 +1,20 @@
--- One attempt to hold a key. With a queue it is appended to lib/turn.lua.
+-- One attempt to hold a key. On a guarded node it is appended to lib/turn.lua, for before.
 --
 -- KEYS[1]  the lock: a string with ARGV[1]; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
 -- KEYS[3]  the tombstones: a sorted set of owners that were released already
--- KEYS[4]  the marker of a guarded node, which is gone or another if it has lost data
--- KEYS[5]  the queue, with a marker
--- KEYS[6]  the turn: the ticket for which the lock is reserved, with a marker
--- ARGV[1]  the owner, after the prefix '\0unawaited\0' (see lib/holder.lua)
+-- KEYS[4]  guarded: the marker, which is gone or another if the node has lost data
+-- KEYS[5]  guarded: the queue
+-- KEYS[6]  guarded: the turn, which is the ticket for which the lock is reserved
+-- ARGV[1]  the owner, after the mark '\0unawaited\0' (see lib/holder.lua)
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the client's clock at the start of the attempt, in microseconds
 -- ARGV[4]  the floor that the caller insists on: a token, 0 for none
 -- ARGV[5]  how far from this server's clock ARGV[3] may lie, in microseconds
 -- ARGV[6]  how long the counter outlives this call, in milliseconds
--- ARGV[7]  with a marker: what it was when the client last looked
--- ARGV[8]  with a marker: 1 to compare it only and grant nothing
--- ARGV[9]  with a marker: the caller's ticket in the queue; empty: it has none
+-- ARGV[7]  guarded: what the marker was when the client last looked
+-- ARGV[8]  guarded: 1 to compare it only and grant nothing
+-- ARGV[9]  guarded: the caller's ticket in the queue; empty: it has none
 --
 -- Returns  {2, time}                      granted, with ARGV[3] for the token, as it is
 --                                         most of the time
@@ -68,7 +68,7 @@ if ARGV[4] == '0' and now - reach <= clock and clock <= now + reach
 end
 
 local holder = redis.call('GET', KEYS[1])
-if holder and '\0unawaited\0' .. holder == ARGV[1] then -- a waiter took the prefix off
+if holder and '\0unawaited\0' .. holder == ARGV[1] then -- a waiter took the mark off
   holder = ARGV[1]
 end
 local text = redis.call('GET', KEYS[2]) or '0'
