@@ -18,7 +18,7 @@ import (
 //	  ask              asks those at once, and the others after hedgeDelay (hedge.go)
 //	    askNode        skips a node that is set aside (health.go), and keeps requests in order (order.go)
 //	  run              counts votes until a majority has the same token (ballot.go), or can't (verdict.go)
-//	    chooseToken    takes the largest token that a majority granted
+//	    chooseToken    once a majority has granted, takes the largest of their tokens
 //	      raise        asks the nodes that granted a smaller one again, with that token as the floor
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
