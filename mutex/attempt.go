@@ -96,7 +96,7 @@ func (c *lockCall) noteFailure(err error) {
 // noteGrant notes that want is granted, and has to be given back if no hold comes of it.
 func (c *lockCall) noteGrant(t term) {
 	c.want, c.start, c.state = t.lease, t.start, granted
-	c.expires = c.s.clock.now().at + t.lease.TTL
+	c.expires = time.Since(c.s.clock.base) + t.lease.TTL
 }
 
 // retryLateGrant says whether a grant that came after its term is worth another attempt. The first

@@ -110,6 +110,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, 
 	}
 	h.leaseState = exported
 	h.end(unlocked, h.s.clock.now().at)
+	h.cohort.timer.stop()
 	return newCredential(t.lease), t.lease.Until(), nil
 }
 

@@ -225,7 +225,6 @@ func (s *Session) takeKept(g *gate) *Hold {
 	h := g.reusable
 	if h != nil {
 		g.reusable = nil
-		h.timer.Stop()
 		s.forgetLocked(h)
 	}
 	return h

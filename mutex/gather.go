@@ -111,8 +111,7 @@ func (h *Hold) giveBack(ctx context.Context) {
 	now := h.s.clock.now()
 	valid := h.checkExpiry(now)
 	if h.state == held {
-		h.end(unlocked, now.at)
-		h.handOff(now, 0)
+		h.endByUnlock(now, 0)
 	}
 	if h.state == unlocked && h.settled() {
 		return

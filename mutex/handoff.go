@@ -29,7 +29,8 @@ const (
 type cohort struct {
 	since  time.Duration // when the backend granted the lease
 	next   backend.Token // the first token that no hold has had; zero: the backend has no tokens
-	raises int           // how often more tokens were asked for
+	timer  *leaseTimer
+	raises int // how often more tokens were asked for
 }
 
 // nextToken takes the next token.
@@ -77,12 +78,12 @@ func (h *Hold) handOff(now moment, linger time.Duration) {
 	}
 }
 
-// endLinger releases the lease that nobody came for. If somebody did, or Close, it does
-// nothing. h.mu is held.
+// endLinger releases the lease that nobody came for. If somebody did or is about to, or Close,
+// it does nothing. h.mu is held.
 func (h *Hold) endLinger() {
 	s := h.s
 	s.mu.Lock()
-	mine := h.gate != nil && h.gate.reusable == h
+	mine := h.gate != nil && h.gate.reusable == h && h.gate.first() == nil
 	if mine {
 		s.takeKept(h.gate)
 		s.work++ // before Close looks

@@ -24,7 +24,6 @@ type Hold struct {
 	leaseState leaseState
 	term       term // its key and owner never change
 	cohort     cohort
-	timer      *time.Timer // calls tick
 
 	ended    time.Duration                               // when the hold ended
 	err      *LostError                                  // why it was lost
@@ -192,6 +191,7 @@ func (h *Hold) lose(now time.Duration, why Reason, cause error) {
 	}
 	h.setLost(why, cause)
 	h.end(lost, now)
+	h.cohort.timer.stop()
 }
 
 // setLost notes a loss, and tells those who listen to Lost.
@@ -205,7 +205,6 @@ func (h *Hold) setLost(why Reason, cause error) {
 // end ends the hold and its contexts. Nothing new is sent for it but its release.
 func (h *Hold) end(as state, now time.Duration) {
 	h.state, h.ended, h.renewAt = as, now, 0
-	h.timer.Stop()
 	h.s.leaps.holds.Add(-1)
 	if h.cancelRenewal != nil {
 		h.cancelRenewal()

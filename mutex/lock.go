@@ -216,7 +216,7 @@ func (c *lockCall) acceptGrant(ctx context.Context, t term) (*Hold, error) {
 		}
 	}
 	now := c.s.clock.now()
-	return c.newHold(now, limit, t, cohort{since: now.at, next: t.lease.Token})
+	return c.newHold(now, limit, t, cohort{since: now.at, next: t.lease.Token, timer: new(leaseTimer)})
 }
 
 // newHold makes a hold with the next token of its lease, unless the lease is not valid any more.
@@ -238,7 +238,7 @@ func (c *lockCall) newHold(now moment, limit time.Duration, t term, shared cohor
 	if !c.s.anonymous.Load() {
 		h.describeAt = now.at + describeAfter
 	}
-	h.schedule(h.nextTick(valid) - now.at)
+	shared.timer.adopt(h, now.at, h.nextTick(valid))
 	c.s.leaps.holds.Add(1)
 	if !c.s.register(h, c.byLock) {
 		h.lose(now.at, Closed, nil)

@@ -144,7 +144,7 @@ func (h *Hold) closeKept(ctx, bound context.Context) error {
 	}
 	err := h.prolong(ctx, bound)
 	h.leaseState = done
-	h.timer.Stop()
+	h.cohort.timer.stop()
 	if errors.Is(err, ErrLost) {
 		return nil
 	}

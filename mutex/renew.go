@@ -55,20 +55,8 @@ func (h *Hold) nextTick(valid time.Duration) time.Duration {
 	return at
 }
 
-// schedule resets the timer that calls tick.
-//
-// What is due at once does without the timer: in a bubble of testing/synctest, Go 1.26 runs
-// such a timer within Reset, and crashed there under -race.
-func (h *Hold) schedule(wait time.Duration) {
-	switch {
-	case h.timer == nil:
-		h.timer = time.AfterFunc(max(wait, 1), h.tick)
-	case wait <= 0:
-		go h.tick()
-	default:
-		h.timer.Reset(wait)
-	}
-}
+// schedule has tick called after wait.
+func (h *Hold) schedule(wait time.Duration) { h.cohort.timer.reset(wait) }
 
 // tick is what the timer calls: it notices the loss, asks for a renewal, or sees to what is
 // left of a hold that has ended.

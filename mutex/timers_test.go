@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -73,4 +74,35 @@ func TestSlowObserverOfOneLossDelaysNoOther(t *testing.T) {
 		wantNow(t, begin, time.Second+validity-ms)
 		time.Sleep(time.Hour)
 	})
+}
+
+// The holds of a lease share its timer. It may fire between two of them, while the second asks
+// for tokens, and that hold is still renewed.
+func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
+	for _, raiseTakes := range []time.Duration{0, 2 * time.Second, 4 * time.Second} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			n.OnRequest(func(_ context.Context, c backendtest.Call) error {
+				if c.Verb == backendtest.Acquire && c.Lease.Token > 0 {
+					time.Sleep(raiseTakes)
+				}
+				return nil
+			})
+			m := newMutex(t, n, nil)
+			first, next := hold(t, m), make(chan *mutex.Hold)
+			go func() { next <- hold(t, m) }()
+			time.Sleep(ms)
+			if err := first.Unlock(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			second := <-next
+			if got := len(n.Calls(backendtest.Release)); got != 0 {
+				t.Fatalf("a raise of %v: %d releases, want a hand-over", raiseTakes, got)
+			}
+			time.Sleep(3 * validity)
+			if err := second.Unlock(t.Context()); err != nil {
+				t.Errorf("a raise of %v: got %v, want that the hold was renewed", raiseTakes, err)
+			}
+		})
+	}
 }

@@ -30,8 +30,7 @@ func (h *Hold) Unlock(ctx context.Context) error {
 	now := h.s.clock.moment(begun)
 	valid := h.checkExpiry(now)
 	if h.state == held {
-		h.end(unlocked, now.at)
-		h.handOff(now, h.s.opts.Linger)
+		h.endByUnlock(now, h.s.opts.Linger)
 	}
 	if h.state == unlocked && h.settled() {
 		return nil
@@ -57,6 +56,15 @@ func (h *Hold) Unlock(ctx context.Context) error {
 		return h.keepLocked(ctx, bound)
 	}
 	return h.release(ctx, bound)
+}
+
+// endByUnlock ends the hold, and passes its lease on if another goroutine wants it. h.mu is held.
+func (h *Hold) endByUnlock(now moment, linger time.Duration) {
+	h.end(unlocked, now.at)
+	h.handOff(now, linger)
+	if h.leaseState == owed {
+		h.cohort.timer.stop()
+	}
 }
 
 // settled says whether nothing is left that an Unlock could do.

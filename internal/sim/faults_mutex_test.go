@@ -30,16 +30,17 @@ var holds = []fault{
 	}},
 	{"a hold does not end with its validity", sim.Told, 300, []edit{
 		{holdGo, "now.at < end-lossMargin", "now.at < end+time.Second"},
-		{"mutex/renew.go", "func (h *Hold) schedule(wait time.Duration) {\n", "func (h *Hold) schedule(wait time.Duration) {\n	wait = max(wait, time.Millisecond)\n"},
+		{"mutex/renew.go", "timer.reset(wait)", "timer.reset(max(wait, time.Millisecond))"},
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
 		{holdGo, "return min(valid, h.maxHoldEnd)", "return valid"},
 	}},
 	{"renewals go on after Unlock", sim.Protocol, 300, []edit{
-		{holdGo, "	h.state, h.ended, h.renewAt = as, now, 0\n	h.timer.Stop()\n", "	h.state, h.ended = as, now\n	if as == lost {\n		h.renewAt = 0\n		h.timer.Stop()\n	}\n"},
+		{holdGo, "	h.state, h.ended, h.renewAt = as, now, 0\n", "	h.state, h.ended = as, now\n	if as == lost {\n		h.renewAt = 0\n	}\n"},
+		{"mutex/unlock.go", "		h.cohort.timer.stop()\n", ""},
 		{"mutex/renew.go", "	if h.state != held {\n		h.cleanUp(now.at, valid)\n", "	if h.state == lost {\n		h.cleanUp(now.at, valid)\n"},
 		{"mutex/renew.go", "	if h.state != held || h.exporting {\n", "	if h.state == lost || h.exporting {\n"},
-		{"mutex/renew.go", "func (h *Hold) schedule(wait time.Duration) {\n", "func (h *Hold) schedule(wait time.Duration) {\n	wait = max(wait, time.Millisecond)\n"},
+		{"mutex/renew.go", "timer.reset(wait)", "timer.reset(max(wait, time.Millisecond))"},
 	}},
 	{"the least time is not kept", sim.Exclusion, 1500, []edit{
 		{"mutex/unlock.go", "	if now.at < h.minHoldEnd() {\n", "	if false {\n"},
@@ -73,8 +74,8 @@ var turns = []fault{
 // lingers are faults in how a lease waits for the session's next goroutine.
 var lingers = []fault{
 	{"what lingered is released from whoever took it", sim.Validity, 500, []edit{
-		{gateGo, "		h.timer.Stop()\n", ""},
-		{handoffGo, "	mine := h.gate != nil && h.gate.reusable == h\n	if mine {\n		s.takeKept(h.gate)\n", "	mine := true\n	if h.gate != nil {\n		s.takeKept(h.gate)\n	}\n	if mine {\n"},
+		{handoffGo, "	c.previous = nil\n", "	c.previous, shared.timer = nil, new(leaseTimer)\n"},
+		{handoffGo, "	mine := h.gate != nil && h.gate.reusable == h && h.gate.first() == nil\n	if mine {\n		s.takeKept(h.gate)\n", "	mine := true\n	if h.gate != nil {\n		s.takeKept(h.gate)\n	}\n	if mine {\n"},
 	}},
 	{"what lingers is taken twice", sim.Tokens, 500, []edit{
 		{gateGo, "		g.reusable = nil\n", ""},

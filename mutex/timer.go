@@ -1,0 +1,61 @@
+package mutex
+
+import (
+	"sync"
+	"time"
+)
+
+// leaseTimer calls tick of the hold that has a lease now. It passes from hold to hold with the
+// lease, and keeps running: a new timer for each hold took half the time of a hand-over.
+//
+// If no hold comes of a hand-over, it fires once more for the last one, which does nothing.
+type leaseTimer struct {
+	mu    sync.Mutex
+	timer *time.Timer
+	hold  *Hold
+	due   time.Duration // for when adopt has set it; zero: it has fired or was changed since
+}
+
+// adopt makes it the timer of h, which fires at the given time or before.
+func (t *leaseTimer) adopt(h *Hold, now, at time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hold = h
+	switch wait := max(at-now, 1); {
+	case t.timer == nil:
+		t.due, t.timer = at, time.AfterFunc(wait, t.fire)
+	case t.due == 0 || at < t.due:
+		t.due = at
+		t.timer.Reset(wait)
+	}
+}
+
+// reset has it fire after wait, and stop not at all. Both are for the hold that has the lease.
+//
+// What is due at once does without the timer: in a bubble of testing/synctest, Go 1.26 runs
+// such a timer within Reset, and crashed there under -race.
+func (t *leaseTimer) reset(wait time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.due = 0
+	if wait <= 0 {
+		go t.fire()
+	} else {
+		t.timer.Reset(wait)
+	}
+}
+
+func (t *leaseTimer) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.due = 0
+	t.timer.Stop()
+}
+
+func (t *leaseTimer) fire() {
+	t.mu.Lock()
+	h := t.hold
+	t.due = 0
+	t.mu.Unlock()
+	h.tick()
+}
