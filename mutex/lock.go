@@ -238,7 +238,7 @@ func (c *lockCall) newHold(now moment, limit time.Duration, t term, shared cohor
 	if !c.s.anonymous.Load() {
 		h.describeAt = now.at + describeAfter
 	}
-	shared.timer.adopt(h, now.at, h.nextTick(valid))
+	shared.timer.adopt(h, h.nextTick(valid))
 	c.s.leaps.holds.Add(1)
 	if !c.s.register(h, c.byLock) {
 		h.lose(now.at, Closed, nil)

@@ -16,16 +16,19 @@ type leaseTimer struct {
 	due   time.Duration // for when adopt has set it; zero: it has fired or was changed since
 }
 
-// adopt makes it the timer of h, which fires at the given time or before.
-func (t *leaseTimer) adopt(h *Hold, now, at time.Duration) {
+// adopt makes it the timer of h, which fires at the given time or before. It reads the clock itself:
+// the observer may have taken long since its caller did.
+func (t *leaseTimer) adopt(h *Hold, at time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.hold = h
-	switch wait := max(at-now, 1); {
-	case t.timer == nil:
-		t.due, t.timer = at, time.AfterFunc(wait, t.fire)
-	case t.due == 0 || at < t.due:
-		t.due = at
+	if t.due != 0 && t.due <= at {
+		return
+	}
+	t.due = at
+	if wait := max(at-time.Since(h.s.clock.base), 1); t.timer == nil {
+		t.timer = time.AfterFunc(wait, t.fire)
+	} else {
 		t.timer.Reset(wait)
 	}
 }

@@ -106,3 +106,24 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 		})
 	}
 }
+
+// The timer is set after the observer has seen the hold begin, and does not count from before that.
+func TestSlowObserverOfAGrantDoesNotDelayTheLoss(t *testing.T) {
+	const ttl = 800 * ms // so the timer does not fire before, for a description
+	bubble(t, func(t *testing.T) {
+		begin := time.Now()
+		h := hold(t, newMutex(t, slowAtGrant{memory.New(nil)}, &mutex.Options{TTL: ttl, RenewEvery: -1}))
+		<-h.Lost()
+		wantNow(t, begin, ttl-backend.Drift(ttl)-ms)
+	})
+}
+
+// slowAtGrant is a layer whose observer takes half a second over the beginning of each hold.
+type slowAtGrant struct{ backend.Backend }
+
+func (slowAtGrant) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+	if e.Op == mutex.OpAcquired {
+		time.Sleep(500 * ms)
+	}
+	return ctx, nil
+}
