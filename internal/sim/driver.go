@@ -108,7 +108,7 @@ func (d *driver) Acquire(ctx context.Context, want backend.Lease) (backend.Lease
 			d.spend(o)
 			go d.sweep(o)
 		}
-		return backend.Lease{}, d.fail(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{Token: r.token}, d.fail(opAcquire, want, backend.ErrHeld)
 	}
 	want.Token, want.First = r.token, r.first
 	return want, nil
