@@ -34,7 +34,7 @@ func (h *hold) keptUntil() time.Duration {
 
 // lead leads until its work is done, however often it loses the lock meanwhile.
 func (u *use) lead(ctx context.Context, s *mutex.Session) error {
-	w, leads := u.c.w, false
+	w, leads, sawLoss := u.c.w, false, false
 	var lost error
 	err := u.do(ctx, leader, func(ctx context.Context, f func(context.Context) error) error {
 		lost = s.Mutex(keyName(leader)).Lead(ctx, func(ctx context.Context) error {
@@ -42,12 +42,13 @@ func (u *use) lead(ctx context.Context, s *mutex.Session) error {
 				w.log.breach(Truth, "client %d leads again before it has ended", u.c.id)
 			}
 			leads = true
-			defer func() { leads = false }()
+			defer func() { leads, sawLoss = false, mutex.FromContext(ctx).Err() != nil }()
 			return f(ctx)
 		})
 		return lost
 	}, u.c.plan.MinHold)
-	if errors.Is(lost, mutex.ErrLost) && ctx.Err() == nil {
+	// A loss that only the release finds comes after the work is done, and ends Lead.
+	if sawLoss && errors.Is(lost, mutex.ErrLost) && ctx.Err() == nil {
 		w.log.breach(Truth, "client %d does not lead again after %v", u.c.id, lost)
 	}
 	return err
@@ -72,7 +73,7 @@ func (w *world) tick() {
 		})
 	}
 	all.Wait()
-	if n := w.log.since(begun, job); n != 1 && w.plan.progress() && w.plan.Excludes() {
+	if n := w.log.jobRuns(begun); n != 1 && w.plan.progress() && w.plan.Excludes() {
 		w.log.breach(Progress, "the job ran %d times within %v", n, w.plan.Every)
 	}
 	time.Sleep(w.plan.Every)
@@ -86,12 +87,13 @@ func (w *world) tick() {
 	}
 }
 
-// since is how many holds of a key began since then.
-func (l *ledger) since(then time.Duration, key int) (n int) {
+// jobRuns is how often the job ran since then. A later run does not count if its client tried again
+// after a split vote: that can take longer than MinHold. The law of exclusion checks that it did.
+func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, h := range l.holds {
-		if h.key == key && h.told >= then {
+		if h.key == job && h.told >= then && (n == 0 || l.jobSplit[h.client] < then) {
 			n++
 		}
 	}

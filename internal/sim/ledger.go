@@ -19,6 +19,7 @@ type ledger struct {
 	mu       sync.Mutex
 	attempts map[owner]*attempt
 	holds    []*hold
+	jobSplit map[int]time.Duration // by client: when its job last met a split vote
 	writes   int
 	stale    int
 	turns    int // holds of a lease that another had before
@@ -45,7 +46,9 @@ type attempt struct {
 	closed   bool // its release was asked for
 }
 
-func newLedger(w *world) *ledger { return &ledger{w: w, attempts: make(map[owner]*attempt)} }
+func newLedger(w *world) *ledger {
+	return &ledger{w: w, attempts: make(map[owner]*attempt), jobSplit: make(map[int]time.Duration)}
+}
 
 // at is the attempt of an owner; l.mu is held.
 func (l *ledger) at(o owner) *attempt {
@@ -167,8 +170,11 @@ func (l *ledger) gaveUp(node int, o owner) {
 }
 
 // refused checks that an ErrHeld is definite.
-func (l *ledger) refused(o owner) {
+func (l *ledger) refused(o owner, split bool) {
 	l.mu.Lock()
+	if split && o.key == job {
+		l.jobSplit[o.client] = l.w.now()
+	}
 	answered, refusals := l.at(o).answered, l.at(o).refusals
 	l.mu.Unlock()
 	if n := bits.OnesCount(answered); n < l.w.plan.need() || refusals == 0 {

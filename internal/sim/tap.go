@@ -48,7 +48,7 @@ func (t *tap) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, e
 	case err == nil:
 		log.granted(o, want, got)
 	case errors.Is(err, backend.ErrHeld):
-		log.refused(o)
+		log.refused(o, errors.Is(err, backend.ErrSplit))
 	}
 	t.end(opAcquire, o, nth, err)
 	return got, err
