@@ -66,7 +66,7 @@ func (b *ballot) stillPossible() (n int) {
 }
 
 // isSplit says whether no other client was seen to have a majority. A holder has the same token on
-// all of its nodes, so a majority that refuses with one token has a holder. But if another node
+// a majority, so a majority that refuses with one token has a holder. But if another node
 // granted this attempt the same token, the nodes only count alike. Nor is it a proof if the nodes
 // tell no token, and another one granted the key to this attempt.
 func (b *ballot) isSplit() bool {
