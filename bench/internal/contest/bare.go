@@ -66,9 +66,9 @@ func deleteOwned(ctx context.Context, c *goredis.Client, key, owner string) erro
 // server is carried out before what comes next, so that no late SET outlives its
 // own release.
 type bareNodes struct {
-	all   []*goredis.Client
+	all    []*goredis.Client
 	queues []chan func()
-	ttl   time.Duration
+	ttl    time.Duration
 }
 
 // behind is how many commands a server may owe. One that only had to wait for the
