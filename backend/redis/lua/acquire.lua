@@ -1,4 +1,4 @@
--- One attempt to hold a key. On a guarded node it is appended to lib/turn.lua, for before.
+-- One attempt to hold a key. On a guarded node it is appended to lib/turn.lua, which has before().
 --
 -- KEYS[1]  the lock: a string with ARGV[1]; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
