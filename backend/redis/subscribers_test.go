@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
+	"regexp"
+	"runtime/pprof"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -88,6 +90,7 @@ func TestCloseIsBounded(t *testing.T) {
 // One connection serves all keys and all waiters, and none has a goroutine.
 func TestThousandWaitersShareOneConnection(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
+		goroutines := countGoroutines(t)
 		c := s.Client()
 		b := unordered(t, c)
 		const keys, each = 100, 10
@@ -120,11 +123,30 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 		}
 		// Those of go-redis's own connections and of calls under way come and go.
 		eventually(t, "there are few goroutines beside the waiters", func() bool {
-			return runtime.NumGoroutine() < keys*each+400
+			n := goroutines()
+			return keys*each <= n && n < keys*each+400
 		})
 		cancel()
 		wg.Wait()
 	})
+}
+
+// countGoroutines returns a function that counts the caller's goroutine and those that descend from
+// it from now on. Other tests run beside this one, and each that waits for its start is a goroutine.
+func countGoroutines(t *testing.T) func() int {
+	pprof.SetGoroutineLabels(pprof.WithLabels(t.Context(), pprof.Labels("test", t.Name())))
+	return func() (n int) {
+		var profile strings.Builder
+		if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
+			t.Fatal(err)
+		}
+		own := regexp.MustCompile(`(?m)^(\d+) @.*\n# labels: .*"` + regexp.QuoteMeta(t.Name()) + `"`)
+		for _, m := range own.FindAllStringSubmatch(profile.String(), -1) {
+			same, _ := strconv.Atoi(m[1])
+			n += same
+		}
+		return n
+	}
 }
 
 // subscribers counts the connections that listen to anything.
