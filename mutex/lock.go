@@ -158,7 +158,7 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	if got.Start.After(c.want.Start) {
 		got.Start = c.want.Start
 	}
-	wasResent := c.state == resent // with its old Start, so if it is late, the TTL is not to blame
+	wasResent := c.state == resent // it keeps its old Start, so a late grant does not mean a short TTL
 	h, err := c.acceptGrant(ctx, c.termOf(got))
 	if errors.Is(err, errLate) && (wasResent || c.retryLateGrant()) { // waitOutOutage retries ErrUnavailable
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w", backend.ErrUnavailable, errLate)}

@@ -13,11 +13,11 @@ type leaseTimer struct {
 	mu    sync.Mutex
 	timer *time.Timer
 	hold  *Hold
-	due   time.Duration // for when adopt has set it; zero: it has fired or was changed since
+	due   time.Duration // the time that adopt has set; zero: the timer has fired, or was reset or stopped
 }
 
-// adopt makes it the timer of h, which fires at the given time or before. It reads the clock itself:
-// the observer may have taken long since its caller did.
+// adopt gives the timer to h, and makes sure that it fires at the given time or before. It reads the
+// clock itself, since a slow observer may have run after the caller's reading.
 func (t *leaseTimer) adopt(h *Hold, at time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -33,7 +33,7 @@ func (t *leaseTimer) adopt(h *Hold, at time.Duration) {
 	}
 }
 
-// reset has it fire after wait, and stop not at all. Both are for the hold that has the lease.
+// reset makes the timer fire after wait. Only the hold that has the lease may call reset or stop.
 //
 // What is due at once does without the timer: in a bubble of testing/synctest, Go 1.26 runs
 // such a timer within Reset, and crashed there under -race.

@@ -23,7 +23,7 @@ type server struct {
 	ahead   time.Duration // of this server's clock
 }
 
-// always is longer than any test lasts, and a time after its end.
+// always is longer than any test lasts. As a reading of the clock, it is after the end of any test.
 const always = 100 * 365 * 24 * time.Hour
 
 // newServer returns a server whose last token is counter.

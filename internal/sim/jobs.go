@@ -88,7 +88,7 @@ func (w *world) tick() {
 }
 
 // jobRuns is how often the job ran since then. A later run does not count if its client tried again
-// after a split vote: that can take longer than MinHold. The law of exclusion checks that it did.
+// after a split vote: that can take longer than MinHold. The law of exclusion checks that MinHold was kept.
 func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
