@@ -5,10 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -52,14 +48,8 @@ type Backend struct {
 	opts  Options
 	seen  tracker
 
-	trusted atomic.Bool   // the store has passed the probe
-	probing chan struct{} // a semaphore: one probe at a time
-
-	mu        sync.Mutex
-	closed    bool
-	nextSweep time.Time
-	sweeping  chan struct{} // closed when the last sweep has ended; nil before the first
-	stopSweep context.CancelFunc
+	prober  // see probe.go
+	sweeper // see sweep.go
 }
 
 var (
@@ -91,7 +81,7 @@ func New(s Store, o *Options) (*Backend, error) {
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
-	return &Backend{store: s, opts: opts, probing: make(chan struct{}, 1)}, nil
+	return &Backend{store: s, opts: opts, prober: newProber()}, nil
 }
 
 // Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
@@ -282,47 +272,4 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, c.fail(ctx, err)
 	}
 	return s.inspection(), nil
-}
-
-// List implements [backend.Lister]. It writes no record, and includes holds that were never
-// described. If the store is no [Scanner], the error is errors.ErrUnsupported.
-func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	if err := backend.ValidatePrefix(prefix); err != nil {
-		return nil, err
-	}
-	c := b.call("list", prefix)
-	scanner, ok := b.store.(Scanner)
-	if !ok {
-		return nil, &backend.Error{Op: c.op, Key: prefix, Node: b.opts.Name, Err: errors.ErrUnsupported}
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, c.fail(ctx, err)
-	}
-	var all []backend.Listing
-	err := scanner.Scan(ctx, prefix, func(key string, e Entry) error {
-		s, err := b.stateOf(key, e)
-		if err != nil {
-			return inRecord(key, err)
-		}
-		if s.held() {
-			all = append(all, backend.Listing{Key: key, Inspection: s.inspection()})
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, c.fail(ctx, err)
-	}
-	slices.SortStableFunc(all, func(a, b backend.Listing) int { return strings.Compare(a.Key, b.Key) })
-	return slices.CompactFunc(all, func(a, b backend.Listing) bool { return a.Key == b.Key }), nil
-}
-
-// Close implements [backend.Closer]. It gives a removal of unused records one more second, so that
-// short-lived programs make progress with it, and starts no other. Then it closes the store, if
-// that is a backend.Closer.
-func (b *Backend) Close(ctx context.Context) error {
-	err := b.endSweep(ctx)
-	if c, ok := b.store.(backend.Closer); ok {
-		err = cmp.Or(c.Close(ctx), err)
-	}
-	return err
 }

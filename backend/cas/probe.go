@@ -4,12 +4,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 )
 
 // controlKey has the record on which clients probe the store and take turns at sweeping. It is an
 // ordinary record, so a program that happens to lock this key works too.
 const controlKey = "distmutex-control"
+
+// prober is the state of a Backend's probe.
+type prober struct {
+	trusted atomic.Bool   // the store has passed the probe
+	probing chan struct{} // a semaphore: one probe at a time
+}
+
+func newProber() prober { return prober{probing: make(chan struct{}, 1)} }
 
 // Check probes the store: it reads and writes one record, and checks that writes with a wrong
 // version are refused. If they are not, the error is [ErrUnsafe]. The probe can't prove that a

@@ -5,8 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
+
+	"github.com/distmutex/distmutex/backend"
 )
+
+// sweeper is the state of a Backend's sweeps.
+type sweeper struct {
+	mu        sync.Mutex
+	closed    bool
+	nextSweep time.Time
+	sweeping  chan struct{} // closed when the last sweep has ended; nil before the first
+	stopSweep context.CancelFunc
+}
 
 // startSweep removes unused records in the background, if that is due. It is called after each
 // write, since the records of a burst of keys must go even if no new key follows.
@@ -84,6 +96,17 @@ func (b *Backend) sweep(ctx context.Context, scanner Scanner, deleter Deleter) e
 func ignoreConflict(err error) error {
 	if errors.Is(err, ErrConflict) {
 		return nil
+	}
+	return err
+}
+
+// Close implements [backend.Closer]. It gives a removal of unused records one more second, so that
+// short-lived programs make progress with it, and starts no other. Then it closes the store, if
+// that is a backend.Closer.
+func (b *Backend) Close(ctx context.Context) error {
+	err := b.endSweep(ctx)
+	if c, ok := b.store.(backend.Closer); ok {
+		err = cmp.Or(c.Close(ctx), err)
 	}
 	return err
 }
