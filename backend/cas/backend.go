@@ -38,6 +38,11 @@ type Options struct {
 	// Report receives the errors of removing unused records, which no caller sees. It must not
 	// block. If it is nil, they are dropped.
 	Report func(error)
+
+	// Check replaces the self-test, for a store that is known to keep the conditions of writes. A
+	// lock then needs no record but its own. [Backend.Check] calls it, and nothing else does. It
+	// tests the connection and the rights, and limits its own requests.
+	Check func(context.Context) error
 }
 
 const minRetain = time.Minute

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/distmutex/distmutex/backend"
 )
 
 // controlKey has the record on which clients probe the store and take turns at sweeping. It is an
@@ -20,19 +22,22 @@ type prober struct {
 
 func newProber() prober { return prober{probing: make(chan struct{}, 1)} }
 
-// Check probes the store: it reads and writes one record, and checks that writes with a wrong
-// version are refused. If they are not, the error is [ErrUnsafe]. The probe can't prove that a
-// store is atomic under load; package conformance tests that.
+// Check finds a wrong address or missing rights when a program starts. It runs the self-test, which
+// reads and writes one record, and checks that writes with a wrong version are refused. If they are
+// not, the error is [ErrUnsafe]. The backend does the same before its first write. The self-test
+// can't prove that a store is atomic under load; package conformance tests that.
 //
-// The backend does the same before its first write. Call Check to find a wrong address or missing
-// rights when a program starts.
+// If [Options].Check is set, Check calls that instead.
 func (b *Backend) Check(ctx context.Context) error {
+	if b.opts.Check != nil {
+		return backend.WrapError(ctx, "check", "", b.opts.Name, b.opts.Check(ctx))
+	}
 	return b.call("check", controlKey).fail(ctx, b.probe(ctx))
 }
 
 // ensureTrusted probes the store unless it has passed.
 func (b *Backend) ensureTrusted(ctx context.Context) error {
-	if b.trusted.Load() {
+	if b.opts.Check != nil || b.trusted.Load() {
 		return nil
 	}
 	select {
@@ -102,8 +107,11 @@ func (b *Backend) probeOnce(ctx context.Context) error {
 		switch err := c.write(ctx, s); {
 		case err == nil:
 			return fmt.Errorf("%w: %s", ErrUnsafe, wrong.what)
-		case !errors.Is(err, ErrConflict):
+		case errors.Is(err, ErrConflict):
+		case ctx.Err() != nil, errors.Is(backend.WrapError(ctx, "", "", "", err), backend.ErrUnavailable), errors.Is(err, backend.ErrFull):
 			return err
+		default:
+			return fmt.Errorf("a Swap with a wrong version must return cas.ErrConflict, but the store returned: %w", err)
 		}
 	}
 	return nil

@@ -2,6 +2,7 @@ package cas_test
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
@@ -81,5 +82,56 @@ func TestDamagedControlRecordIsNamed(t *testing.T) {
 	is(t, "Acquire", err, cas.ErrBadRecord)
 	if !strings.Contains(err.Error(), cas.ControlKey) {
 		t.Errorf("%q does not name the damaged record", err)
+	}
+}
+
+func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks, reports, forbidden int
+		unreachable := errors.New("wrong address")
+		c := connect(t, newServer(exact), true, &cas.Options{
+			Check:  func(context.Context) error { checks++; return unreachable },
+			Report: func(error) { reports++ },
+		})
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.key != "k" {
+				forbidden++
+				return errors.New("forbidden")
+			}
+			r.apply()
+			return nil
+		})
+		for range 24 * 60 {
+			use(t, c, "k")
+			time.Sleep(time.Minute)
+		}
+		if checks != 0 || reports != 1 || forbidden > 10 {
+			t.Errorf("a day had %d checks, %d reports and %d forbidden requests, want 0, 1 and at most 10", checks, reports, forbidden)
+		}
+		if n := c.count(func() { is(t, "Check", c.Check(t.Context()), unreachable) }); n != 0 {
+			t.Errorf("Check sent %d requests of its own", n)
+		}
+	})
+}
+
+func TestCheckNamesErrConflictOnlyIfThatIsTheCause(t *testing.T) {
+	duplicate := errors.New("duplicate key")
+	for cause, named := range map[error]bool{duplicate: true, errDown: false} {
+		c := connect(t, newServer(exact), true, nil)
+		swaps := 0
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" {
+				if swaps++; swaps > 2 { // the first two have the right version
+					return cause
+				}
+			}
+			r.apply()
+			return nil
+		})
+		err := c.Check(t.Context())
+		is(t, "Check", err, cause)
+		if strings.Contains(err.Error(), "ErrConflict") != named || errors.Is(err, cas.ErrConflict) {
+			t.Errorf("got %q", err)
+		}
 	}
 }

@@ -16,6 +16,7 @@ type sweeper struct {
 	mu        sync.Mutex
 	closed    bool
 	nextSweep time.Time
+	refusals  int           // sweeps in a row that could not read or write the control record
 	sweeping  chan struct{} // closed when the last sweep has ended; nil before the first
 	stopSweep context.CancelFunc
 }
@@ -46,31 +47,56 @@ func (b *Backend) startSweep() {
 	go func() {
 		defer close(done)
 		defer cancel()
-		err := b.sweep(ctx, scanner, deleter)
+		old, err := b.claimSweep(ctx)
+		if b.backOffSweeps(err) {
+			return
+		}
+		if old != "" {
+			err = b.sweep(ctx, scanner, deleter, old)
+		}
 		if err != nil && !errors.Is(ctx.Err(), context.Canceled) && b.opts.Report != nil {
 			b.opts.Report(b.call("sweep", controlKey).fail(ctx, err))
 		}
 	}()
 }
 
-// sweep removes the records that were unused for Options.Retain, unless it is another client's turn.
-func (b *Backend) sweep(ctx context.Context, scanner Scanner, deleter Deleter) error {
-	remove := func(key, version string) error {
-		return b.request(ctx, func(ctx context.Context) error { return deleter.Delete(ctx, key, version) })
+// backOffSweeps doubles the pause after each failure to claim a sweep, since the control record may
+// be forbidden for good. It reports whether err only repeats the last sweep's failure.
+func (b *Backend) backOffSweeps(err error) (repeated bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if err == nil {
+		b.refusals = 0
+		return false
 	}
+	b.nextSweep = time.Now().Add(b.opts.Retain << min(b.refusals, 7))
+	b.refusals++
+	return b.refusals > 1
+}
+
+// claimSweep starts the period of a sweep, and returns the version that the control record had
+// before. That is empty if this client is not to sweep.
+func (b *Backend) claimSweep(ctx context.Context) (old string, _ error) {
 	c := b.call("sweep", controlKey)
 	s, err := c.read(ctx)
 	if err != nil || s.earliest.IsZero() {
-		return err
+		return "", err
 	}
 	if s.left.sweep > 0 {
 		b.delaySweep(s.left.sweep)
-		return nil
+		return "", nil
 	}
-	old := s.version
-	s.Sweep = s.begin(b.opts.Retain)
-	if err := c.write(ctx, s); err != nil || old == "" {
-		return ignoreConflict(err)
+	old, s.Sweep = s.version, s.begin(b.opts.Retain)
+	if err := c.write(ctx, s); err != nil {
+		return "", ignoreConflict(err)
+	}
+	return old, nil
+}
+
+// sweep removes the records that were unused for Options.Retain.
+func (b *Backend) sweep(ctx context.Context, scanner Scanner, deleter Deleter, old string) error {
+	remove := func(key, version string) error {
+		return b.request(ctx, func(ctx context.Context) error { return deleter.Delete(ctx, key, version) })
 	}
 	// A Delete that ignores its condition could free a lock that was just taken.
 	if err := remove(controlKey, old); !errors.Is(err, ErrConflict) {
@@ -78,7 +104,7 @@ func (b *Backend) sweep(ctx context.Context, scanner Scanner, deleter Deleter) e
 	}
 
 	var unreadable error
-	err = scanner.Scan(ctx, "", func(key string, e Entry) error {
+	err := scanner.Scan(ctx, "", func(key string, e Entry) error {
 		r, err := parse(e.Data)
 		if err != nil {
 			unreadable = cmp.Or(unreadable, inRecord(key, err))
