@@ -30,9 +30,7 @@ type identity struct{ backend.Backend }
 func (i identity) Unwrap() backend.Backend { return i.Backend }
 
 func TestThroughAMiddleware(t *testing.T) {
-	if testing.Short() {
-		t.Skip("package retry runs the suite through a layer then")
-	}
+	effort.Long(t, "the suite through a layer that does nothing")
 	layer := func(b backend.Backend) backend.Backend { return identity{b} }
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
 		return backend.Wrap(memory.New(nil), layer, layer)
@@ -114,8 +112,8 @@ func TestServersThatEndLeasesLate(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && late.harness.Late == 0 {
-				t.Skip("it takes long, and make check runs it")
+			if late.harness.Late == 0 {
+				effort.Long(t, "the suite on every kind of late server")
 			}
 			h := late.harness
 			h.New = harness(func(f *faulty) { f.termOf(late.of) }).New

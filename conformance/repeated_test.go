@@ -9,6 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // releasingTwice sends a Release again if the first copy has worked, as after a slow answer.
@@ -31,9 +32,7 @@ func (e sentAgain) Unwrap() error   { return e.error }
 func (e sentAgain) SentAgain() bool { return true }
 
 func TestRepeatedReleaseMayFindTheNextOwner(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not checked with -short: it runs the whole suite")
-	}
+	effort.Long(t, "the suite with calls that are repeated")
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
 		return releasingTwice{backend.Passthrough{Backend: memory.New(nil)}}
 	}})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // flaw is how a backend that reads a record and then writes it is wrong. The zero value is sound.
@@ -231,7 +232,7 @@ var twoStepFaults = []planted{
 }
 
 func TestASoundBackendOfTwoStepsPasses(t *testing.T) {
-	if testing.Short() { // the cases that its flaws fail
+	if !effort.IsLong() { // the cases that its flaws fail
 		for _, p := range twoStepFaults {
 			if r := record(t, twoSteps(flaw{}), p.id); r.failed || r.skipped {
 				t.Errorf("case %s:\n%s", p.id, r)
@@ -268,7 +269,7 @@ func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
 	}
 	h.ObservedExpiry = true
 	ids := conformance.IDs()
-	if testing.Short() {
+	if !effort.IsLong() {
 		ids = []string{"renew/after-another", "term/again", "late/renew", "crash/client", "release/after-expiry"}
 	}
 	for _, term := range []time.Duration{0, 4 * time.Second} { // longer than the suite waits for a free key

@@ -4,20 +4,25 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 env:
   GO: 1.26.x
+  # Every night, and on request, make long runs too.
+  NIGHTLY: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
 
 jobs:
-  # Everything: the linters, and the tests on servers that they start, kill and
+  # The linters, and the tests on servers that they start, kill and
   # freeze themselves. Debian's packages have all three flavours.
   check:
     runs-on: ubuntu-latest
     container: golang:1.26
-    timeout-minutes: 45
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
         with: { fetch-depth: 0 } # released commits are compared with
@@ -25,11 +30,15 @@ jobs:
       - run: apt-get update && apt-get install -y bzip2
       - uses: mamba-org/setup-micromamba@v2 # for kube-apiserver, MinIO and Garage
       - run: .ci/run
+        timeout-minutes: 45
+      - run: make long VET=off
+        if: env.NIGHTLY == 'true'
+        env: { DISTMUTEX_REQUIRE_SERVERS: 1 }
 
   # The images that people run. Tests that kill or freeze servers are skipped.
   images:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -48,7 +57,7 @@ jobs:
       - uses: actions/setup-go@v6
         with:
           go-version: ${{ env.GO }}
-      - run: make test LONG=1
+      - run: make ${{ env.NIGHTLY == 'true' && 'long' || 'full' }}
 
   # A developer's first minute: no server is there beforehand, or none at all.
   fresh:

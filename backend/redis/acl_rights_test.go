@@ -14,6 +14,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -71,9 +72,7 @@ func TestEachRightIsNeeded(t *testing.T) {
 				if err := d.with(t, servers, d.rights); err != nil {
 					t.Errorf("with %v: %v", d.rights, err)
 				}
-				if testing.Short() {
-					t.Skip("not checked with -short: that no right can be left out")
-				}
+				effort.Long(t, "that no right can be left out")
 				for i, right := range d.rights {
 					var err error
 					for try := 0; try < 3 && err == nil; try++ { // a busy server may answer a brief wait too late to refuse it

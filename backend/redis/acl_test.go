@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -86,7 +87,7 @@ func user(t testing.TB, servers []*redistest.Server, rights ...string) func(*gor
 // Each flavour has commands of its own for a lock, so scripts are tried on all; the
 // other modes take turns. TestEachRightIsNeeded goes through all of them everywhere.
 func TestLeastRightsAreEnough(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with the least rights")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for i, name := range []string{"line", "plain", "guarded quorum", "scripts"} {

@@ -16,6 +16,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -421,7 +422,7 @@ func TestGoroutinesShareScripts(t *testing.T) {
 
 // Every acquire, renewal and release goes to a script for many locks first.
 func TestConformanceOfSharedScripts(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	conformUnderFaults(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
 		b := overWith(t, goredis.NewClient(&goredis.Options{Addr: addr}), &redis.Options{Logger: slog.New(slog.DiscardHandler)})

@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -47,12 +48,13 @@ func overWith(t testing.TB, client goredis.UniversalClient, o *redis.Options) *r
 	return b
 }
 
-// conformOf runs the suite, if it is this flavour's turn and there is time for it.
+// conformOf runs the suite in make long, if it is this flavour's turn.
 func conformOf(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
-	if testing.Short() || !inTurn(f, turn) {
+	if !inTurn(f, turn) {
 		return
 	}
 	t.Run("Conformance", func(t *testing.T) {
+		effort.Long(t, "the suite on clusters, rings and behind sentinels")
 		conformAs(t, f, false, func(t testing.TB) backend.Backend { return client(t) })
 	})
 }

@@ -9,13 +9,18 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // Most faults befall one flavour alone: proxies between make a run take three
 // times as long.
 func TestConformance(t *testing.T) {
-	everyFlavour(t, func(t *testing.T, f redistest.Flavour) {
+	t.Parallel()
+	if effort.IsLong() && redistest.Flavours()[0] != redistest.Miniredis {
+		t.Run(string(redistest.Miniredis), func(t *testing.T) { conform(t, redistest.Miniredis, func(*goredis.Options) {}) })
+	}
+	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
 		if testing.Short() || f != redistest.Flavours()[0] {
 			conform(t, f, func(*goredis.Options) {})
 			return
@@ -29,7 +34,7 @@ func TestConformance(t *testing.T) {
 // A client whose calls end with their contexts, and that is short of
 // connections. What it does is the same on every server, so one will do.
 func TestConformanceOfAStrictClient(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	conform(t, redistest.Flavours()[0], func(o *goredis.Options) {
 		o.MaxRetries, o.ContextTimeoutEnabled, o.PoolSize = -1, true, 2
@@ -38,7 +43,7 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 
 // The same where calls travel alone.
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	conformUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
 		b, err := redis.Open(t.Context(), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, "redis://"+addr+"?pool_size=2")
@@ -75,12 +80,12 @@ func conform(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 func TestQuorumConformance(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		if !testing.Short() {
+		if effort.IsLong() {
 			t.Parallel() // the run under faults alone outlasts all other tests
 		}
 		servers := redistest.StartClocked(t, f, members)
 		connect := func(t testing.TB, addrs []string) backend.Backend { return quorumOf(t, addrs) }
-		if !testing.Short() && f == redistest.Flavours()[0] {
+		if effort.IsLong() && f == redistest.Flavours()[0] {
 			conformance.Run(t, exempt(underFaults(t, servers, connect), f))
 			return
 		}

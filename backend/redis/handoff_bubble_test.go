@@ -16,6 +16,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -29,7 +30,7 @@ var (
 // late by itself, and everything else as it is. A seed makes the same faults;
 // which goroutine is first is for the scheduler to say.
 func TestStormInABubble(t *testing.T) {
-	long(t)
+	effort.Long(t, "storms")
 	t.Parallel()
 	for i := range *bubbles {
 		seed := *firstBubble + uint64(i)

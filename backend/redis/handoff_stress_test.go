@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -36,7 +37,7 @@ type stormHold struct {
 // Whatever becomes of requests, answers and news, no two hold at once, from when
 // they were told to the end of validity, and tokens rise.
 func TestStormOverTheLine(t *testing.T) {
-	long(t)
+	effort.Long(t, "storms")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

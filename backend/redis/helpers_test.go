@@ -16,11 +16,11 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// everywhere runs a test on every real server, and on miniredis beside them; with
-// go test -short on one real server alone.
+// everywhere runs a test on the servers of redistest.Each, and in make long on miniredis too.
 func everywhere(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 	everyFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, 1)[0]) })
 }
@@ -28,16 +28,8 @@ func everywhere(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 func everyFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	t.Parallel()
 	redistest.Each(t, test)
-	if !testing.Short() && !slices.Contains(redistest.Flavours(), redistest.Miniredis) {
+	if effort.IsLong() && !slices.Contains(redistest.Flavours(), redistest.Miniredis) {
 		t.Run(string(redistest.Miniredis), func(t *testing.T) { test(t, redistest.Miniredis) })
-	}
-}
-
-// long skips a test that takes long where only short ones are asked for.
-func long(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
 	}
 }
 

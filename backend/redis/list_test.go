@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -75,7 +76,7 @@ func TestListOnAServer(t *testing.T) {
 }
 
 func TestListOnACluster(t *testing.T) {
-	long(t)
+	effort.Full(t, "clusters, rings and quorums of Redis")
 	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		listsLocks(t, goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)}))
 		b := overCluster(t, c)
@@ -87,7 +88,7 @@ func TestListOnACluster(t *testing.T) {
 }
 
 func TestListOnARing(t *testing.T) {
-	long(t)
+	effort.Full(t, "clusters, rings and quorums of Redis")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -70,14 +71,11 @@ var mutantsOfMany = map[string]struct{ file, text, with string }{
 }
 
 func TestMutantsOfTheScriptsForManyAreNoticed(t *testing.T) {
-	long(t)
+	effort.Long(t, "planted faults")
 	t.Parallel()
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 	for name, m := range mutantsOfMany {
-		if !strings.Contains(redis.Lua(m.file), m.text) {
-			t.Fatalf("%s.lua has no %q", m.file, m.text)
-		}
 		mutated := func(files ...string) string { return strings.Replace(redis.Lua(files...), m.text, m.with, 1) }
 		if newComparison(t, s, "+@all", mutated).all() == nil && newComparison(t, s, "-mget", mutated).all() == nil {
 			t.Errorf("%s: not noticed", name)

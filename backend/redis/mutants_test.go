@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -160,9 +161,6 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	t.Helper()
 	texts := make(map[string]string)
 	file := redis.Lua(m.script)
-	if !strings.Contains(file, m.text) {
-		t.Fatalf("%s.lua has no %q", m.script, m.text)
-	}
 	for _, sound := range redis.Scripts() {
 		if strings.Contains(sound, file) {
 			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, strings.Replace(file, m.text, m.with, 1), 1)
@@ -173,9 +171,24 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	return c
 }
 
+// Only make long runs the mutants, so this tells at once that a change has left one without its text.
+func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
+	check := func(name, file, text string) {
+		if !strings.Contains(redis.Lua(file), text) {
+			t.Errorf("%s: %s.lua has no %q: plant the fault anew", name, file, text)
+		}
+	}
+	for name, m := range mutants {
+		check(name, m.script, m.text)
+	}
+	for name, m := range mutantsOfMany {
+		check(name, m.file, m.text)
+	}
+}
+
 // Each mutant is noticed, by who is named.
 func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
-	long(t)
+	effort.Long(t, "planted faults")
 	t.Parallel()
 	for name, m := range mutants {
 		t.Run(name, func(t *testing.T) {

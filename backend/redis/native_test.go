@@ -41,7 +41,7 @@ func stats(t *testing.T, c *goredis.Client) map[string]int {
 // onReal runs a test on every real server: a simulation keeps no statistics.
 func onReal(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 	t.Parallel()
-	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		test(t, redistest.Start(t, f, 1)[0])
 	})

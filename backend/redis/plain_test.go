@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -58,7 +59,7 @@ func bothWays(t *testing.T, test func(t *testing.T, s *redistest.Server, edit fu
 
 // Some flavours have native commands, and the others do without: each way is on two.
 func TestConformanceOfPlain(t *testing.T) {
-	long(t)
+	effort.Full(t, "the suite on plain locks")
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		client := func(t testing.TB) backend.Backend {
 			return newPlain(t, goredis.NewClient(&goredis.Options{Addr: s.Addr}))
@@ -73,7 +74,7 @@ func TestConformanceOfPlain(t *testing.T) {
 
 // TestConformanceOfPlain is on all flavours; with tokens there is more to see on one.
 func TestConformanceOfPlainWithTokensFromElsewhere(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	addr, tokens := redistest.Start(t, f, 1)[0].Addr, new(fencing.Counter)
@@ -87,7 +88,7 @@ func TestConformanceOfPlainWithTokensFromElsewhere(t *testing.T) {
 }
 
 func TestConformanceOfAPlainQuorum(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		if !inTurn(f, 1) { // TestConformanceOfPlain is on all, with the commands of each

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -91,7 +92,7 @@ func TestRevokeSparesOtherLocks(t *testing.T) {
 // One server of three is dead. The holder loses the lock, and the next one gets it in time.
 func TestRevokeOnAQuorum(t *testing.T) {
 	t.Parallel()
-	long(t)
+	effort.Full(t, "clusters, rings and quorums of Redis")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers := redistest.Start(t, f, 3)

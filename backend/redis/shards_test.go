@@ -15,6 +15,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -259,7 +260,7 @@ func TestCheckThatAHookRefusesIsNotRepeatedAndFailsNoLock(t *testing.T) {
 
 // Some managed services have one address for all slots, as a cluster of one server has.
 func TestOneAddressForManySlots(t *testing.T) {
-	long(t)
+	effort.Full(t, "clusters, rings and quorums of Redis")
 	clusters(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
 		server, ctx := c.Masters[0], t.Context()
 		if _, err := newBackend(t, server.Client()).Probe(ctx, []string{"a", "b"}); !errors.Is(err, errors.ErrUnsupported) {

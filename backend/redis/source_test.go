@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -261,7 +262,7 @@ func TestTokensErrorsNameKeyAndServer(t *testing.T) {
 // The locks of one server, with tokens from another. How tokens are drawn is tried on
 // every flavour above, and the rest is the same on all.
 func TestConformanceFencedByAnotherServer(t *testing.T) {
-	long(t)
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	servers := redistest.Start(t, f, 2)

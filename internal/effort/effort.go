@@ -1,5 +1,5 @@
-// Package effort sizes tests for the three levels at which they run: with -short in make test,
-// without flags in .ci/run, and with DISTMUTEX_LONG=1 in make long.
+// Package effort sizes tests for the levels at which they run: with -short in make test, without
+// flags in make full and .ci/run, and with DISTMUTEX_LONG=1 in make long.
 package effort
 
 import (
@@ -7,21 +7,30 @@ import (
 	"testing"
 )
 
-// Rounds returns n, or a tenth of it under -short, as in make test.
-func Rounds[N ~int | ~int64](n N) N {
-	if testing.Short() {
-		return (n + 9) / 10
-	}
-	return n
-}
-
 // IsLong reports whether this is a run of make long.
-func IsLong() bool { return os.Getenv("DISTMUTEX_LONG") != "" && !testing.Short() }
+func IsLong() bool { return os.Getenv("DISTMUTEX_LONG") != "" }
+
+// Rounds returns n in make long, and a tenth of it otherwise. If a flag sets the number, make this
+// the flag's default, so that a number that is asked for is run in full.
+func Rounds[N ~int | ~int64](n N) N {
+	if IsLong() {
+		return n
+	}
+	return (n + 9) / 10
+}
 
 // Long skips the test outside make long, and says what is left unchecked.
 func Long(t testing.TB, what string) {
 	t.Helper()
 	if !IsLong() {
 		t.Skipf("not checked without DISTMUTEX_LONG=1 (make long): %s", what)
+	}
+}
+
+// Full skips the test under -short, and says what is left unchecked.
+func Full(t testing.TB, what string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skipf("not checked with -short (make full checks it): %s", what)
 	}
 }

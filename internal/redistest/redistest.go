@@ -20,6 +20,8 @@ import (
 	"os"
 	"slices"
 	"testing"
+
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // Flavour is a family of servers that differs from the others in its commands.
@@ -53,15 +55,27 @@ func Flavours() []Flavour {
 	return all
 }
 
-// Each runs test as one subtest for each known flavour, and with go test -short for
-// one of them, which depends on the test's name. A flavour that is not here is a
+// Each runs test as a subtest for one flavour, which depends on the test's name, and in
+// make long for each known flavour. A flavour that is not here is a
 // skipped subtest, or a failed one if DISTMUTEX_REQUIRE_SERVERS is 1. If none is
 // here, test runs on Miniredis instead; one that needs more than a simulation begins
 // with [NeedsReal] or [NeedsControl].
 func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
+	each(t, effort.IsLong(), test)
+}
+
+// Every is [Each] for a test of what differs between the flavours. It leaves flavours out only
+// under -short.
+func Every(t *testing.T, test func(t *testing.T, f Flavour)) {
+	t.Helper()
+	each(t, !testing.Short(), test)
+}
+
+func each(t *testing.T, all bool, test func(t *testing.T, f Flavour)) {
+	t.Helper()
 	flavours := Known()
-	if testing.Short() && !slices.Contains(Flavours(), Miniredis) {
+	if !all && !slices.Contains(Flavours(), Miniredis) {
 		if !required() {
 			flavours = Flavours()
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -24,14 +25,6 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// long skips the test under -short.
-func long(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
-}
-
 // small is a run that fits into a test.
 func small(t *testing.T, f redistest.Flavour) config {
 	redistest.NeedsControl(t, f)
@@ -43,6 +36,7 @@ func small(t *testing.T, f redistest.Flavour) config {
 
 // All laws hold on real servers under every kind of fault.
 func TestLawsHoldUnderFaults(t *testing.T) {
+	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{5, 1} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/test/chaos/internal/history"
 )
@@ -17,7 +18,7 @@ import (
 // server. If its term counts from that message, the next waiter holds the lock at the same time,
 // and the harness must find that. With the real backend it must find nothing.
 func TestStaleNewsIsFound(t *testing.T) {
-	long(t)
+	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	for make, want := range map[string]bool{eager: true, ours: false} {

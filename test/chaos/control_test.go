@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/test/chaos/internal/history"
 )
@@ -14,7 +15,7 @@ import (
 // quarantine the other side gets the lock, and the harness must find that. With quarantine it must
 // find nothing.
 func TestTwoHoldersAreFound(t *testing.T) {
-	long(t)
+	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	for make, want := range map[string]bool{redlock: true, unguarded: true, ours: false} {

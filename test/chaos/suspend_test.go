@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -11,7 +12,7 @@ import (
 // validity counts by the clock that stopped, the holder continues alongside the next one, and the
 // harness must find that. With distmutex it must find nothing.
 func TestSuspendedHolderIsFound(t *testing.T) {
-	long(t)
+	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	for make, want := range map[string]bool{redlock: true, ours: false} {
 		t.Run(make, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -32,9 +33,7 @@ func TestCrowd(t *testing.T) {
 		lockOnce(t, key, strings.Fields(os.Getenv("CROWD_URLS")))
 		return
 	}
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Long(t, "storms")
 	t.Run("a key each", func(t *testing.T) { startCrowd(t, strconv.Itoa) })
 	t.Run("one key", func(t *testing.T) { startCrowd(t, func(int) string { return "k" }) })
 }

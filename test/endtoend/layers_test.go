@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/retry"
 	"github.com/distmutex/distmutex/telemetry"
@@ -40,7 +41,7 @@ func layers(t *testing.T) map[string][]backend.Middleware {
 // The contract holds through every layer, over every kind of backend.
 func TestConformanceThroughLayers(t *testing.T) {
 	for name, ms := range layers(t) {
-		if testing.Short() && name != "all" {
+		if !effort.IsLong() && name != "all" {
 			continue
 		}
 		t.Run(name+"/memory", func(t *testing.T) {
@@ -60,9 +61,7 @@ func TestConformanceThroughLayers(t *testing.T) {
 // on every server, so the combinations are spread over the flavours, on one node and on five.
 // Fencing alone runs over a backend without tokens, and takes its tokens from the server.
 func TestConformanceThroughLayersOnServers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	stacks := map[redistest.Flavour]map[int][]string{
 		redistest.Redis7:  {1: {"retry", "log"}, 5: {"all"}},

@@ -12,15 +12,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // The scripts for many locks and the clients of each release exclude each other, use one counter,
 // and pass the lock on to a waiter.
 func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	programs := build(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

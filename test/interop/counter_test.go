@@ -7,15 +7,14 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // A released client continues a counter that today's has shortened, and gives it its full life
 // again, by which Inspect recognizes the token.
 func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
 	servers := start(t, f, 1)

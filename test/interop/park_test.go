@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -35,9 +36,7 @@ func park(t *testing.T, servers []*redistest.Server, key string, d time.Duration
 // A released client sees a parked lock as held, can't shorten it, and can release, import and
 // revoke it.
 func TestVerbsOfAReleasedClientOnAPark(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	program := compile(t, output(t, ".", "../../scripts/released.sh", "2d45637"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
@@ -82,9 +81,7 @@ func TestVerbsOfAReleasedClientOnAPark(t *testing.T) {
 // Clients of all releases wait for a parked lock. None gets it at the end of the holder's term,
 // and each does when the park has ended or was revoked.
 func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	programs := build(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

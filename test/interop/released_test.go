@@ -15,6 +15,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -23,9 +24,7 @@ var turns = flag.Int("turns", 40, "how often released clients, and today's, have
 // Clients of released commits and of today's contend for one lock, each a process
 // of its own: no two hold it at once, tokens rise, and neither side starves.
 func TestReleasedAndTodaysClients(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	programs := build(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

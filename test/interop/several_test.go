@@ -9,15 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // Today's client takes groups and finds slots by batches, and the released one key by key. They
 // exclude each other, don't deadlock, and both get their turns.
 func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	released, today := compile(t, output(t, ".", "../../scripts/released.sh", "last"), "several"), compile(t, "../..", "several")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

@@ -5,15 +5,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // A hold moves from one process to another while clients of all releases wait for the lock.
 // None gets it before the second process has unlocked, and then each does.
 func TestTransferAmongReleasedAndTodaysClients(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "released clients beside today's")
 	programs := build(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

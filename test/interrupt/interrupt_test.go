@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 var all = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
 
-// usual are the scenarios that get faults without -all. With -short, only the first does. All
+// usual are the scenarios that get faults without -all. Outside make long, only the first does. All
 // others still run once without a fault.
 var usual = []scenario{
 	{nodes: 1, contention: process, minHold: true, park: true},
@@ -28,7 +30,7 @@ var usual = []scenario{
 // getsFaults reports whether this run of the test interrupts a row in a scenario.
 func getsFaults(row row, sc scenario) bool {
 	chosen := usual
-	if testing.Short() {
+	if !effort.IsLong() {
 		chosen = usual[:1]
 	}
 	return *all || slices.ContainsFunc(chosen, func(c scenario) bool {

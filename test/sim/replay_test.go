@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/test/sim"
 )
 
@@ -71,13 +72,11 @@ func TestSoak(t *testing.T) {
 	judge(t, all)
 }
 
-// long skips a test that takes minutes where only short ones are asked for.
+// long skips a test that takes minutes outside make long.
 func long(t *testing.T) {
 	t.Helper()
 	alone(t)
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Long(t, "long simulations, and planted faults")
 }
 
 // alone skips a test that is none of one seed's.

@@ -60,13 +60,14 @@ func TestSeededFaults(t *testing.T) {
 	}
 }
 
-// What they replace stands in the source, so whoever moves it is told at once.
+// Only make long runs the planted faults, so this tells at once that a change has left one without
+// its text.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range faults {
-		f.plant(t)
+		t.Run(f.name, func(t *testing.T) { f.plant(t) })
 	}
 	for _, s := range slices.Concat(named, slips) {
-		(&fault{edits: s.wording}).plant(t)
+		t.Run(s.name, func(t *testing.T) { (&fault{edits: s.wording}).plant(t) })
 	}
 }
 

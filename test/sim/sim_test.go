@@ -14,7 +14,7 @@ import (
 var (
 	seed   = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
 	first  = flag.Int64("first", 1, "the first seed")
-	count  = flag.Int64("schedules", 100, "how many seeds TestSchedules runs in this process")
+	count  = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
 	until  = flag.String("until", "", "end at the first breach of this law")
 	twice  = flag.Bool("twice", false, "run each seed twice, and compare")
 	sum    = flag.Bool("tally", false, "print the sum of all runs as JSON")
@@ -108,7 +108,7 @@ func TestSchedules(t *testing.T) {
 		return
 	}
 	var all tally
-	for s := *first; s < *first+effort.Rounds(*count); s++ {
+	for s := *first; s < *first+*count; s++ {
 		p := planOf(s)
 		r := sim.Run(t, p, false)
 		all.add(p, r)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -30,9 +31,7 @@ func TestMain(m *testing.M) {
 // Every job runs for two short rounds with each of its peers, and the results make a table and a
 // plot. Nothing here depends on speed.
 func TestRun(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Long(t, "the benchmark on real servers")
 	redistest.NeedsControl(t, redistest.Redis8)
 	few := []scenario{ // of each kind, smaller
 		small(t, "one", 1, 1),
