@@ -115,7 +115,7 @@ func (b *Backend) stateOf(key string, e Entry) (_ *state, err error) {
 	if e.Foreign != nil {
 		s.adopt(*e.Foreign)
 	}
-	s.left = b.seen.observe(key, &s.record, e.Earliest)
+	s.left, s.outdated = b.seen.observe(key, &s.record, e.Earliest), b.late.outdated(s)
 	return s, nil
 }
 
@@ -136,6 +136,9 @@ func (c *call) write(ctx context.Context, s *state) error {
 		next, err = c.store.Swap(ctx, c.key, s.version, data)
 		if err != nil && !errors.Is(err, ErrConflict) {
 			c.seen.noAnswer(c.key)
+		}
+		if c.late.note(s, err == nil || errors.Is(err, ErrConflict)) && err == nil {
+			return ErrConflict // as with a copy of its own, so the caller reads again
 		}
 		return err
 	})

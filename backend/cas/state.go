@@ -28,6 +28,7 @@ type state struct {
 	earliest, latest time.Time     // as in Entry
 	clock            backend.Token // the store's clock as a token; zero if it has none
 	left             remaining
+	outdated         bool // others may have had larger tokens than this lease: see lateCreates
 }
 
 // remaining has an upper bound for the rest of each period of a record.
@@ -104,7 +105,7 @@ func (s *state) admit(me string, waits bool) bool {
 
 // grant makes me the owner, or starts its term anew.
 func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
-	if s.heldBy(me) {
+	if s.heldBy(me) && !s.outdated {
 		s.Term = s.extend(s.Term, s.left.term, want.TTL)
 	} else {
 		if s.Token >= backend.MaxToken {

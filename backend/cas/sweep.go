@@ -13,6 +13,8 @@ import (
 
 // sweeper is the state of a Backend's sweeps.
 type sweeper struct {
+	late lateCreates
+
 	mu        sync.Mutex
 	closed    bool
 	nextSweep time.Time

@@ -189,3 +189,41 @@ func TestSweepNeedsNoNewKey(t *testing.T) {
 		}
 	})
 }
+
+func TestTokenRisesWhenASweepPassesACreate(t *testing.T) {
+	// Each fault lets the sweep pass between the read and the Swap.
+	for name, fault := range map[string]func(pass func(), r request) error{
+		"frozen":                func(pass func(), r request) error { pass(); r.apply(); return nil },
+		"frozen and sent twice": func(pass func(), r request) error { pass(); r.apply(); r.apply(); return nil },
+		"unanswered":            func(pass func(), r request) error { go func() { pass(); r.apply() }(); return errReset },
+	} {
+		bubble(t, name, func(t *testing.T) {
+			slow := checked(t, newServer(exact))
+			other := connect(t, slow.server, true, nil)
+			var before backend.Token
+			slow.intercept("k", "swap", 0, func(_ context.Context, r request) error {
+				return fault(func() {
+					time.Sleep(time.Second)
+					before = use(t, other, "k")
+					time.Sleep(30 * time.Minute)
+					if use(t, other, "new"); other.server.data("k") != "" {
+						t.Error("the record was not swept")
+					}
+				}, r)
+			})
+			want := lease("k", "slow", time.Hour)
+			got, err := slow.Acquire(t.Context(), want)
+			if err != nil {
+				time.Sleep(31 * time.Minute)
+				got = acquire(t, slow, want)
+			}
+			if got.First <= before || got.Token < got.First {
+				t.Errorf("tokens %d to %d after %d", got.First, got.Token, before)
+			}
+			time.Sleep(2 * time.Minute)
+			if again := acquire(t, slow, want); again.Token != got.Token {
+				t.Errorf("the repeated Acquire has the token %d, want %d", again.Token, got.Token)
+			}
+		})
+	}
+}
