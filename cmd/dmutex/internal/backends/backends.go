@@ -4,7 +4,6 @@ package backends
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -62,10 +61,9 @@ type setting struct {
 type Config struct {
 	store    *store
 	urls     []setting
-	dir      string      // relative paths in the URLs start here; empty for the working directory
-	password string      // for URLs that have none
-	tls      *tls.Config // nil: the system's authorities, and no client certificate
-	caFile   string      // the source of tls.RootCAs
+	dir      string        // relative paths in the URLs start here; empty for the working directory
+	password string        // for URLs that have none
+	certs    *certificates // nil: the system's authorities, and no client certificate
 	target   target
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/status"
 
@@ -60,11 +62,18 @@ func parseEtcd(c Config) (target, error) {
 			grpc.WithChainUnaryInterceptor(failFast),
 		},
 	}}
-	if e.config.TLS, err = etcdTLS(c.tls); err != nil {
+	secure, err := newEtcdTLS(c.certs)
+	if err != nil {
 		return nil, err
 	}
-	if err := e.setEndpoints(c.tls != nil); err != nil {
+	if secure.certs != nil || secure.skipVerify {
+		e.config.TLS = secure.config()
+	}
+	if err := e.setEndpoints(c.certs != nil); err != nil {
 		return nil, err
+	}
+	if e.config.TLS != nil {
+		e.config.DialOptions = append(e.config.DialOptions, grpc.WithTransportCredentials(secure))
 	}
 	e.config.MaxUnaryRetries = uint(2*len(e.config.Endpoints) + 1)
 
@@ -90,33 +99,31 @@ func failFast(ctx context.Context, method string, req, reply any, conn *grpc.Cli
 	return invoke(ctx, method, req, reply, conn, append(opts[:len(opts):len(opts)], grpc.WaitForReady(false))...)
 }
 
-// etcdTLS adds the variables of etcdctl to what dmutex's own settings say. It returns nil if
-// neither mentions TLS.
-func etcdTLS(own *tls.Config) (*tls.Config, error) {
-	variable := func(name string) setting { return flagSetting(name, os.Getenv(name)) }
-	var s settings
-	if own == nil || own.RootCAs == nil {
-		s.caCert = variable("ETCDCTL_CACERT")
-	}
-	if own == nil || own.Certificates == nil {
-		s.cert, s.key = variable("ETCDCTL_CERT"), variable("ETCDCTL_KEY")
-	}
-	config, err := s.loadTLS()
-	if err != nil {
-		return nil, err
-	}
-	if own != nil {
-		config = cmp.Or(config, own)
-		if config.RootCAs = cmp.Or(own.RootCAs, config.RootCAs); own.Certificates != nil {
-			config.Certificates = own.Certificates
-		}
-	}
-	if skip, _ := strconv.ParseBool(os.Getenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY")); skip && (own == nil || own.RootCAs == nil) {
-		config = cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12})
-		config.InsecureSkipVerify = true
-	}
-	return config, nil
+// etcdTLS is gRPC's TLS, with the present certificates for each connection.
+type etcdTLS struct {
+	credentials.TransportCredentials
+	certs      *certificates
+	skipVerify bool
 }
+
+// newEtcdTLS adds the variables of etcdctl to what dmutex's own settings say.
+func newEtcdTLS(own *certificates) (etcdTLS, error) {
+	certs, err := own.orVariables("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY")
+	skip, _ := strconv.ParseBool(os.Getenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY"))
+	return etcdTLS{credentials.NewTLS(nil), certs, skip && !own.hasAuthority()}, err
+}
+
+func (t etcdTLS) config() *tls.Config {
+	config := t.certs.TLSConfig().Clone()
+	config.InsecureSkipVerify = t.skipVerify
+	return config
+}
+
+func (t etcdTLS) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return credentials.NewTLS(t.config()).ClientHandshake(ctx, authority, conn)
+}
+
+func (t etcdTLS) Clone() credentials.TransportCredentials { return t }
 
 // setEndpoints reads the hosts, and decides whether they use TLS. The client does that by the first one.
 func (e *etcdCluster) setEndpoints(certificateGiven bool) error {

@@ -67,13 +67,13 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 	if s.passwordFile.value != "" && !c.store.takesPassword {
 		return c, mistake(s.passwordFile.origin, "%s has no use for passwords", c.store.prefix())
 	}
-	if c.tls, err = s.loadTLS(); err != nil {
+	if c.certs, err = loadCertificates(pemFile{setting: s.caCert}, pemFile{setting: s.cert}, pemFile{setting: s.key}); err != nil {
 		return c, err
 	}
 	if c.password, err = s.loadPassword(); err != nil {
 		return c, err
 	}
-	c.dir, c.caFile = s.dir, s.caCert.value
+	c.dir = s.dir
 	c.target, err = c.store.parse(c)
 	return c, err
 }
@@ -199,7 +199,7 @@ func hasPassword(u string) bool {
 	}
 	parsed, err := url.Parse(u)
 	if err != nil { // url.Parse may refuse the several hosts of a cluster
-		_, rest, _ := strings.Cut(u, "://")
+		_, rest, _ := strings.Cut(withoutFreeText(u), "://")
 		at := strings.LastIndexByte(rest, '@')
 		return strings.Contains(rest[:max(at, 0)], ":")
 	}

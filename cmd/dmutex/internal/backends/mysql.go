@@ -2,6 +2,7 @@ package backends
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"os"
@@ -49,7 +50,7 @@ func parseMySQL(c Config) (target, error) {
 	if config.Net, config.Addr, err = mysqlAddress(l); err != nil {
 		return nil, err
 	}
-	if err := secureMySQL(config, l, c.tls); err != nil {
+	if err := secureMySQL(config, l, c.certs); err != nil {
 		return nil, err
 	}
 	if d.connector, err = mysql.NewConnector(config); err != nil {
@@ -77,7 +78,7 @@ func mysqlAddress(l location) (network, addr string, err error) {
 }
 
 // secureMySQL applies the parameter ssl-mode, whose values and default are those of MySQL's clients.
-func secureMySQL(config *mysql.Config, l location, given *tls.Config) error {
+func secureMySQL(config *mysql.Config, l location, given *certificates) error {
 	mode := strings.ToUpper(l.params["ssl-mode"])
 	switch {
 	case mode != "":
@@ -91,23 +92,26 @@ func secureMySQL(config *mysql.Config, l location, given *tls.Config) error {
 	if given != nil && (mode == "DISABLED" || mode == "PREFERRED") {
 		return l.mistake("the URL does not require TLS, although a certificate was given: remove its ssl-mode")
 	}
-	secure := cmp.Or(given, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
-	if mode == "REQUIRED" && secure.RootCAs != nil {
+	if mode == "REQUIRED" && given.hasAuthority() {
 		mode = "VERIFY_CA" // an authority that was named is never ignored
 	}
 	switch mode {
 	case "DISABLED":
 		return nil
-	case "PREFERRED", "REQUIRED":
-		secure.InsecureSkipVerify, config.AllowFallbackToPlaintext = true, mode == "PREFERRED"
-	case "VERIFY_CA":
-		secure.InsecureSkipVerify, secure.VerifyConnection = true, verifyChain(secure.RootCAs)
-	case "VERIFY_IDENTITY":
+	case "PREFERRED", "REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY":
 	default:
 		return l.mistake("ssl-mode is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
 	}
-	config.TLS = secure
-	return nil
+	config.TLS = &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: mode != "VERIFY_IDENTITY"}
+	config.AllowFallbackToPlaintext = mode == "PREFERRED"
+	return config.Apply(mysql.BeforeConnect(func(_ context.Context, own *mysql.Config) error {
+		present := given.TLSConfig()
+		own.TLS.RootCAs, own.TLS.Certificates = present.RootCAs, present.Certificates
+		if mode == "VERIFY_CA" {
+			own.TLS.VerifyConnection = verifyChain(present.RootCAs)
+		}
+		return nil
+	}))
 }
 
 // verifyChain returns a check of a server's certificate that ignores the names in it.

@@ -3,6 +3,7 @@ package backends
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/url"
@@ -30,12 +31,13 @@ func parsePostgres(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := postgresConfig(l, c)
+	server, err := newPostgresServer(l, c)
 	if err != nil {
 		return nil, err
 	}
+	config := server.config
 	var hosts []string
-	for _, f := range postgresHosts(config) {
+	for _, f := range postgresHosts(&config.Config) {
 		hosts = append(hosts, net.JoinHostPort(f.Host, strconv.Itoa(int(f.Port))))
 	}
 	hosts = slices.Compact(hosts) // sslmode=prefer has each of them twice
@@ -46,33 +48,43 @@ func parsePostgres(c Config) (target, error) {
 		// Otherwise a silent host would use up the 5 s of each call, and the next would never be tried.
 		config.ConnectTimeout = min(max(3*time.Second/time.Duration(len(hosts)-1), time.Second), 2*time.Second)
 	}
-	d.name, d.connector, d.listen = strings.Join(hosts, ","), stdlib.GetConnector(*config), listenWith(config)
+	d.name, d.listen = strings.Join(hosts, ","), listenWith(server)
+	d.connector = stdlib.GetConnector(*config, stdlib.OptionBeforeConnect(func(_ context.Context, own *pgx.ConnConfig) error {
+		*own = *server.present()
+		return nil
+	}))
 	return d, nil
 }
 
-func postgresConfig(l location, c Config) (*pgx.ConnConfig, error) {
+// postgresServer makes the settings of connections.
+type postgresServer struct {
+	location
+	config *pgx.ConnConfig
+	certs  *certificates
+}
+
+func newPostgresServer(l location, c Config) (*postgresServer, error) {
 	password := cmp.Or(l.params["password"], l.password, c.password)
 	delete(l.params, "password")
 	// A short-lived process gains nothing from prepared statements, and a pooler may lose them.
 	l.params["default_query_exec_mode"] = cmp.Or(l.params["default_query_exec_mode"], "exec")
-	if c.tls != nil {
+	if c.certs != nil {
 		l.params["sslmode"] = cmp.Or(l.params["sslmode"], "verify-full")
 		if !slices.Contains([]string{"require", "verify-ca", "verify-full"}, l.params["sslmode"]) {
 			return nil, l.mistake("the URL does not require TLS, although a certificate was given: remove its sslmode")
 		}
-		if c.caFile != "" {
-			l.params["sslrootcert"] = c.caFile
+		if c.certs.hasAuthority() {
+			l.params["sslrootcert"] = c.certs.ca.value
 		}
 	}
 	if l.user != "" && l.params["user"] == "" {
 		l.params["user"] = l.user
 	}
-	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
-	var query []string
-	for name, value := range l.params {
-		query = append(query, escape(name)+"="+escape(value))
+	config, err := pgx.ParseConfig(postgresURL(l))
+	if err == nil && config.RuntimeParams["hostaddr"] != "" && isSocket(config.Host) { // nothing names a host
+		l.params["host"] = config.RuntimeParams["hostaddr"]
+		config, err = pgx.ParseConfig(postgresURL(l))
 	}
-	config, err := pgx.ParseConfig("postgres://" + l.hosts + "/" + escape(l.path) + "?" + strings.Join(query, "&"))
 	if parse, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
 		parse.ConnString = ""
 		return nil, l.mistake("the URL or a PG variable is wrong: %s", strings.TrimPrefix(parse.Error(), "cannot parse ``: "))
@@ -80,28 +92,66 @@ func postgresConfig(l location, c Config) (*pgx.ConnConfig, error) {
 		return nil, err
 	}
 	config.Password = cmp.Or(password, config.Password)
-	config.RuntimeParams["application_name"] = cmp.Or(config.RuntimeParams["application_name"], "dmutex")
-	for _, f := range postgresHosts(config) {
-		if c.tls != nil && c.tls.Certificates != nil && f.TLSConfig != nil {
-			f.TLSConfig.Certificates = c.tls.Certificates
-		}
-	}
-	return config, nil
+	return &postgresServer{l, config, c.certs}, applyLibpq(l, config)
 }
 
-func postgresHosts(c *pgx.ConnConfig) []*pgconn.FallbackConfig {
+// postgresURL returns a URL without the password, so that no error of pgx can contain it.
+func postgresURL(l location) string {
+	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
+	var query []string
+	for name, value := range l.params {
+		query = append(query, escape(name)+"="+escape(value))
+	}
+	return "postgres://" + l.hosts + "/" + escape(l.path) + "?" + strings.Join(query, "&")
+}
+
+// present returns the settings for a new connection, with the certificates that the files have now.
+// pgx itself reads only sslcert and sslkey again.
+func (s *postgresServer) present() *pgx.ConnConfig {
+	config := s.config.Copy()
+	var roots *tls.Config
+	if first := postgresTLS(&config.Config); len(first) > 0 && first[0].RootCAs != nil {
+		// Only pgx knows which file has the authorities. Any password keeps it from reading ~/.pgpass.
+		if again, err := pgconn.ParseConfig(postgresURL(s.location) + "&password=-"); err == nil && len(postgresTLS(again)) > 0 {
+			roots = postgresTLS(again)[0]
+		}
+	}
+	own := s.certs.TLSConfig().Certificates
+	for _, c := range postgresTLS(&config.Config) {
+		if roots != nil && roots.RootCAs != nil && (roots.VerifyPeerCertificate == nil) == (c.VerifyPeerCertificate == nil) {
+			c.RootCAs, c.VerifyPeerCertificate = roots.RootCAs, roots.VerifyPeerCertificate
+		}
+		if own != nil {
+			c.Certificates = own
+		}
+	}
+	return config
+}
+
+// postgresHosts returns the addresses that pgx tries, in their order.
+func postgresHosts(c *pgconn.Config) []*pgconn.FallbackConfig {
 	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+}
+
+// postgresTLS returns the TLS settings of the addresses that have any.
+func postgresTLS(c *pgconn.Config) (all []*tls.Config) {
+	for _, f := range postgresHosts(c) {
+		if f.TLSConfig != nil {
+			all = append(all, f.TLSConfig)
+		}
+	}
+	return all
 }
 
 // listenWith returns a function that listens on a connection of its own, unless that goes through
 // a pooler. There, LISTEN would stay on a connection that other programs use next.
-func listenWith(config *pgx.ConnConfig) sqldb.ListenFunc {
+func listenWith(server *postgresServer) sqldb.ListenFunc {
 	var pooled atomic.Bool
 	return func(ctx context.Context, channel string, notify func(string)) error {
 		if pooled.Load() {
 			return doctor.ErrPooler
 		}
-		conn, err := pgx.ConnectConfig(ctx, config)
+		conn, err := pgx.ConnectConfig(ctx, server.present())
 		if err != nil {
 			return err
 		}

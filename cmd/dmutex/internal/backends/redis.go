@@ -23,7 +23,11 @@ func (c redisServers) options(log *slog.Logger) (o *redis.Options, urls []string
 	for _, u := range c.urls {
 		urls = append(urls, u.value)
 	}
-	return &redis.Options{Logger: log, TLS: c.tls}, urls
+	o = &redis.Options{Logger: log}
+	if c.certs != nil {
+		o.TLS = c.certs.TLSConfig()
+	}
+	return o, urls
 }
 
 func (c redisServers) open(ctx context.Context, log *slog.Logger) (Backend, error) {
@@ -65,7 +69,7 @@ func (c redisServers) locate(err error) error {
 // parseRedis adds the password to each URL that has none. redis.Open checks the rest.
 func parseRedis(c Config) (target, error) {
 	for i, u := range c.urls {
-		if c.tls != nil && !strings.HasPrefix(u.value, "rediss") {
+		if c.certs != nil && !strings.HasPrefix(u.value, "rediss") {
 			return nil, mistake(u.origin, "the URL does not use TLS, although a certificate was given: begin it with rediss")
 		}
 		scheme, rest, _ := strings.Cut(u.value, "://")

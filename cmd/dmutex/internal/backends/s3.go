@@ -3,11 +3,13 @@ package backends
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -67,10 +69,14 @@ func s3Client(l location, c Config) (*awss3.Client, error) {
 	case endpoint == "":
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Contains(endpoint, "@"):
 		return nil, l.mistake("the endpoint, in the URL or in AWS_ENDPOINT_URL, is not like https://host:port")
-	case u.Scheme == "http" && c.tls != nil:
+	case u.Scheme == "http" && c.certs != nil:
 		return nil, l.mistake("the endpoint does not use TLS, although a certificate was given: begin it with https")
 	}
 	pathStyle, err := l.flag("path-style", endpoint != "") // few servers have a DNS name for each bucket
+	if err != nil {
+		return nil, err
+	}
+	certs, err := c.certs.orVariables("AWS_CA_BUNDLE", "", "")
 	if err != nil {
 		return nil, err
 	}
@@ -78,12 +84,33 @@ func s3Client(l location, c Config) (*awss3.Client, error) {
 		if o.UsePathStyle = pathStyle; endpoint != "" {
 			o.BaseEndpoint, o.Region = &endpoint, cmp.Or(o.Region, "us-east-1")
 		}
-		if own, ok := o.HTTPClient.(*awshttp.BuildableClient); ok && c.tls != nil {
-			o.HTTPClient = own.WithTransportOptions(func(t *http.Transport) { // it may have AWS_CA_BUNDLE
-				t.TLSClientConfig.RootCAs, t.TLSClientConfig.Certificates = cmp.Or(c.tls.RootCAs, t.TLSClientConfig.RootCAs), c.tls.Certificates
-			})
+		if own, ok := o.HTTPClient.(*awshttp.BuildableClient); ok && certs != nil {
+			o.HTTPClient = &renewingClient{base: own, certs: certs}
 		}
 	}), nil
+}
+
+// renewingClient makes another HTTP client when the certificates have changed. A transport has no
+// hook for the TLS settings of a connection that also works through a proxy.
+type renewingClient struct {
+	base  *awshttp.BuildableClient // it may have the profile's ca_bundle
+	certs *certificates
+
+	mu     sync.Mutex
+	config *tls.Config
+	client *awshttp.BuildableClient // made of config
+}
+
+func (c *renewingClient) Do(request *http.Request) (*http.Response, error) {
+	c.mu.Lock()
+	if present := c.certs.TLSConfig(); present != c.config {
+		c.config, c.client = present, c.base.WithTransportOptions(func(t *http.Transport) {
+			t.TLSClientConfig.RootCAs, t.TLSClientConfig.Certificates = cmp.Or(present.RootCAs, t.TLSClientConfig.RootCAs), present.Certificates
+		})
+	}
+	client := c.client
+	c.mu.Unlock()
+	return client.Do(request)
 }
 
 // discreetCredentials hides the SDK's error about the output of a credential_process, which may quote it.

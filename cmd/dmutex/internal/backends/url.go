@@ -46,7 +46,7 @@ func (c Config) location() (l location, err error) {
 	}
 	end := strings.IndexAny(rest+"/", "/?")
 	authority, tail := rest[:end], rest[end:]
-	if strings.ContainsAny(authority, ":@") && strings.Contains(tail, "@") {
+	if strings.ContainsAny(authority, ":@") && strings.Contains(withoutFreeText(tail), "@") {
 		// Part of a password could be taken for a host or a path, and appear in an error.
 		return l, l.mistake("the URL has an @ after its host: write it as %%40, and a / or ? in a password as %%2F or %%3F")
 	}
@@ -55,6 +55,12 @@ func (c Config) location() (l location, err error) {
 	l.user, l.password, _ = strings.Cut(authority[:max(at, 0)], ":")
 	return l, l.parseTail(strings.TrimPrefix(tail, "/"))
 }
+
+// freeText matches the parameters whose values often have an @. No password is likely to contain
+// such a name between a ? and an =.
+var freeText = regexp.MustCompile(`([?&](user|dbname|password|sslpassword|(fallback_)?application_name|options|passfile|sslcert|sslkey)=)[^&]*`)
+
+func withoutFreeText(u string) string { return freeText.ReplaceAllString(u, "$1") }
 
 // checkURL checks that there is one URL, and that its characters mean what they seem to.
 func (c Config) checkURL() error {

@@ -85,12 +85,13 @@ func (d *database) table(ctx context.Context) bool {
 			return false
 		}
 	}
+	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has this one
 	var denied []string
 	for _, statement := range []string{
 		read,
 		"INSERT INTO " + table + " (name, version, record) " + read,
-		"UPDATE " + table + " SET version = '', record = '' WHERE 1 = 0",
-		"DELETE FROM " + table + " WHERE 1 = 0",
+		"UPDATE " + table + " SET version = '', record = ''" + noRow,
+		"DELETE FROM " + table + noRow,
 	} {
 		right, _, _ := strings.Cut(statement, " ")
 		if err := d.exec(ctx, statement); isDenied(err) {

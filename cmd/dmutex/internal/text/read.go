@@ -11,16 +11,17 @@ import (
 	"unicode/utf16"
 )
 
-const maxSize = 1 << 20
+// MaxSize is the length of the longest text that Read takes.
+const MaxSize = 1 << 20
 
 // Read reads a small text in UTF-8 or UTF-16, with or without a byte order mark. It returns UTF-8
 // whose lines end with \n. Bytes that are not valid UTF-8 are kept.
 func Read(r io.Reader) (string, error) {
-	raw, err := io.ReadAll(io.LimitReader(r, maxSize+1))
+	raw, err := io.ReadAll(io.LimitReader(r, MaxSize+1))
 	if err != nil {
 		return "", err
 	}
-	if len(raw) > maxSize {
+	if len(raw) > MaxSize {
 		return "", errors.New("it is larger than 1 MB")
 	}
 	s := string(raw)

@@ -1,0 +1,125 @@
+package backends
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/text"
+)
+
+// certificates are the PEM files for TLS. An agent may renew them while a job runs, so each new
+// connection asks for their present content.
+type certificates struct {
+	mu            sync.Mutex
+	ca, cert, key pemFile
+	config        *tls.Config // from the last content that was valid
+}
+
+// pemFile is a file that a setting names, if any, and its content when it was last read.
+type pemFile struct {
+	setting
+	content string
+	known   bool // it has been read
+}
+
+// loadCertificates returns nil if no file is named.
+func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
+	switch {
+	case cmp.Or(ca.value, cert.value, key.value) == "":
+		return nil, nil
+	case cert.value == "" && key.value != "":
+		return nil, mistake(key.origin, "a key needs its certificate: name it with --cert, or cert in the config file")
+	}
+	c := &certificates{ca: ca, cert: cert, key: key}
+	return c, c.reload()
+}
+
+// orVariables returns c with the files that a store's own variables name, where c has none. c may be nil.
+func (c *certificates) orVariables(ca, cert, key string) (*certificates, error) {
+	variable := func(name string) pemFile { return pemFile{setting: flagSetting(name, os.Getenv(name))} }
+	all := [...]pemFile{variable(ca), variable(cert), variable(key)}
+	if c.hasAuthority() {
+		all[0] = c.ca
+	}
+	if c != nil && c.cert.value != "" {
+		all[1], all[2] = c.cert, c.key
+	}
+	return loadCertificates(all[0], all[1], all[2])
+}
+
+func (c *certificates) hasAuthority() bool { return c != nil && c.ca.value != "" }
+
+// TLSConfig returns the settings for a new connection, which the caller must not change. It returns
+// the same pointer while the files stay the same. Files that are missing or don't fit together are
+// probably being replaced, so the previous ones stay in use.
+func (c *certificates) TLSConfig() *tls.Config {
+	if c == nil {
+		return &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_ = c.reload()
+	return c.config
+}
+
+// reload changes nothing if it fails.
+func (c *certificates) reload() error {
+	ca, cert, key := c.ca, c.cert, c.key
+	if err := cmp.Or(ca.reload(), cert.reload(), key.reload()); err != nil {
+		return err
+	}
+	if c.config != nil && ca == c.ca && cert == c.cert && key == c.key {
+		return nil
+	}
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if ca.value != "" {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(ca.content)) {
+			return mistake(ca.origin, "%s contains no certificate in PEM format", ca.value)
+		}
+	}
+	if cert.value != "" {
+		private := key
+		if key.value == "" {
+			private = cert // one file may have both
+		}
+		pair, err := tls.X509KeyPair([]byte(cert.content), []byte(private.content))
+		if err != nil {
+			return mistake(cert.origin, "--cert and --key need a certificate and its unencrypted key, in PEM format (%v)", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	c.ca.content, c.cert.content, c.key.content = ca.content, cert.content, key.content
+	c.ca.known, c.cert.known, c.key.known, c.config = true, true, true, config
+	return nil
+}
+
+// reload reads the file. It reads a pipe, such as a shell's <(…), only once.
+func (f *pemFile) reload() (err error) {
+	known := f.known
+	if f.known = true; f.value == "" {
+		return nil
+	}
+	if info, err := os.Stat(f.value); known && (err != nil || !info.Mode().IsRegular()) {
+		return nil
+	}
+	f.content, err = f.read(readPEM)
+	return err
+}
+
+// readPEM is text.Read, but also takes the files of MySQL, which end with a NUL byte.
+func readPEM(r io.Reader) (string, error) {
+	raw, err := io.ReadAll(io.LimitReader(r, text.MaxSize+1))
+	if err != nil {
+		return "", err
+	}
+	if bytes.Contains(raw, []byte("-----BEGIN")) { // so it is not UTF-16
+		return text.Read(strings.NewReader(strings.ReplaceAll(string(raw), "\x00", "\n")))
+	}
+	return text.Read(bytes.NewReader(raw))
+}

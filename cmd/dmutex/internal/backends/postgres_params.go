@@ -1,0 +1,94 @@
+package backends
+
+import (
+	"cmp"
+	"crypto/tls"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// pgx takes the parameters of libpq that it does not know for settings of the server, which refuses
+// them. This file deals with those, whether they come from the URL or from a service file.
+
+// ignoredByPostgres affect neither the server, nor the table, nor security. dmutex has its own
+// time-outs, never uses GSSAPI or compression, and uses the one host that takes writes.
+var ignoredByPostgres = []string{
+	"keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout",
+	"sslcompression", "gsslib", "gssdelegation", "load_balance_hosts",
+}
+
+// refusedByPostgres are about security, and dmutex can't honour them.
+var refusedByPostgres = []string{
+	"sslcrl", "sslcrldir", "sslkeylogfile", "requirepeer", "requiressl", "scram_client_key", "scram_server_key",
+	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
+}
+
+var tlsVersions = map[string]uint16{
+	"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13,
+}
+
+// applyLibpq honours, ignores or refuses each parameter that only libpq knows, and takes it out of
+// the settings for the server.
+func applyLibpq(l location, config *pgx.ConnConfig) error {
+	settings := config.RuntimeParams
+	take := func(name string) string {
+		defer delete(settings, name)
+		return settings[name]
+	}
+	maps.DeleteFunc(settings, func(name, value string) bool {
+		return slices.Contains(ignoredByPostgres, name) || name == "client_encoding" && value == "auto"
+	})
+	for _, name := range refusedByPostgres {
+		if take(name) != "" {
+			return l.mistake("dmutex can't honour the parameter %s: remove it", name)
+		}
+	}
+	if mode := take("gssencmode"); mode != "" && mode != "disable" && mode != "prefer" {
+		return l.mistake("dmutex can't encrypt with GSSAPI, so gssencmode is disable or prefer: use sslmode")
+	}
+	settings["application_name"] = cmp.Or(settings["application_name"], take("fallback_application_name"), "dmutex")
+
+	oldest, oldestKnown := tlsVersions[strings.ToLower(take("ssl_min_protocol_version"))]
+	newest, newestKnown := tlsVersions[strings.ToLower(take("ssl_max_protocol_version"))]
+	if !oldestKnown || !newestKnown || newest != 0 && newest < cmp.Or(oldest, tls.VersionTLS12) {
+		return l.mistake("ssl_min_protocol_version and ssl_max_protocol_version are a range within TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3")
+	}
+	for _, c := range postgresTLS(&config.Config) {
+		c.MinVersion, c.MaxVersion = oldest, newest
+	}
+	if list := take("hostaddr"); list != "" && !setHostAddresses(&config.Config, strings.Split(list, ",")) {
+		return l.mistake("hostaddr has an IP address for each host, with commas between them")
+	}
+	return nil
+}
+
+// setHostAddresses makes config dial these addresses. The hosts' names still count for certificates
+// and ~/.pgpass. It reports whether the addresses fit the hosts.
+func setHostAddresses(config *pgconn.Config, addresses []string) bool {
+	tries, triesOfHost := postgresHosts(config), 1
+	if n := len(postgresTLS(config)); n > 0 && n < len(tries) {
+		triesOfHost = 2 // with TLS and without
+	}
+	if len(tries) != triesOfHost*len(addresses) {
+		return false
+	}
+	for i, try := range tries {
+		address := addresses[i/triesOfHost]
+		if _, err := netip.ParseAddr(address); isSocket(try.Host) || err != nil && address != "" {
+			return false
+		}
+		try.Host = cmp.Or(address, try.Host)
+	}
+	config.Host = tries[0].Host
+	return true
+}
+
+func isSocket(host string) bool {
+	network, _ := pgconn.NetworkAddress(host, 0)
+	return network == "unix"
+}
