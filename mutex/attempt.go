@@ -47,7 +47,7 @@ func (c *lockCall) prepare(ctx context.Context) error {
 
 // worthResending reports whether a grant of want would still be valid for long enough.
 func (c *lockCall) worthResending() bool {
-	return c.opts.worthHolding(term{c.want, c.start}, c.s.clock.now())
+	return c.opts.worthHolding(term{c.want, c.start}, c.s.clock.Now())
 }
 
 // abandonAttempt gives want, which may have been granted or queued, to a keeper for its release.
@@ -67,8 +67,8 @@ func (c *lockCall) cancelled() error {
 // startTerm sets the moment from which a grant counts: before anything is sent.
 func (c *lockCall) startTerm() {
 	c.want.Start = time.Now()
-	c.start = c.s.clock.moment(c.want.Start)
-	c.calledAt = c.start.at
+	c.start = c.s.clock.Moment(c.want.Start)
+	c.calledAt = c.start.At
 }
 
 // noteFailure notes what an Acquire that failed may have left on a server.

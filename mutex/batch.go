@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // maxBatch is how many keys are tried at once. Each has a goroutine, and all of them must run
-// before the batch is sent, so parallel has to allow that many.
-const maxBatch = min(backend.MaxBatch, maxCalls)
+// before the batch is sent, so parallel.Each has to allow that many.
+const maxBatch = min(backend.MaxBatch, parallel.Limit)
 
 // seat is the place of one lockCall in a batch, which sends the first Acquire of several calls as
 // one request. The batch owns no lease: each call gets what its own Acquire would have returned,
@@ -34,18 +35,18 @@ type batch struct {
 	answered chan struct{}  // closed when the backend's call has returned
 }
 
-// inBatch calls try for 0 to n-1 at the same time, as parallel does; n is at most maxBatch. Each
+// inBatch calls try for 0 to n-1 at the same time, as parallel.Each does; n is at most maxBatch. Each
 // makes one request that only tries, with the given seat, and waits for nothing before that. The
 // context of that request has to end with the one that try gets.
 func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Context, i int, at *seat)) {
 	if n == 1 || !backend.CanBatch(s.backend) {
-		parallel(ctx, n, func(ctx context.Context, i int) { try(ctx, i, nil) })
+		parallel.Each(ctx, n, func(ctx context.Context, i int) { try(ctx, i, nil) })
 		return
 	}
 	b, seats := &batch{answered: make(chan struct{})}, make([]seat, n)
 	b.expected.Add(n)
-	alongside(ctx, func(ctx context.Context) {
-		parallel(ctx, n, func(ctx context.Context, i int) {
+	parallel.Alongside(ctx, func(ctx context.Context) {
+		parallel.Each(ctx, n, func(ctx context.Context, i int) {
 			seats[i].batch = b
 			defer seats[i].leave()
 			try(ctx, i, &seats[i])

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/parallel"
 )
 
 // Close ends the session. Callers that wait for a lock get ErrClosed. Every hold is lost, with the
@@ -45,7 +46,7 @@ func (s *Session) Close(ctx context.Context) error {
 	bound, cancel := withGrace(ctx, begun, begun.Add(longestTTL+grace))
 	defer cancel()
 	errs := make([]error, len(keepers))
-	parallel(bound, len(keepers), func(bound context.Context, i int) { errs[i] = keepers[i].close(ctx, bound) })
+	parallel.Each(bound, len(keepers), func(bound context.Context, i int) { errs[i] = keepers[i].close(ctx, bound) })
 	return summarize([]error{summarize(errs), s.waitIdle(ctx, bound)})
 }
 

@@ -46,13 +46,13 @@ type contention struct {
 // streak counts the Locks of a key that got it from the queue, one after the other.
 type streak struct {
 	length   uint
-	granted  time.Duration // to the last of them, by the session's clock
-	released time.Time     // when the backend confirmed its release; zero before that
+	granted  time.Time // to the last of them
+	released time.Time // when the backend confirmed its release; zero before that
 }
 
 // take removes the streak of a key, and returns its length if it goes on, and whether this Lock
 // begins with Wait.
-func (c *contention) take(key string, clock *sessionClock) (length uint, join bool) {
+func (c *contention) take(key string) (length uint, join bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s, ok := c.streaks[key]
@@ -60,7 +60,7 @@ func (c *contention) take(key string, clock *sessionClock) (length uint, join bo
 		return 0, false
 	}
 	delete(c.streaks, key)
-	if time.Since(clock.base)-s.granted > streakGap {
+	if time.Since(s.granted) > streakGap {
 		return 0, false
 	}
 	return s.length, skipsAcquire(s.length) && time.Since(s.released) <= releaseGap
@@ -80,13 +80,13 @@ func (c *contention) released(key string) {
 }
 
 // put stores the streak of a key that was just granted.
-func (c *contention) put(key string, length uint, clock *sessionClock) {
+func (c *contention) put(key string, length uint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.streaks == nil || len(c.streaks) >= maxStreaks {
 		c.streaks = make(map[string]streak) // a key that is still contended soon has a new streak
 	}
-	c.streaks[key] = streak{length: length, granted: time.Since(clock.base)}
+	c.streaks[key] = streak{length: length, granted: time.Now()}
 }
 
 // skipsAcquire reports whether the Lock after a streak of this length begins with Wait. It does not

@@ -1,19 +1,13 @@
 package mutex
 
-import "time"
+import (
+	"time"
 
-// SetSlept makes the session believe that the machine has slept as long as
-// read says.
-func (l *Leased) SetSlept(read func() time.Duration) {
-	m := l.s.clock
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.read = func(time.Duration) time.Duration {
-		m.known.Store(false) // ask again next time
-		return read()
-	}
-	m.known.Store(false)
-}
+	"github.com/distmutex/distmutex/internal/clock"
+)
+
+// SetSlept makes the session believe that the machine has been suspended for as long as read says.
+func (l *Leased) SetSlept(read func() time.Duration) { l.s.clock.Simulate(read) }
 
 // Gates is how many keys the session keeps in mind.
 func (s *Session) Gates() int {
@@ -25,7 +19,7 @@ func (s *Session) Gates() int {
 func (l *Leased) Session() *Session { return l.s }
 
 // Suspended is what the kernel says.
-func Suspended() time.Duration { return suspendedSinceBoot(0) }
+func Suspended() time.Duration { return clock.New().Now().Suspended }
 
 // StepWallClock makes the session believe that the wall clock was set ahead by d.
 func (s *Session) StepWallClock(d time.Duration) {

@@ -123,7 +123,7 @@ func (c *lockCall) passOrQueue() (*gateWaiter, error) {
 		s.unrefGate(g)
 		return nil, ErrClosed
 	}
-	me := &gateWaiter{opts: c.opts, since: time.Since(s.clock.base), behind: g.holder, wakeUp: make(chan struct{}, 1)}
+	me := &gateWaiter{opts: c.opts, since: s.clock.Elapsed(), behind: g.holder, wakeUp: make(chan struct{}, 1)}
 	_, me.hasDeadline = c.ctx.Deadline()
 	me.element = g.waiters.PushBack(me)
 	return me, nil

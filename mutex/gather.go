@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -135,7 +136,7 @@ func (g *gathering) giveBack(ctx context.Context, holds ...*Hold) {
 		}
 		return
 	}
-	parallel(ctx, len(holds), func(ctx context.Context, i int) { _ = holds[i].Unlock(ctx) })
+	parallel.Each(ctx, len(holds), func(ctx context.Context, i int) { _ = holds[i].Unlock(ctx) })
 }
 
 func (g *gathering) giveBackAll(ctx context.Context) { g.giveBack(ctx, g.except(nil)...) }

@@ -56,12 +56,12 @@ func (h *Hold) Until() time.Time {
 	k := h.k
 	k.mu.Lock()
 	defer k.unlockAndReport(h)
-	clock := time.Now()
-	now := k.s.clock.moment(clock)
+	wall := time.Now()
+	now := k.s.clock.Moment(wall)
 	if k.lasts(h, now) {
-		return clock.Add(k.holdEnd(now) - now.at)
+		return wall.Add(k.holdEnd(now) - now.At)
 	}
-	return clock.Add(h.ended - now.at)
+	return wall.Add(h.ended - now.At)
 }
 
 // Err returns nil while the hold lasts, and after an Unlock in time. Once the hold is lost, it
@@ -200,7 +200,7 @@ func (h *Hold) stopListening(l *listener) {
 
 // The methods below expect k.mu locked.
 
-func (h *Hold) lasts() bool { return h.k.lasts(h, h.k.s.clock.now()) }
+func (h *Hold) lasts() bool { return h.k.lasts(h, h.k.s.clock.Now()) }
 
 // check returns an error if the hold has ended.
 func (h *Hold) check(op string) error {

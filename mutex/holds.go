@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/parallel"
 )
 
 // Holds is several locks that are held as one: when one of them is lost, all are. Its methods may
@@ -102,7 +103,7 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now()
 	errs := make([]error, len(hs.parts))
-	parallel(ctx, len(hs.parts), func(ctx context.Context, i int) { errs[i] = hs.parts[i].k.unlock(ctx, hs.parts[i], begun) })
+	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) { errs[i] = hs.parts[i].k.unlock(ctx, hs.parts[i], begun) })
 	var loss error
 	var unknown []error
 	for _, err := range errs {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
@@ -34,7 +35,7 @@ type keeper struct {
 	opts    *settings // of the latest hold
 	hold    *Hold     // the latest hold; nil while the lease is idle
 	term    term
-	parkEnd moment // when the last confirmed park ends
+	parkEnd clock.Moment // when the last confirmed park ends
 
 	// strayParkEnd is until when an Export that failed may have left the key locked. Until then the
 	// lease does not end by itself, so its release is repeated for that long.
@@ -89,7 +90,7 @@ var successors = [...][]leaseState{
 
 // newKeeper takes charge of a lease that was granted, or may have been.
 func (s *Session) newKeeper(t term, opts *settings) *keeper {
-	k := &keeper{s: s, key: t.lease.Key, opts: opts, term: t, nextToken: t.lease.Token, granted: time.Since(s.clock.base)}
+	k := &keeper{s: s, key: t.lease.Key, opts: opts, term: t, nextToken: t.lease.Token, granted: s.clock.Elapsed()}
 	s.track(k)
 	return k
 }
@@ -123,18 +124,18 @@ var errNoToken = errors.New("no token is left")
 
 // begin starts a hold on the idle lease. MaxHold counts from the given time, or from now if that
 // is nil.
-func (k *keeper) begin(r *request, g *gate, from *moment) (*Hold, error) {
+func (k *keeper) begin(r *request, g *gate, from *clock.Moment) (*Hold, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	now := k.s.clock.now()
-	h := &Hold{k: k, gate: g, token: k.nextToken, since: now.at, maxHoldEnd: unbounded, provisional: true}
+	now := k.s.clock.Now()
+	h := &Hold{k: k, gate: g, token: k.nextToken, since: now.At, maxHoldEnd: unbounded, provisional: true}
 	if !r.provisional {
-		h.setLimits(now.at, cmp.Or(from, &now).at, r.opts)
+		h.setLimits(now.At, cmp.Or(from, &now).At, r.opts)
 	}
 	switch {
 	case k.state != idle:
 		return nil, ErrClosed // only Close takes an idle lease from a Lock
-	case min(k.term.validUntil(now), h.maxHoldEnd)-now.at <= lossMargin:
+	case min(k.term.validUntil(now), h.maxHoldEnd)-now.At <= lossMargin:
 		return nil, errLate
 	case k.nextToken > k.term.lease.Token:
 		return nil, errNoToken
@@ -156,32 +157,32 @@ func (k *keeper) begin(r *request, g *gate, from *moment) (*Hold, error) {
 func (k *keeper) confirm(h *Hold) {
 	k.mu.Lock()
 	defer k.unlockAndReport(h)
-	if now := k.s.clock.now(); k.lasts(h, now) {
-		h.setLimits(now.at, now.at, k.opts)
+	if now := k.s.clock.Now(); k.lasts(h, now) {
+		h.setLimits(now.At, now.At, k.opts)
 		k.schedule(now)
 	}
 }
 
 // lasts reports whether h still has the lock, and ends h if its time is over. The timer does that
 // too, but it fires late after the machine was suspended.
-func (k *keeper) lasts(h *Hold, now moment) bool {
+func (k *keeper) lasts(h *Hold, now clock.Moment) bool {
 	if h.over {
 		return false
 	}
 	end := k.holdEnd(now)
 	switch {
-	case now.at < end-lossMargin:
+	case now.At < end-lossMargin:
 		return true
 	case end == h.maxHoldEnd:
-		k.lose(min(now.at, end), MaxHold, nil)
+		k.lose(min(now.At, end), MaxHold, nil)
 	default:
-		k.lose(min(now.at, end), Expired, k.renewErr)
+		k.lose(min(now.At, end), Expired, k.renewErr)
 	}
 	return false
 }
 
 // holdEnd returns when the current hold ends unless the lease is renewed.
-func (k *keeper) holdEnd(now moment) time.Duration {
+func (k *keeper) holdEnd(now clock.Moment) time.Duration {
 	return min(k.term.validUntil(now), k.hold.maxHoldEnd)
 }
 
@@ -202,8 +203,8 @@ func (k *keeper) lose(at time.Duration, why Reason, cause error) {
 func (k *keeper) loseTogether(h *Hold, cause error) {
 	k.mu.Lock()
 	defer k.unlockAndReport(h)
-	if now := k.s.clock.now(); k.lasts(h, now) {
-		k.lose(now.at, Together, cause)
+	if now := k.s.clock.Now(); k.lasts(h, now) {
+		k.lose(now.At, Together, cause)
 	}
 }
 
@@ -216,10 +217,10 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 		h.busy--
 		k.unlockAndReport(h)
 	}()
-	now := k.s.clock.now()
+	now := k.s.clock.Now()
 	first := k.lasts(h, now)
 	if first {
-		h.end(now.at)
+		h.end(now.At)
 		k.afterHold(h, now)
 	}
 	if k.hold != h {
@@ -237,11 +238,11 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 		return nil
 	}
 
-	left := k.term.validUntil(now) - now.at
+	left := k.term.validUntil(now) - now.At
 	if left <= 0 {
 		left = grace // a repeated Unlock
 	}
-	bound, cancel := withGrace(ctx, begun, k.s.clock.base.Add(now.at+left))
+	bound, cancel := withGrace(ctx, begun, k.s.clock.Time(now.At+left))
 	defer cancel()
 	switch {
 	case k.state == owed || k.state == unconfirmed:
@@ -261,9 +262,9 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 }
 
 // afterHold decides what becomes of the lease when its holder has unlocked it.
-func (k *keeper) afterHold(h *Hold, now moment) {
+func (k *keeper) afterHold(h *Hold, now clock.Moment) {
 	switch {
-	case now.at < h.minHoldEnd:
+	case now.At < h.minHoldEnd:
 		k.enter(kept)
 	case !k.handOver(h, now):
 		k.enter(owed)
@@ -272,7 +273,7 @@ func (k *keeper) afterHold(h *Hold, now moment) {
 
 // handOver leaves the lease at the gate for another goroutine of the session: for the first that
 // waits, or for one that comes within Options.Linger. It reports whether it did so.
-func (k *keeper) handOver(h *Hold, now moment) bool {
+func (k *keeper) handOver(h *Hold, now clock.Moment) bool {
 	switch {
 	case k.opts.HandOver < 0, k.opts.MinHold > 0:
 		return false
@@ -283,19 +284,19 @@ func (k *keeper) handOver(h *Hold, now moment) bool {
 	case !k.opts.worthHolding(k.term, now):
 		return false
 	}
-	left := k.opts.HandOver - (now.at - k.granted)
-	linger := min(k.opts.Linger, left, k.term.validUntil(now)-now.at-k.opts.minValidity(k.term))
+	left := k.opts.HandOver - (now.At - k.granted)
+	linger := min(k.opts.Linger, left, k.term.validUntil(now)-now.At-k.opts.minValidity(k.term))
 	if h.provisional {
 		linger = 0
 	}
-	taken, waiting := k.s.offer(h, now.at, left > 0, linger > 0)
+	taken, waiting := k.s.offer(h, now.At, left > 0, linger > 0)
 	if !taken {
 		return false
 	}
 	k.enter(idle)
 	k.hold = nil
 	if !waiting {
-		k.lingerEnd = now.at + linger
+		k.lingerEnd = now.At + linger
 		k.schedule(now)
 	}
 	return true
@@ -307,9 +308,9 @@ func (k *keeper) suits(opts *settings) bool { return opts.TTL == k.opts.TTL && o
 
 // giveBack releases the lease of a provisional hold. Nobody will repeat that, so it goes on in the
 // background if it is not confirmed when ctx ends.
-func (k *keeper) giveBack(ctx context.Context, now moment) {
+func (k *keeper) giveBack(ctx context.Context, now clock.Moment) {
 	if k.state == owed && ctx.Err() == nil {
-		bound, cancel := context.WithTimeout(ctx, k.term.validUntil(now)-now.at)
+		bound, cancel := context.WithTimeout(ctx, k.term.validUntil(now)-now.At)
 		defer cancel()
 		_ = k.releaseAndWait(ctx, bound)
 	}
@@ -334,14 +335,14 @@ func (k *keeper) export(ctx context.Context, h *Hold, d time.Duration) (l backen
 		}
 		d = min(max(d, k.opts.TTL), backend.MaxPark)
 		if until, err = k.extend(ctx, ctx, d); !backend.Unsent(err) {
-			k.strayParkEnd = max(k.strayParkEnd, time.Since(k.s.clock.base)+d)
+			k.strayParkEnd = max(k.strayParkEnd, k.s.clock.Elapsed()+d)
 		}
 		return err
 	})
 	if err = cmp.Or(h.check("export"), err); err != nil {
 		return l, time.Time{}, err
 	}
-	h.end(time.Since(k.s.clock.base))
+	h.end(k.s.clock.Elapsed())
 	k.s.noteOverdue(h)
 	k.enter(done)
 	return k.term.lease, until, nil
@@ -359,7 +360,7 @@ func (k *keeper) close(ctx, bound context.Context) error {
 	case kept:
 		if err = k.keepAndWait(ctx, bound); errors.Is(err, ErrLost) {
 			k.reportMinHold(err)
-		} else if err == nil && k.strayParkEnd > max(k.hold.minHoldEnd, k.term.ends(k.s.clock.now())) {
+		} else if err == nil && k.strayParkEnd > max(k.hold.minHoldEnd, k.term.ends(k.s.clock.Now())) {
 			err = withKey("unlock", k.key, errStrayPark)
 		}
 		if k.state == kept {
@@ -382,11 +383,11 @@ func (k *keeper) loseByClose() {
 	k.mu.Lock()
 	h := k.hold
 	defer k.unlockAndReport(h)
-	now := k.s.clock.now()
+	now := k.s.clock.Now()
 	if k.state == held && k.lasts(h, now) {
-		k.lose(now.at, Closed, nil)
+		k.lose(now.At, Closed, nil)
 	}
-	switch keep := h != nil && now.at < h.minHoldEnd; {
+	switch keep := h != nil && now.At < h.minHoldEnd; {
 	case k.state == owed && keep:
 		k.enter(kept)
 	case k.state == idle, k.state == kept && !keep:
@@ -413,8 +414,8 @@ func (k *keeper) discard(ctx context.Context) {
 		k.s.forget(k.hold)
 	}
 	k.enter(discarded)
-	deadline := time.Now().Add(max(k.term.lease.TTL, k.strayParkEnd-time.Since(k.s.clock.base)))
-	k.s.releases.start(func() {
+	deadline := time.Now().Add(max(k.term.lease.TTL, k.strayParkEnd-k.s.clock.Elapsed()))
+	k.s.releases.Start(func() {
 		defer k.s.finishWork()
 		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 		defer cancel()
@@ -425,7 +426,7 @@ func (k *keeper) discard(ctx context.Context) {
 
 // schedule sets the timer for the next thing that is due. A timer that fires too early does no
 // harm, so one that is set for an earlier time is left alone.
-func (k *keeper) schedule(now moment) {
+func (k *keeper) schedule(now clock.Moment) {
 	var at time.Duration
 	switch k.state {
 	case idle:
@@ -449,8 +450,8 @@ func (k *keeper) schedule(now moment) {
 	}
 	// Never at once: in a bubble of testing/synctest, Go 1.26 runs such a timer within Reset, and
 	// crashed there under -race.
-	wait := max(at-now.at, 1)
-	k.timerAt = now.at + wait
+	wait := max(at-now.At, 1)
+	k.timerAt = now.At + wait
 	if k.timer == nil {
 		k.timer = time.AfterFunc(wait, k.tick)
 	} else {
@@ -464,10 +465,10 @@ func (k *keeper) tick() {
 	h := k.hold
 	defer k.unlockAndReport(h)
 	k.timerAt = 0
-	now := k.s.clock.now()
+	now := k.s.clock.Now()
 	switch k.state {
 	case idle:
-		if k.lingerEnd == 0 || now.at >= k.lingerEnd {
+		if k.lingerEnd == 0 || now.At >= k.lingerEnd {
 			if k.lingerEnd != 0 && k.s.endLinger(k) {
 				k.discard(context.Background())
 			}
@@ -476,10 +477,10 @@ func (k *keeper) tick() {
 	case held:
 		k.lasts(h, now)
 	case unconfirmed:
-		if now.at < k.term.validUntil(now) {
+		if now.At < k.term.validUntil(now) {
 			break
 		}
-		if now.at < k.strayParkEnd {
+		if now.At < k.strayParkEnd {
 			k.discard(h.background())
 		} else { // the key is free by now, or about to be
 			k.s.untrack(k)
@@ -487,23 +488,23 @@ func (k *keeper) tick() {
 		}
 		return
 	case kept:
-		if now.at >= h.minHoldEnd {
+		if now.At >= h.minHoldEnd {
 			k.discard(h.background())
 			return
 		}
-		if now.at >= k.lockedUntil(now) {
+		if now.At >= k.lockedUntil(now) {
 			k.enter(done)
 			k.reportMinHold(&LostError{Key: k.key, Reason: Expired, Err: k.renewErr})
 		}
 	}
-	if k.describeAt != 0 && now.at >= k.describeAt {
+	if k.describeAt != 0 && now.At >= k.describeAt {
 		k.describeAt, k.described = 0, true
 		ctx := h.background()
-		k.s.descriptions.start(func() { k.describe(ctx, h) })
+		k.s.descriptions.Start(func() { k.describe(ctx, h) })
 	}
-	if k.renewAt != 0 && now.at >= k.renewAt {
+	if k.renewAt != 0 && now.At >= k.renewAt {
 		k.renewAt = 0
-		k.s.renewals.start(k.renew)
+		k.s.renewals.Start(k.renew)
 	}
 	k.schedule(now)
 }
@@ -513,7 +514,7 @@ func (k *keeper) tick() {
 func (k *keeper) renewNow() {
 	k.mu.Lock()
 	if k.state == held && k.renewAt != 0 {
-		k.renewAt = time.Since(k.s.clock.base)
+		k.renewAt = k.s.clock.Elapsed()
 	}
 	k.mu.Unlock()
 	k.tick()
@@ -522,7 +523,7 @@ func (k *keeper) renewNow() {
 // planRenewal sets the time of the next renewal of a hold: a third of the validity after the term
 // began, less up to a tenth, so that processes that began together do not stay together. The time
 // lies on a grid that all leases of the session share, so a backend can send several as one.
-func (k *keeper) planRenewal(now moment) {
+func (k *keeper) planRenewal(now clock.Moment) {
 	valid, every := validityOf(k.term.lease.TTL), k.opts.RenewEvery
 	if every < 0 || k.term.validUntil(now) >= k.hold.maxHoldEnd {
 		k.renewAt = 0
@@ -532,28 +533,28 @@ func (k *keeper) planRenewal(now moment) {
 		every = valid / 3
 	}
 	step := every / 128
-	at := (k.term.start.at + every - k.jitter(every/10-step)).Truncate(step)
+	at := (k.term.start.At + every - k.jitter(every/10-step)).Truncate(step)
 	k.renewAt = cmp.Or(at, 1)
 }
 
 // planRetry sets the time of the next try after a renewal has failed: soon, then less often, and
 // always before half of the remaining time has passed.
-func (k *keeper) planRetry(now moment, left time.Duration) {
+func (k *keeper) planRetry(now clock.Moment, left time.Duration) {
 	valid := validityOf(k.opts.TTL)
 	wait := min(backOff{valid / 64, valid / 8}.limit(k.failures), left/2)
-	k.renewAt = now.at + max(wait-k.jitter(wait/2), time.Millisecond)
+	k.renewAt = now.At + max(wait-k.jitter(wait/2), time.Millisecond)
 }
 
 // planDescription sets when a new hold tells the backend who it is. After a hand-over the backend
 // knows only the last token of the reserved range, so such a hold tells its own token as soon as
 // it is the last one of the lease.
-func (k *keeper) planDescription(now moment) {
+func (k *keeper) planDescription(now clock.Moment) {
 	if k.s.anonymous.Load() {
 		return
 	}
-	k.describeAt = now.at + describeAfter
+	k.describeAt = now.At + describeAfter
 	if k.raises > 0 {
-		k.describeAt = now.at + min(max(k.opts.HandOver-(now.at-k.granted), describeHeirAfter), describeAfter)
+		k.describeAt = now.At + min(max(k.opts.HandOver-(now.At-k.granted), describeHeirAfter), describeAfter)
 	}
 }
 
@@ -564,11 +565,11 @@ func (k *keeper) jitter(most time.Duration) time.Duration {
 }
 
 // lockedUntil returns until when the key is known to stay locked on the server.
-func (k *keeper) lockedUntil(now moment) time.Duration {
-	if k.parkEnd.at == 0 {
+func (k *keeper) lockedUntil(now clock.Moment) time.Duration {
+	if k.parkEnd.At == 0 {
 		return k.term.ends(now)
 	}
-	return max(k.term.ends(now), k.parkEnd.lessSuspension(now))
+	return max(k.term.ends(now), k.parkEnd.After(0, now))
 }
 
 // renew makes the renewal that the timer has asked for.
@@ -577,12 +578,12 @@ func (k *keeper) renew() {
 	_ = k.awaitTurn(context.Background())
 	h := k.hold
 	defer k.unlockAndReport(h)
-	switch now := k.s.clock.now(); {
+	switch now := k.s.clock.Now(); {
 	case k.renewAt != 0: // Export or Unlock has extended the lease meanwhile, and planned the next renewal
 	case k.state == held && k.lasts(h, now):
 		_, _ = k.extend(context.Background(), h.background(), 0)
-	case k.state == kept && now.at < h.minHoldEnd && (k.parkEnd.at != 0 || k.term.ends(now) < h.minHoldEnd):
-		_, err := k.extend(context.Background(), h.background(), h.minHoldEnd-now.at)
+	case k.state == kept && now.At < h.minHoldEnd && (k.parkEnd.At != 0 || k.term.ends(now) < h.minHoldEnd):
+		_, err := k.extend(context.Background(), h.background(), h.minHoldEnd-now.At)
 		if !k.s.closed.Load() && (k.state == kept || errors.Is(err, ErrLost)) {
 			k.reportMinHold(err)
 		}
@@ -592,19 +593,19 @@ func (k *keeper) renew() {
 // keepAndWait makes sure that the key stays locked until MinHold has passed, even if the process
 // ends next. A backend that can't park allows that only for its largest term.
 func (k *keeper) keepAndWait(ctx, bound context.Context) error {
-	k.schedule(k.s.clock.now())
+	k.schedule(k.s.clock.Now())
 	return k.resend(bound, func() error {
 		err := k.awaitTurn(bound)
-		now := k.s.clock.now()
+		now := k.s.clock.Now()
 		switch {
 		case k.state != kept || k.lockedUntil(now) >= k.hold.minHoldEnd:
 			return nil
 		case err != nil:
-			k.renewAt = now.at // as soon as the call in progress allows
+			k.renewAt = now.At // as soon as the call in progress allows
 			k.schedule(now)
 			return unanswered("renew", k.key, ctx, err)
 		}
-		_, err = k.extend(ctx, bound, k.hold.minHoldEnd-now.at)
+		_, err = k.extend(ctx, bound, k.hold.minHoldEnd-now.At)
 		return err
 	})
 }
@@ -616,7 +617,7 @@ func (k *keeper) reportMinHold(err error) {
 	case errors.Is(err, ErrLost):
 		k.reports = append(k.reports, fmt.Errorf("MinHold has ended early, so the job may run again: %w", err))
 		return
-	case err != nil && k.lockedUntil(k.s.clock.now()) < k.hold.minHoldEnd:
+	case err != nil && k.lockedUntil(k.s.clock.Now()) < k.hold.minHoldEnd:
 		err = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
 	default:
 		err = nil
@@ -632,7 +633,7 @@ func (k *keeper) topUp(ctx context.Context, least time.Duration) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for range 3 {
-		if now := k.s.clock.now(); k.state != idle || k.term.ends(now)-now.at >= least {
+		if now := k.s.clock.Now(); k.state != idle || k.term.ends(now)-now.At >= least {
 			break
 		}
 		if _, err := k.extend(ctx, ctx, 0); err != nil {
@@ -651,7 +652,7 @@ func (k *keeper) topUp(ctx context.Context, least time.Duration) error {
 func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until time.Time, err error) {
 	t, state := k.term, k.state
 	t.lease.Start, t.lease.TTL = time.Now(), k.opts.TTL
-	t.start = k.s.clock.moment(t.lease.Start)
+	t.start = k.s.clock.Moment(t.lease.Start)
 	var by backend.Holder
 	if park > 0 {
 		park = max((min(park, backend.MaxPark) + time.Millisecond - 1).Truncate(time.Millisecond), backend.MinTTL)
@@ -700,24 +701,24 @@ type extension struct {
 }
 
 // timeLeft returns how long there is to renew the lease.
-func (k *keeper) timeLeft(now moment) time.Duration {
+func (k *keeper) timeLeft(now clock.Moment) time.Duration {
 	switch k.state {
 	case held:
-		return k.holdEnd(now) - now.at
+		return k.holdEnd(now) - now.At
 	case kept:
-		return k.lockedUntil(now) - now.at
+		return k.lockedUntil(now) - now.At
 	}
 	return k.opts.TTL // nobody relies on an idle lease yet
 }
 
 // extended takes the outcome of extend, and plans the next renewal.
 func (k *keeper) extended(e extension, err error) {
-	t, now := e.term, k.s.clock.now()
+	t, now := e.term, k.s.clock.Now()
 	switch {
 	case k.state == held && !k.lasts(k.hold, now):
 		return
 	case errors.Is(err, ErrLost) && k.state == held:
-		k.lose(now.at, Taken, err)
+		k.lose(now.At, Taken, err)
 		return
 	case errors.Is(err, ErrLost) && k.state == kept:
 		k.enter(done)
@@ -731,7 +732,7 @@ func (k *keeper) extended(e extension, err error) {
 		k.s.outage.end() // a release would prove nothing: a backend may answer it without a server
 	}
 	if e.parked {
-		k.parkEnd = moment{t.start.at + e.park, t.start.suspended}
+		k.parkEnd = clock.Moment{At: t.start.At + e.park, Suspended: t.start.Suspended}
 	}
 	if e.renewed && t.validUntil(now) > k.term.validUntil(now) {
 		k.term = t
@@ -745,7 +746,7 @@ func (k *keeper) extended(e extension, err error) {
 		k.planRenewal(now)
 	case e.park > k.opts.maxTTL: // a park is repeated too, so that nodes which have lost it get it again
 		every := validityOf(k.opts.maxTTL) / 3
-		k.renewAt = t.start.at + every - k.jitter(every/10)
+		k.renewAt = t.start.At + every - k.jitter(every/10)
 	default:
 		k.renewAt = 0
 	}
@@ -792,7 +793,7 @@ func (k *keeper) releaseAndWait(ctx, bound context.Context) error {
 	defer func() { // also if the backend panics
 		if k.state == owed && k.hold != nil && k.hold.err == nil {
 			k.enter(unconfirmed)
-			k.schedule(k.s.clock.now())
+			k.schedule(k.s.clock.Now())
 		}
 	}()
 	return k.release(ctx, bound, k.hold, maxResends)
@@ -829,7 +830,7 @@ func (k *keeper) release(ctx, bound context.Context, h *Hold, resends int) error
 			err := k.s.backend.Release(ctx, t.lease)
 			if errors.Is(err, ErrLost) && (k.releaseSent || sentAgain(err)) {
 				// If the lease would still be valid, only an earlier Release can have freed the key.
-				if now := k.s.clock.now(); now.at < t.validUntil(now) {
+				if now := k.s.clock.Now(); now.At < t.validUntil(now) {
 					return nil
 				}
 			}
@@ -889,16 +890,16 @@ func (k *keeper) describe(ctx context.Context, h *Hold) {
 	lease.Token, k.describeAt, k.described = h.token, 0, true
 	var err error
 	k.withoutLock(func() { err = backend.Describe(ctx, k.s.backend, lease, by) })
-	switch now := k.s.clock.now(); {
+	switch now := k.s.clock.Now(); {
 	case errors.Is(err, errors.ErrUnsupported):
 		k.s.anonymous.Store(true)
 		k.described = false
 	case !k.lasts(h, now):
 	case mayPass(err) || errors.Is(err, context.DeadlineExceeded):
-		k.describeAt = now.at + describeTimeout
+		k.describeAt = now.At + describeTimeout
 		k.schedule(now)
 	default:
-		k.describeAt = now.at + describeEvery
+		k.describeAt = now.At + describeEvery
 		k.schedule(now)
 	}
 }
@@ -906,7 +907,7 @@ func (k *keeper) describe(ctx context.Context, h *Hold) {
 // holder describes the latest hold.
 func (k *keeper) holder() backend.Holder {
 	by := process()
-	by.Label, by.Since = k.opts.Label, time.Now().Add(k.hold.since-time.Since(k.s.clock.base))
+	by.Label, by.Since = k.opts.Label, time.Now().Add(k.hold.since-k.s.clock.Elapsed())
 	return by
 }
 

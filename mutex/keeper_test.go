@@ -32,7 +32,7 @@ func newKeeperRig(t *testing.T, o Options) *keeperRig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &keeperRig{T: t, keeper: s.newKeeper(term{lease, s.clock.now()}, s.opts), server: server}
+	return &keeperRig{T: t, keeper: s.newKeeper(term{lease, s.clock.Now()}, s.opts), server: server}
 }
 
 // The events of TestKeeperStates.

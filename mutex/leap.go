@@ -31,7 +31,7 @@ func (s *Session) watchLeaps() {
 func (s *Session) checkLeap() {
 	var holds []*Hold
 	s.mu.Lock()
-	ahead := s.clock.wallAhead(time.Now())
+	ahead := s.clock.WallAhead(time.Now())
 	if ahead-s.leaps.ahead >= leastLeap {
 		for _, g := range s.gates {
 			if g.holder != nil {

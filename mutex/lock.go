@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
@@ -80,7 +81,7 @@ type lockCall struct {
 	passage // what the last holder left there: previous, yield
 
 	want     backend.Lease // what this attempt asks for
-	start    moment        // want.Start by the session's clock
+	start    clock.Moment  // want.Start by the session's clock
 	state    attemptState  // what the backend may have of it
 	inQueue  bool          // Wait may have left a place in the queue, or a grant; Release undoes both
 	calledAt time.Duration // when the last call of the backend began, by the session's clock
@@ -150,7 +151,7 @@ func (c *lockCall) takeOver() (*Hold, error) {
 func (c *lockCall) reserveTokens(k *keeper) bool {
 	ctx := c.untilClosed()
 	defer ctx.Cancel(nil)
-	c.calledAt = time.Since(c.s.clock.base)
+	c.calledAt = c.s.clock.Elapsed()
 	if t := c.startPatienceTimer(ctx); t != nil {
 		defer t.Stop()
 	}
@@ -178,10 +179,10 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 	var join bool
 	if !c.try && c.s.contention.enabled {
 		var streak uint
-		streak, join = c.s.contention.take(c.key, c.s.clock) // before the pause, which outlasts releaseGap
+		streak, join = c.s.contention.take(c.key) // before the pause, which outlasts releaseGap
 		defer func() {
 			if h != nil && c.queued {
-				c.s.contention.put(c.key, streak+1, c.s.clock)
+				c.s.contention.put(c.key, streak+1)
 			}
 		}()
 	}
@@ -220,7 +221,7 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	if err := c.cancelled(); err != nil {
 		return nil, err // nothing more is sent
 	}
-	c.calledAt = time.Since(c.s.clock.base)
+	c.calledAt = c.s.clock.Elapsed()
 	if t := c.startPatienceTimer(ctx); t != nil {
 		defer t.Stop()
 	}
@@ -287,7 +288,7 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 		return nil, nil
 	}
 	t := c.termOf(got)
-	if now := c.s.clock.now(); !c.opts.worthHolding(t, now) || t.ends(now)-now.at < c.opts.leastForMinHold() {
+	if now := c.s.clock.Now(); !c.opts.worthHolding(t, now) || t.ends(now)-now.At < c.opts.leastForMinHold() {
 		return nil, nil // an Acquire confirms the grant, and starts its term anew
 	}
 	return c.acceptGrant(ctx, t)

@@ -115,7 +115,7 @@ func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, hideContextError(cmp.Or(c.lastFailure, err)))}
 	}
 	temporary := errors.Is(err, backend.ErrUnavailable)
-	now := time.Since(c.s.clock.base)
+	now := c.s.clock.Elapsed()
 	c.failures++
 	if temporary {
 		c.lastFailure = err

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/parallel"
 )
 
 // Semaphore allows at most n holders at once, over all processes. Its methods may be called
@@ -97,8 +98,8 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 		all.Waiting += 1 + max(door.Waiting, 0)
 	}
 	var mu sync.Mutex
-	for first := 0; first < m.n && err == nil; first += min(m.n-first, maxCalls) {
-		parallel(ctx, min(m.n-first, maxCalls), func(ctx context.Context, i int) {
+	for first := 0; first < m.n && err == nil; first += min(m.n-first, parallel.Limit) {
+		parallel.Each(ctx, min(m.n-first, parallel.Limit), func(ctx context.Context, i int) {
 			seen, failed := m.s.Inspect(ctx, m.slot(first+i))
 			mu.Lock()
 			defer mu.Unlock()

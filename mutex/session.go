@@ -8,6 +8,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/parallel"
 )
 
 // Session manages all locks of a process on one backend. Its methods may be called concurrently.
@@ -16,7 +18,7 @@ type Session struct {
 	waiter   backend.Waiter // nil if the backend has none
 	observer Observer       // nil if the backend has none
 	opts     *settings
-	clock    *sessionClock
+	clock    *clock.Clock
 
 	// ownerFor draws the owner of an attempt. The simulation replaces it, so that attempts which begin
 	// in the same instant get the same owners in every run.
@@ -27,7 +29,7 @@ type Session struct {
 	leaps      leapWatch
 	anonymous  atomic.Bool // the backend takes no descriptions of holders
 
-	renewals, releases, descriptions workQueue
+	renewals, releases, descriptions parallel.Queue
 
 	open           context.Context // ends when Close begins
 	beginClosing   context.CancelFunc
@@ -62,7 +64,7 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 		return nil, opts.err
 	}
 	s := &Session{
-		backend: b, opts: opts, clock: newSessionClock(), longestTTL: opts.TTL,
+		backend: b, opts: opts, clock: clock.New(), longestTTL: opts.TTL,
 		gates:   make(map[string]*gate),
 		overdue: make(map[string]struct{}),
 		sizes:   make(map[semaphoreID]*sizeWatch),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -112,7 +113,7 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	}
 	begun := time.Now()
 	c.probes.stamps = make(map[int]backend.Stamp)
-	alongside(ctx, func(ctx context.Context) {
+	parallel.Alongside(ctx, func(ctx context.Context) {
 		for scan := c.weight < c.n; err == nil && c.missing() > 0; scan = true { // a writer queues for all at once
 			if scan {
 				err = c.takeFree(ctx, c.n, true)
@@ -161,7 +162,7 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 	defer found()
 	c.behind = true
 	defer func() { c.behind = false }()
-	alongside(ctx, func(ctx context.Context) {
+	parallel.Alongside(ctx, func(ctx context.Context) {
 		_, err = c.g.lock(ctx, request{key: c.door(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
 	}, func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, lookAgainAfter) {
@@ -286,7 +287,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure
 	if r.try {
 		c.s.inBatch(ctx, len(slots), lock)
 	} else {
-		parallel(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, nil) })
+		parallel.Each(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, nil) })
 	}
 	if c.missing() <= 0 {
 		return nil

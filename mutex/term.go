@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
 )
 
 // lossMargin is how long before the end of validity a hold is lost, so that whoever
@@ -13,7 +14,7 @@ const lossMargin = time.Millisecond
 // term is a lease that was granted or renewed, and how long it may be relied on.
 type term struct {
 	lease backend.Lease
-	start moment // lease.Start, with a lower bound of the machine's suspended time until then
+	start clock.Moment // lease.Start, with a lower bound of the machine's suspended time until then
 }
 
 // termOf is the term of a grant of c.want, which counts from want.Start if the backend does
@@ -26,35 +27,25 @@ func (c *lockCall) termOf(got backend.Lease) term {
 	t.lease.Start, t.lease.Token = got.Start, got.Token
 	t.lease.TTL = min(got.TTL, c.want.TTL)
 	moved := got.Start.Sub(c.want.Start)
-	t.start.at += moved
+	t.start.At += moved
 	if moved < 0 {
-		t.start.suspended -= suspendedBetween(got.Start, c.want.Start)
+		t.start.Suspended -= clock.SuspendedBetween(got.Start, c.want.Start)
 	}
 	return t
 }
 
 // validUntil returns the end of validity: Start + TTL, less the drift, less the time for which the
 // machine was suspended since Start.
-func (t *term) validUntil(now moment) time.Duration {
-	return moment{t.start.at + validityOf(t.lease.TTL), t.start.suspended}.lessSuspension(now)
+func (t *term) validUntil(now clock.Moment) time.Duration {
+	return t.start.After(validityOf(t.lease.TTL), now)
 }
 
 // ends returns the end of the term itself, likewise.
-func (t *term) ends(now moment) time.Duration {
-	return moment{t.start.at + t.lease.TTL, t.start.suspended}.lessSuspension(now)
-}
-
-// lessSuspension returns m.at, less the time for which the machine was suspended since m was read.
-func (m moment) lessSuspension(now moment) time.Duration {
-	if d := now.suspended - m.suspended; d >= minSuspension {
-		return m.at - d
-	}
-	return m.at
-}
+func (t *term) ends(now clock.Moment) time.Duration { return t.start.After(t.lease.TTL, now) }
 
 // worthHolding reports whether enough validity is left to begin a hold.
-func (o *settings) worthHolding(t term, now moment) bool {
-	left := t.validUntil(now) - now.at
+func (o *settings) worthHolding(t term, now clock.Moment) bool {
+	left := t.validUntil(now) - now.At
 	return left > lossMargin && left >= o.minValidity(t)
 }
 

@@ -35,7 +35,7 @@ var layers = map[string]layer{
 	"retry":                {ours: []string{"backend", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/jitter", "internal/lazy", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4", "golang.org/x/sync"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},

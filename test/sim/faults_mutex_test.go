@@ -4,6 +4,7 @@ import "github.com/distmutex/distmutex/test/sim"
 
 const (
 	attemptGo = "mutex/attempt.go"
+	clockGo   = "internal/clock/clock.go"
 	gateGo    = "mutex/gate.go"
 	keeperGo  = "mutex/keeper.go"
 	lockGo    = "mutex/lock.go"
@@ -11,10 +12,10 @@ const (
 )
 
 // acceptLateGrant takes out the check that a lease is valid when a hold begins.
-var acceptLateGrant = edit{keeperGo, "	case min(k.term.validUntil(now), h.maxHoldEnd)-now.at <= lossMargin:\n", "	case false:\n"}
+var acceptLateGrant = edit{keeperGo, "	case min(k.term.validUntil(now), h.maxHoldEnd)-now.At <= lossMargin:\n", "	case false:\n"}
 
 // slowTimer keeps the timer from spinning when a planted fault leaves something due for ever.
-var slowTimer = edit{keeperGo, "max(at-now.at, 1)", "max(at-now.at, time.Millisecond)"}
+var slowTimer = edit{keeperGo, "max(at-now.At, 1)", "max(at-now.At, time.Millisecond)"}
 
 // holds are faults in how long a hold lasts.
 var holds = []fault{
@@ -22,7 +23,7 @@ var holds = []fault{
 		{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"},
 	}},
 	{"a renewed term counts from the answer", sim.Validity, 300, []edit{
-		{keeperGo, "	if e.renewed &&", "	if t.start.at = now.at; e.renewed &&"},
+		{keeperGo, "	if e.renewed &&", "	if t.start.At = now.At; e.renewed &&"},
 	}},
 	{"no allowance for drift", sim.Validity, 300, []edit{
 		{"backend/lease.go", "return ttl/100 + 2*time.Millisecond", "return 0"},
@@ -32,17 +33,17 @@ var holds = []fault{
 		{"backend/quorum/wait.go", "	return hint, nil\n", "	want.Ticket, want.Token = t.String(), backend.Token(time.Now().UnixMicro())\n	return want, nil\n"},
 	}},
 	{"a hold does not end with its validity", sim.Told, 300, []edit{
-		{keeperGo, "now.at < end-lossMargin", "now.at < end+time.Second"},
+		{keeperGo, "now.At < end-lossMargin", "now.At < end+time.Second"},
 		slowTimer,
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
 		{keeperGo, "return min(k.term.validUntil(now), k.hold.maxHoldEnd)", "return k.term.validUntil(now)"},
 	}},
 	{"renewals go on after Unlock", sim.Protocol, 300, []edit{
-		{keeperGo, "		k.afterHold(h, now)\n", "		l := k.term.lease\n		time.AfterFunc(max(k.renewAt-now.at, 1), func() { _ = k.s.backend.Renew(k.s.open, l) })\n		k.afterHold(h, now)\n"},
+		{keeperGo, "		k.afterHold(h, now)\n", "		l := k.term.lease\n		time.AfterFunc(max(k.renewAt-now.At, 1), func() { _ = k.s.backend.Renew(k.s.open, l) })\n		k.afterHold(h, now)\n"},
 	}},
 	{"the least time is not kept", sim.Exclusion, 1500, []edit{
-		{keeperGo, "	case now.at < h.minHoldEnd:\n", "	case false:\n"},
+		{keeperGo, "	case now.At < h.minHoldEnd:\n", "	case false:\n"},
 	}},
 	{"the end of a context is not looked at", sim.Truth, 300, []edit{
 		{"backend/quorum/votes.go", "		ended = ctx.Done()\n", ""},
@@ -62,7 +63,7 @@ var turns = []fault{
 		{keeperGo, "	case k.nextToken > k.term.lease.Token:\n", "	case false:\n"},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
-		{keeperGo, "	k.raises++\n", "	k.raises++\n	k.term.start.at = k.s.clock.now().at\n"},
+		{keeperGo, "	k.raises++\n", "	k.raises++\n	k.term.start.At = k.s.clock.Now().At\n"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
 		{gateGo, "		g.admitNext(h.k)\n", "		g.admitNext(h.k)\n		s.work++\n		l := h.k.term.lease\n		go func() { defer s.finishWork(); _ = s.backend.Release(s.background, l) }()\n"},
@@ -72,10 +73,10 @@ var turns = []fault{
 // lingers are faults in how a lease waits for the session's next goroutine.
 var lingers = []fault{
 	{"what lingered is released from whoever took it", sim.Validity, 500, []edit{
-		{keeperGo, "		k.lingerEnd = now.at + linger\n", "		l := k.term.lease\n		time.AfterFunc(linger, func() { _ = k.s.backend.Release(k.s.open, l) })\n		k.lingerEnd = now.at + linger\n"},
+		{keeperGo, "		k.lingerEnd = now.At + linger\n", "		l := k.term.lease\n		time.AfterFunc(linger, func() { _ = k.s.backend.Release(k.s.open, l) })\n		k.lingerEnd = now.At + linger\n"},
 	}},
 	{"what lingers is taken with the last holder's token", sim.Tokens, 500, []edit{
-		{keeperGo, "		k.lingerEnd = now.at + linger\n", "		k.lingerEnd, k.nextToken = now.at+linger, h.token\n"},
+		{keeperGo, "		k.lingerEnd = now.At + linger\n", "		k.lingerEnd, k.nextToken = now.At+linger, h.token\n"},
 	}},
 	{"what lingers is never released", sim.Quiet, 500, []edit{
 		{keeperGo, "				k.discard(context.Background())\n", "				k.enter(done)\n"},

@@ -74,7 +74,7 @@ var named = []schedule{
 		{ballotGo, "	start := b.want.Start\n	if !v.lease.Start.IsZero() && v.lease.Start.Before(start) {\n", "	start := time.Now()\n	if false {\n"},
 	}},
 	{"a renewed term from the answer", "mutex", "TestRenewedValidityCountsFromBeforeTheRequest", "want", []edit{
-		{keeperGo, "	if e.renewed &&", "	if t.start.at = now.at; e.renewed &&"},
+		{keeperGo, "	if e.renewed &&", "	if t.start.At = now.At; e.renewed &&"},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRepeatsKeepTheMomentOfTheCall", "has Start", []edit{
 		{retryGo, "		err := call(l)\n", "		l.Start = time.Now()\n		err := call(l)\n"},
@@ -96,16 +96,16 @@ var named = []schedule{
 	{"boot time is ignored", here, "TestPlans/sleep_of_a_holder", "exclusion:", unslept},
 	{"boot time is ignored in a hold", "mutex", "TestHoldEndsEarlierIfTheMachineSlept", "Until is", unslept},
 	{"a sleep on the way of a grant", "mutex", "TestGrantIsRefusedIfTheMachineSleptTooLong", "locked; want an error", []edit{
-		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: moment{c.start.at, c.s.clock.now().suspended}}\n"},
+		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}\n"},
 	}},
 	{"a sleep on the way of a renewal", "mutex", "TestRenewalDoesNotCoverASleepOnItsWay", "Until is", []edit{
-		{keeperGo, "	if e.renewed &&", "	if t.start.suspended = now.suspended; e.renewed &&"},
+		{keeperGo, "	if e.renewed &&", "	if t.start.Suspended = now.Suspended; e.renewed &&"},
 	}},
 	{"a sleep on the way of a grant that is to be kept", "mutex", "TestMinHoldRenewsATermOfWhichTheMachineSleptAway", "0 renewals", []edit{
-		{termGo, "	return moment{t.start.at + t.lease.TTL, t.start.suspended}.lessSuspension(now)\n", "	return t.start.at + t.lease.TTL\n"},
+		{termGo, "t.start.After(t.lease.TTL, now)", "t.start.At + t.lease.TTL"},
 	}},
 	{"a sleep before a lease is passed on", "mutex", "TestLeaseIsPassedOnWithItsSleeps", "Until is", []edit{
-		{keeperGo, "	k.enter(held)\n", "	if k.enter(held); from == nil {\n		k.term.start.suspended = now.suspended\n	}\n"},
+		{keeperGo, "	k.enter(held)\n", "	if k.enter(held); from == nil {\n		k.term.start.Suspended = now.Suspended\n	}\n"},
 	}},
 }
 
@@ -142,7 +142,7 @@ var (
 	unclamped    = []edit{{nodeGo, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
 	noTombstones = []edit{{modelGo, " || l.HasTombstone(o, now)", ""}}
 	fromAnswer   = []edit{{lockGo, "	if got.Start.After(c.want.Start) {\n		got.Start = c.want.Start\n	}\n", "	got.Start = time.Now()\n"}}
-	unslept      = []edit{{termGo, "	if d := now.suspended - m.suspended; d >= minSuspension {\n", "	if d := now.suspended - m.suspended; d < 0 {\n"}}
+	unslept      = []edit{{clockGo, "slept >= minSuspension {", "slept < 0 {"}}
 )
 
 // Each schedule notices the wording that broke.

@@ -3,9 +3,9 @@ package sim
 import (
 	"fmt"
 	"reflect"
-	"sync/atomic"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -45,14 +45,7 @@ func (c *client) slept(since time.Duration) (d time.Duration) {
 // replaceClock makes the session ask the client's machine how long it was suspended, in place of
 // the kernel. No program may do that, so there is no option for it.
 func (c *client) replaceClock(s *mutex.Session) {
-	clock := field(reflect.ValueOf(s), "clock")
-	known := (*atomic.Bool)(field(clock, "known").Addr().UnsafePointer())
-	read := (*func(time.Duration) time.Duration)(field(clock, "read").Addr().UnsafePointer())
-	*read = func(time.Duration) time.Duration {
-		known.Store(false) // the bubble's wall clock does not show a sleep: ask again
-		return c.slept(-1)
-	}
-	known.Store(false)
+	(*clock.Clock)(field(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.slept(-1) })
 }
 
 // replaceOwners makes the session draw its owners from a stream for each key. With one stream, the

@@ -1,4 +1,4 @@
-package mutex
+package clock
 
 import (
 	"syscall"
@@ -15,7 +15,7 @@ const (
 // has been suspended since it was booted (clock_gettime(2)).
 //
 // A thread may lose its processor between two readings. So the boot clock is
-// read between two readings of the other, and the tightest of some tries counts.
+// read between two readings of the other, and the try with the closest two counts.
 func suspendedSinceBoot(time.Duration) time.Duration {
 	var best time.Duration
 	for try, narrow := 0, time.Duration(0); try < 10; try++ {

@@ -1,4 +1,5 @@
-package mutex
+// Package parallel runs a bounded number of calls at a time.
+package parallel
 
 import (
 	"context"
@@ -12,11 +13,11 @@ import (
 
 var errGoexit = errors.New("runtime.Goexit was called")
 
-// parallel calls f for 0 to n-1, at most maxCalls at a time, and waits for all of them.
+// Each calls f for 0 to n-1, at most Limit at a time, and waits for all of them.
 //
 // If one panics or calls runtime.Goexit, the context of the others ends. They all still run, and
 // then the same happens to the caller, whose deferred calls can clean up.
-func parallel(ctx context.Context, n int, f func(ctx context.Context, i int)) {
+func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	if n == 1 {
 		f(ctx, 0)
 		return
@@ -25,7 +26,7 @@ func parallel(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	defer cancel()
 	aborted := make(chan error, 1)
 	var all errgroup.Group
-	all.SetLimit(maxCalls)
+	all.SetLimit(Limit)
 	for i := range n {
 		all.Go(func() error {
 			returned := false
@@ -67,11 +68,11 @@ func abortOf(recovered any) error {
 	}
 }
 
-// alongside calls main and side at the same time. The context of side ends when main has returned.
-func alongside(ctx context.Context, main, side func(ctx context.Context)) {
+// Alongside calls main and side at the same time. The context of side ends when main has returned.
+func Alongside(ctx context.Context, main, side func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	parallel(ctx, 2, func(ctx context.Context, i int) {
+	Each(ctx, 2, func(ctx context.Context, i int) {
 		if i == 0 {
 			defer cancel()
 			main(ctx)

@@ -1,24 +1,24 @@
-package mutex
+package parallel
 
 import "sync"
 
-// maxCalls bounds the concurrent requests of one call, and the renewals and the releases that a
+// Limit bounds the concurrent requests of one call, and the renewals and the releases that a
 // session makes by itself. It is far more than a healthy server needs, and keeps a dead one from
 // collecting a goroutine for each of ten thousand holds.
-const maxCalls = 256
+const Limit = 256
 
-// workQueue runs jobs in order, maxCalls at a time. Jobs that wait have no goroutine.
-type workQueue struct {
+// Queue runs jobs in order, Limit at a time. Jobs that wait have no goroutine.
+type Queue struct {
 	mu      sync.Mutex
 	active  int
 	waiting []func()
 }
 
-// start runs job in the background, as soon as fewer than maxCalls are running.
-func (q *workQueue) start(job func()) {
+// Start runs job in the background, as soon as fewer than Limit are running.
+func (q *Queue) Start(job func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.active == maxCalls {
+	if q.active == Limit {
 		q.waiting = append(q.waiting, job)
 		return
 	}
@@ -26,13 +26,13 @@ func (q *workQueue) start(job func()) {
 	go q.run(job)
 }
 
-func (q *workQueue) run(job func()) {
+func (q *Queue) run(job func()) {
 	defer q.next()
 	job()
 }
 
 // next passes the place of a job that has ended to the first one that waits.
-func (q *workQueue) next() {
+func (q *Queue) next() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.waiting) == 0 {

@@ -1,4 +1,4 @@
-package mutex
+package clock
 
 import (
 	"testing"
@@ -8,7 +8,7 @@ import (
 func TestSystemIsAskedWhenTheWallClockMovedAway(t *testing.T) {
 	var slept time.Duration
 	asked := 0
-	m := &sessionClock{read: func(time.Duration) time.Duration {
+	m := &Clock{read: func(time.Duration) time.Duration {
 		asked++
 		return slept
 	}}

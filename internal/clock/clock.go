@@ -1,0 +1,102 @@
+// Package clock reads the monotonic clock, and the time for which this machine has been suspended.
+// Go's timers and durations stand still during a suspension, but a lease on a server runs on.
+package clock
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// minSuspension is the shortest suspension that counts. The rounding in backend.Drift covers
+// shorter ones.
+const minSuspension = time.Millisecond
+
+// Clock gives times as durations since New: a time.Time is three times as large, and slower to
+// compare. Only differences between its readings mean anything.
+type Clock struct {
+	base time.Time
+	wall int64 // of base
+	read func(ahead time.Duration) time.Duration
+
+	mu        sync.Mutex // held to change these
+	known     atomic.Bool
+	ahead     atomic.Int64 // WallAhead at the last call of read
+	suspended atomic.Int64 // the result of that call
+}
+
+// New starts a clock.
+func New() *Clock {
+	now := time.Now()
+	c := &Clock{base: now, wall: now.UnixNano(), read: suspendedSinceBoot}
+	c.suspendedFor(0) // before others ask at the same time
+	return c
+}
+
+// Moment is one reading of a Clock.
+type Moment struct {
+	At        time.Duration // by the monotonic clock
+	Suspended time.Duration // the total time for which the machine has been suspended
+}
+
+// After returns the monotonic time, as seen from now, at which d has really passed since m. A
+// suspension brings that time forward.
+func (m Moment) After(d time.Duration, now Moment) time.Duration {
+	if slept := now.Suspended - m.Suspended; slept >= minSuspension {
+		return m.At + d - slept
+	}
+	return m.At + d
+}
+
+// Now reads the clock.
+func (c *Clock) Now() Moment { return c.Moment(time.Now()) }
+
+// Elapsed is Now().At, but cheaper.
+func (c *Clock) Elapsed() time.Duration { return time.Since(c.base) }
+
+// Time converts a Moment.At.
+func (c *Clock) Time(at time.Duration) time.Time { return c.base.Add(at) }
+
+// Moment converts now, which must be fresh from time.Now.
+func (c *Clock) Moment(now time.Time) Moment {
+	return Moment{now.Sub(c.base), c.suspendedFor(c.WallAhead(now))}
+}
+
+// WallAhead returns how much the wall clock has gained on the monotonic one since New.
+func (c *Clock) WallAhead(now time.Time) time.Duration {
+	return time.Duration(now.UnixNano()-c.wall) - now.Sub(c.base)
+}
+
+// suspendedFor returns the suspended time, given how far the wall clock is ahead. Reading the boot
+// clock takes several system calls. Only a suspension or a clock step changes the offset between the
+// wall and monotonic clocks, so it is read only then.
+func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
+	if moved := ahead - time.Duration(c.ahead.Load()); !c.known.Load() || moved.Abs() >= minSuspension {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.known.Store(true)
+		c.suspended.Store(int64(c.read(ahead)))
+		c.ahead.Store(int64(ahead))
+	}
+	return time.Duration(c.suspended.Load())
+}
+
+// Simulate makes every reading ask suspended in place of the system. It is for tests.
+func (c *Clock) Simulate(suspended func() time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.read = func(time.Duration) time.Duration {
+		c.known.Store(false)
+		return suspended()
+	}
+	c.known.Store(false)
+}
+
+// SuspendedBetween estimates the suspended time between two instants from their wall clocks, for
+// when no Moment of the first is known.
+func SuspendedBetween(from, to time.Time) time.Duration {
+	if d := to.Round(0).Sub(from.Round(0)) - to.Sub(from); d >= minSuspension {
+		return d
+	}
+	return 0
+}
