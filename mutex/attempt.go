@@ -8,6 +8,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -58,7 +59,7 @@ func (c *lockCall) abandonAttempt() {
 
 // cancelled returns an error if the session is closed or the caller's context has ended.
 func (c *lockCall) cancelled() error {
-	if c.s.closed.Load() {
+	if c.s.closed() {
 		return ErrClosed
 	}
 	return c.ctx.Err()
@@ -69,6 +70,32 @@ func (c *lockCall) startTerm() {
 	c.want.Start = time.Now()
 	c.start = c.s.clock.Moment(c.want.Start)
 	c.calledAt = c.start.At
+}
+
+// send sends the Acquire of want.
+func (c *lockCall) send(ctx context.Context) (got backend.Lease, again bool, err error) {
+	if c.via != nil {
+		return c.via.acquire(ctx, c.want, c.onRetry)
+	}
+	got, err = c.s.backend.Acquire(ctx, c.want)
+	return got, false, err
+}
+
+// termOf is the term of a grant of c.want, which counts from want.Start if the backend does
+// not say more.
+func (c *lockCall) termOf(got backend.Lease) term {
+	if got.Start.IsZero() {
+		got.Start = c.want.Start
+	}
+	t := term{lease: c.want, start: c.start}
+	t.lease.Start, t.lease.Token = got.Start, got.Token
+	t.lease.TTL = min(got.TTL, c.want.TTL)
+	moved := got.Start.Sub(c.want.Start)
+	t.start.At += moved
+	if moved < 0 {
+		t.start.Suspended -= clock.SuspendedBetween(got.Start, c.want.Start)
+	}
+	return t
 }
 
 // noteFailure notes what an Acquire that failed may have left on a server.
@@ -87,10 +114,10 @@ func (c *lockCall) noteFailure(err error) {
 // short. Grants to a repeated call are not counted here, and always retried.
 func (c *lockCall) retryLateGrant() bool {
 	c.lateGrants++
-	return c.lateGrants == 1 && c.opts.Patience >= 0 && (!c.try || c.waitForServer)
+	return c.lateGrants == 1 && c.opts.Patience >= 0 && c.waits != forNothing
 }
 
-// maxSplits is after how many split votes TryLock asks again. TryDo does after twice as many.
+// maxSplits limits TryLock's retries after a split vote. TryDo makes twice as many.
 const maxSplits = 4
 
 // retrySplitVote reports whether a TryLock makes another attempt, with a new owner. When clients that
@@ -98,14 +125,16 @@ const maxSplits = 4
 // them gets it, each pauses first, for a random time that grows.
 func (c *lockCall) retrySplitVote(ctx context.Context, err error) bool {
 	most := maxSplits
-	if c.waitForServer {
+	if c.waits == forServer {
 		most *= 2
 	}
 	if c.splits == most || !errors.Is(err, backend.ErrSplit) {
 		return false
 	}
 	c.splits++
-	c.willRetry(err)
+	if c.onRetry != nil {
+		c.onRetry(err)
+	}
 	if !sleep.For(ctx, splitBackOff(time.Since(c.want.Start)).pause(c.want.Owner, c.splits)) {
 		return false
 	}

@@ -1,13 +1,9 @@
 package mutex
 
 import (
-	"context"
-	"errors"
 	"math/bits"
 	"sync"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 const (
@@ -92,13 +88,3 @@ func (c *contention) put(key string, length uint) {
 // skipsAcquire reports whether the Lock after a streak of this length begins with Wait. It does not
 // after 0, 1, 2, 4, 8 and so on, so a short contention costs few needless Waits.
 func skipsAcquire(length uint) bool { return bits.OnesCount(length) > 1 && length%checkEvery != 0 }
-
-// joinAtOnce begins a Lock with Wait. It returns nil and nil if an Acquire has to follow.
-func (c *lockCall) joinAtOnce(ctx context.Context) (*Hold, error) {
-	c.want = backend.Lease{Key: c.key, TTL: c.opts.TTL}
-	h, err := c.wait(ctx)
-	if err != nil && !errors.Is(err, ErrHeld) {
-		err = c.waitOutOutage(ctx, err)
-	}
-	return h, err
-}

@@ -79,19 +79,19 @@ func enclosing(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
-// grace is how long a release waits for its answer although the caller's context has ended.
-const grace = time.Second
+// unlockTimeout is how long a release waits for its answer although the caller's context has ended.
+const unlockTimeout = time.Second
 
-// withGrace returns a context for work that has to be done even if ctx has ended. It has the values
-// of ctx. It ends when ctx has ended and grace has passed since begun, or else at the deadline.
-func withGrace(ctx context.Context, begun, deadline time.Time) (context.Context, context.CancelFunc) {
+// withUnlockTimeout returns a context for work that has to be done even if ctx has ended. It has the values
+// of ctx. It ends when ctx has ended and unlockTimeout has passed since begun, or else at the deadline.
+func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (context.Context, context.CancelFunc) {
 	if ctx.Done() == nil {
 		c := lazy.WithDeadline(ctx, deadline)
 		return c, func() { c.Cancel(nil) }
 	}
 	c := lazy.WithDeadline(context.WithoutCancel(ctx), deadline)
 	stop := context.AfterFunc(ctx, func() {
-		if left := grace - time.Since(begun); left > 0 {
+		if left := unlockTimeout - time.Since(begun); left > 0 {
 			time.AfterFunc(left, func() { c.Cancel(nil) })
 		} else {
 			c.Cancel(nil)

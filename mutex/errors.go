@@ -118,31 +118,6 @@ func is[T error](err error) bool {
 	return errors.As(err, &t)
 }
 
-// callerError returns the error that the caller of Lock sees.
-func (c *lockCall) callerError(err error) error {
-	why := c.ctx.Err()
-	if why == nil && c.s.closed.Load() {
-		why, err = ErrClosed, ErrClosed // not the cancellation that Close has caused
-	}
-	if why == nil {
-		return withKey("lock", c.key, hideContextError(err))
-	}
-	all := []error{why, err}
-	if errors.Is(err, why) {
-		all = all[1:] // err already includes it
-	}
-	if why != ErrClosed && c.lastFailure != nil && !errors.Is(err, c.lastFailure) {
-		all = append(all, hideContextError(c.lastFailure)) // what the server last said
-	}
-	if cause := context.Cause(c.ctx); why != ErrClosed && !errors.Is(why, cause) {
-		all = append(all, cause)
-	}
-	if c.contended {
-		all = append(all, ErrHeld)
-	}
-	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine(all)}
-}
-
 // withContextError adds the error of ctx to err, if ctx has ended and err does not say so.
 func withContextError(ctx context.Context, err error) error {
 	if why := ctx.Err(); why != nil && !errors.Is(err, why) {

@@ -11,9 +11,9 @@ func (l *Leased) SetSlept(read func() time.Duration) { l.s.clock.Simulate(read) 
 
 // Gates is how many keys the session keeps in mind.
 func (s *Session) Gates() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.gates)
+	s.gates.mu.Lock()
+	defer s.gates.mu.Unlock()
+	return len(s.gates.byKey)
 }
 
 func (l *Leased) Session() *Session { return l.s }
@@ -22,15 +22,7 @@ func (l *Leased) Session() *Session { return l.s }
 func Suspended() time.Duration { return clock.New().Now().Suspended }
 
 // StepWallClock makes the session believe that the wall clock was set ahead by d.
-func (s *Session) StepWallClock(d time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.leaps.ahead -= d
-}
+func (s *Session) StepWallClock(d time.Duration) { s.leaps.ahead.Add(int64(-d)) }
 
 // WatchesLeaps says whether the session has a timer for the wall clock.
-func (s *Session) WatchesLeaps() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.leaps.running
-}
+func (s *Session) WatchesLeaps() bool { return s.leaps.planned.Load() }

@@ -3,30 +3,41 @@ package mutex
 import (
 	"cmp"
 	"container/list"
+	"context"
 	"fmt"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-const (
-	// bargingWindow is how long the first waiter has to have waited before a lease is passed to it
-	// directly. Until then the gate is open while it wakes, and a goroutine that comes just then may
-	// pass first: waking one often takes longer than a lock is held. sync.Mutex has the same rule with
-	// a millisecond, which is less fair.
-	bargingWindow = 200 * time.Microsecond
+// bargingWindow is the waiting time after which a lease is passed directly to the first waiter. Until
+// then the gate is open while that waiter wakes, and a goroutine that comes just then may pass first:
+// waking one often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
+// which is less fair.
+const bargingWindow = 200 * time.Microsecond
 
-	// yieldFor is how long the session does not ask for a key after its goroutines have had it for
-	// Options.HandOver. Another process that was notified of the release needs a round trip to get it.
-	yieldFor = time.Millisecond
-)
+// gateTable has the gates of one session. A goroutine calls enter, and then leave if it gets no hold.
+// Otherwise its keeper calls register, and at the end of the hold offer or open.
+//
+// mu may be locked after a keeper's mutex, and never before it.
+type gateTable struct {
+	clock  *clock.Clock
+	closed func() bool // of the session; true before close is called
+
+	mu      sync.Mutex // guards the gates, their waiters and Hold.gate too
+	byKey   map[string]*gate
+	overdue map[string]struct{} // the gates that are shut for a hold that is over
+}
 
 // gate admits the goroutines of one session that want one key, one at a time and nearly first come,
 // first served (see bargingWindow). It stays shut until the holder has unlocked, whatever became of
 // the lease. It exists while somebody needs it.
 //
-// It is not a semaphore, since a holder may leave its lease there for the next one (see offer). All
-// of it is guarded by Session.mu.
+// It is not a semaphore, since a holder may leave its lease there for the next one (see offer).
 type gate struct {
 	key     string
 	refs    int       // callers, holds and idle leases that refer to it
@@ -37,178 +48,175 @@ type gate struct {
 	idle    *keeper   // the gate is open, and the next goroutine to pass takes this lease over
 	yield   bool      // the next goroutine to pass lets other processes have the key first
 
-	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; Close cancels it
-	outage     outage        // of this key; not guarded by Session.mu
+	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; close cancels it
+	outage     outage        // of this key; needs no lock
 }
 
 // gateWaiter is a goroutine that waits at a gate.
 type gateWaiter struct {
-	opts    *settings
-	since   time.Duration // when it came
-	behind  *Hold         // the holder at that time; nil if there was none yet
-	wakeUp  chan struct{} // has an element when the caller has to look at the gate again
-	element *list.Element
-	passed  bool  // the goroutine before it has handed over the gate, which stayed shut
-	failed  error // the wait has ended with this error
+	opts        *settings
+	since       time.Duration // when it came
+	hasDeadline bool          // its context has one
+	behind      *Hold         // the holder at that time; nil if there was none yet
+	wakeUp      chan struct{} // has an element when the caller has to look at the gate again
+	element     *list.Element
 
-	hasDeadline bool // its context has one
-	passage
+	passed bool  // it has passed the gate, and has its inheritance
+	failed error // the wait has ended with this error
+	inheritance
 }
 
-// passage is what a caller gets when it passes the gate.
-type passage struct {
+// inheritance is what the last holder has left for the goroutine that passes the gate.
+type inheritance struct {
 	previous *keeper // an idle lease that it can take over, or nil
 	yield    bool    // it has to let other processes have the key first
 }
 
-// enterGate passes the gate of the key. It fails if the caller's context ends or the session is
-// closed. If the caller only tries, it fails with ErrHeld, or with the error of an outage that the
-// goroutine ahead is waiting out.
-func (c *lockCall) enterGate() error {
-	me, err := c.passOrQueue()
+// enter passes the gate of key, which it returns even after an error. It fails if ctx ends or the
+// session is closed. A caller that only tries fails with ErrHeld, or with the error of an outage that
+// the goroutine ahead is waiting out.
+func (t *gateTable) enter(ctx context.Context, key string, opts *settings, try bool) (*gate, inheritance, error) {
+	g, got, me, err := t.passOrQueue(ctx, key, opts, try)
 	if me == nil {
-		return err
+		return g, got, err
 	}
-	for h := range enclosing(c.ctx) {
-		if h != me.behind {
-			continue
-		}
-		if passed, _ := c.recheckGate(me, errNested); passed {
-			c.leaveGate()
-		}
-		return errNested
-	}
-	for {
-		select {
-		case <-me.wakeUp:
-		case <-c.ctx.Done():
-		}
-		passed, err := c.recheckGate(me, c.cancelled())
-		if passed && err != nil {
-			c.leaveGate()
-		}
-		if passed || err != nil {
-			return err
+	for h := range enclosing(ctx) {
+		if h == me.behind {
+			err = errNested
 		}
 	}
+	passed := false
+	for done := false; !done; done = passed || err != nil {
+		if err == nil {
+			select {
+			case <-me.wakeUp:
+			case <-ctx.Done():
+			}
+			if err = ctx.Err(); t.closed() {
+				err = ErrClosed
+			}
+		}
+		passed, err = t.recheck(g, me, err)
+	}
+	if passed && err != nil {
+		t.leave(ctx, g, me.previous)
+	}
+	return g, me.inheritance, err
 }
 
 // passOrQueue passes the gate if it is open. Otherwise it joins the queue, and returns the waiter.
-func (c *lockCall) passOrQueue() (*gateWaiter, error) {
-	s, key := c.s, c.key
-	if c.exported != nil {
-		// Import has a gate of its own, or it would wait for the hold that it takes over.
-		key = "\x00" + newOwner() // no key has a NUL byte
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.gates[key]
-	if g == nil {
+func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings, try bool) (g *gate, _ inheritance, me *gateWaiter, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g = t.byKey[key]; g == nil {
 		g = &gate{key: key}
-		s.gates[key] = g
+		t.byKey[key] = g
 	}
-	g.refs++
-	c.gate = g
 	switch {
-	case c.try && (g.shut || g.first() != nil): // TryLock never barges
-		s.unrefGate(g)
+	case try && g.inUse(): // TryLock never barges
+		err = ErrHeld
 		if failure := g.outage.failure(); failure != nil {
-			return nil, fmt.Errorf("%w: %w", errBehindOutage, failure)
+			err = fmt.Errorf("%w: %w", errBehindOutage, failure)
 		}
-		return nil, ErrHeld
 	case !g.shut:
-		c.passGate()
-		return nil, nil
-	case s.closed.Load(): // Close has woken the waiters already
-		s.unrefGate(g)
-		return nil, ErrClosed
+		g.refs++
+		return g, t.pass(g), nil, nil
+	case t.closed(): // nobody would wake it
+		err = ErrClosed
+	default:
+		g.refs++
+		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), behind: g.holder, wakeUp: make(chan struct{}, 1)}
+		_, me.hasDeadline = ctx.Deadline()
+		me.element = g.waiters.PushBack(me)
 	}
-	me := &gateWaiter{opts: c.opts, since: s.clock.Elapsed(), behind: g.holder, wakeUp: make(chan struct{}, 1)}
-	_, me.hasDeadline = c.ctx.Deadline()
-	me.element = g.waiters.PushBack(me)
-	return me, nil
+	return g, inheritance{}, me, err
 }
 
-// recheckGate passes the gate if it is open, or was kept shut for me. Otherwise the caller stays in
-// the queue, or leaves it if there is an error.
-func (c *lockCall) recheckGate(me *gateWaiter, err error) (passed bool, _ error) {
-	s, g := c.s, c.gate
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
+// recheck passes the gate if it is open, or was kept shut for me. Otherwise the caller stays in the
+// queue, or leaves it if there is an error.
+func (t *gateTable) recheck(g *gate, me *gateWaiter, err error) (passed bool, _ error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch err = cmp.Or(err, me.failed); {
 	case me.passed:
-		c.passage = me.passage
-		return true, err
-	case me.failed != nil:
-		s.unrefGate(g)
-		return false, cmp.Or(err, me.failed)
-	case !g.shut:
+	case !g.shut && me.failed == nil:
 		g.waiters.Remove(me.element)
-		c.passGate()
-		return true, err
+		me.passed, me.inheritance = true, t.pass(g)
 	case err != nil:
 		g.waiters.Remove(me.element)
-		s.unrefGate(g)
+		t.unref(g)
 	}
-	return false, err
+	return me.passed, err
 }
 
-// passGate passes the open gate, and takes the lease that waits there.
-func (c *lockCall) passGate() {
-	c.gate.shut = true
-	c.passage = c.gate.passageWith(c.s.takeIdle(c.gate))
+// untilClosed returns a context for calls of the backend that ends with parent, and when the session
+// is closed. Finding it at the gate is much cheaper than context.AfterFunc.
+func (t *gateTable) untilClosed(parent context.Context, g *gate) *lazy.Context {
+	ctx := lazy.WithCancel(parent)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g.backendCtx = ctx; t.closed() {
+		ctx.Cancel(ErrClosed)
+	}
+	return ctx
 }
 
-// leaveGate admits the next caller in place of this one, which got no hold. A lease that nobody
-// takes over is released in the background.
-func (c *lockCall) leaveGate() {
-	if c.unused != nil {
-		c.unused.releaseLater(c.ctx, idle)
+// failWaiters ends the wait of those whose patience is over too. They have no deadline and came
+// before the last call began, so a call of their own would only take as long again.
+func (t *gateTable) failWaiters(g *gate, called time.Duration, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
+		next = e.Next()
+		if w := e.Value.(*gateWaiter); !w.hasDeadline && w.since <= called {
+			g.waiters.Remove(e)
+			w.failed = err
+			w.wake()
+		}
 	}
-	s := c.s
-	s.mu.Lock()
-	if c.gaveUp != nil {
-		c.gate.failWaiters(c.calledAt, c.gaveUp)
-	}
-	admitted := c.gate.admitNext(c.previous)
-	s.unrefGate(c.gate)
-	s.mu.Unlock()
-	if c.previous != nil && !admitted {
-		c.previous.releaseLater(c.ctx, idle)
+}
+
+// leave admits the next caller in place of one that got no hold. If nobody takes over the inherited
+// lease, which may be nil, it is released in the background.
+func (t *gateTable) leave(ctx context.Context, g *gate, inherited *keeper) {
+	t.mu.Lock()
+	admitted := g.admitNext(inherited)
+	t.unref(g)
+	t.mu.Unlock()
+	if inherited != nil && !admitted {
+		inherited.releaseLater(ctx, idle)
 	}
 }
 
 // register shuts the gate for h, unless the session was closed meanwhile.
-func (s *Session) register(h *Hold, byLock bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed.Load() {
+func (t *gateTable) register(h *Hold, kind holdKind) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed() {
 		return false
 	}
 	h.gate.holder, h.gate.locked, h.gate.backendCtx = h, nil, nil
-	if byLock {
+	if kind == currentHold {
 		h.gate.locked = h
 	}
-	s.leaps.holds.Add(1)
-	s.watchLeaps()
 	return true
 }
 
 // offer passes the lease of h, which has just ended, to the first waiter. If nobody waits and linger
 // is set, it leaves the lease at the open gate. Neither happens unless Options.HandOver has time
 // left. It reports whether the gate has taken the lease, and whether somebody waits for it.
-func (s *Session) offer(h *Hold, now time.Duration, timeLeft, linger bool) (taken, waiting bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (t *gateTable) offer(h *Hold, now time.Duration, timeLeft, linger bool) (taken, waiting bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	g := h.gate
 	first := g.first()
 	switch {
-	case s.closed.Load(), first != nil && !h.k.suits(first.opts):
+	case t.closed(), first != nil && !h.k.suits(first.opts):
 		return false, false
 	case !timeLeft:
 		g.yield = g.yield || first != nil || h.k.opts.Linger > 0 && !h.provisional
 		return false, false
-	case first == nil && (!linger || g.key != h.Key()): // nobody comes to the gate of an Import
+	case first == nil && (!linger || g.key != h.Key()): // nobody comes to a gate that is not the key's own
 		return false, false
 	case first != nil && now-first.since >= bargingWindow:
 		g.admitNext(h.k)
@@ -219,157 +227,160 @@ func (s *Session) offer(h *Hold, now time.Duration, timeLeft, linger bool) (take
 			first.wake()
 		}
 	}
-	s.forgetLocked(h)
+	t.detach(h)
 	return true, first != nil
 }
 
 // endLinger takes the lease of k from its gate, unless somebody has come for it.
-func (s *Session) endLinger(k *keeper) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.gates[k.key]
-	return g != nil && g.idle == k && g.first() == nil && s.takeIdle(g) != nil
-}
-
-// takeIdle removes the lease that waits at the gate, if there is one. The caller has to use it or
-// release it.
-func (s *Session) takeIdle(g *gate) *keeper {
-	k := g.idle
-	if k != nil {
-		g.idle = nil
-		s.unrefGate(g)
-	}
-	return k
+func (t *gateTable) endLinger(k *keeper) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g := t.byKey[k.key]
+	return g != nil && g.idle == k && g.first() == nil && t.takeIdle(g) != nil
 }
 
 // noteOverdue notes that h is over although its holder has not unlocked it.
-func (s *Session) noteOverdue(h *Hold) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.overdue[h.gate.key] = struct{}{}
+func (t *gateTable) noteOverdue(h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.overdue[h.gate.key] = struct{}{}
 }
 
-// blocks reports whether overdue holds keep c from succeeding.
-func (s *Session) blocks(c collector) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return c.blockedBy(s.overdue)
-}
-
-// openGate opens the gate behind h, unless another Unlock of h has done so. If the Unlock can be
+// open opens the gate behind h, unless another Unlock of h has done so. If the Unlock can be
 // repeated, the gate remembers h for Leased.Unlock.
-func (s *Session) openGate(h *Hold, repeatable bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (t *gateTable) open(h *Hold, repeatable bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if g := h.gate; g != nil && g.holder == h {
-		delete(s.overdue, g.key)
+		delete(t.overdue, g.key)
 		g.admitNext(nil)
 	}
-	if !repeatable {
-		s.forgetLocked(h)
+	if h.gate != nil && !repeatable {
+		t.detach(h)
 	}
 }
 
 // forget ends the time in which Leased.Unlock can repeat the Unlock of h.
-func (s *Session) forget(h *Hold) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (t *gateTable) forget(h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if h.gate != nil && h.gate.holder != h { // otherwise its Unlock is still to come
-		s.forgetLocked(h)
+		t.detach(h)
 	}
 }
 
-func (s *Session) forgetLocked(h *Hold) {
-	g := h.gate
-	if g == nil {
-		return
+// takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets it.
+func (t *gateTable) takeCurrent(key string) (h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g := t.byKey[key]; g != nil {
+		h, g.locked = g.locked, nil
 	}
-	h.gate = nil
-	if g.locked == h {
-		g.locked = nil
-	}
-	s.unrefGate(g)
-}
-
-// unrefGate deletes the gate when nothing refers to it any more.
-func (s *Session) unrefGate(g *gate) {
-	if g.refs--; g.refs == 0 {
-		delete(s.gates, g.key)
-	}
-}
-
-// current returns the hold that Lock or TryLock began, or nil.
-func (s *Session) current(key string) *Hold {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if g := s.gates[key]; g != nil && g.holder != nil {
-		return g.locked
-	}
-	return nil
-}
-
-// takeCurrent returns the hold that Leased.Unlock ends. Of concurrent calls only one gets it.
-func (s *Session) takeCurrent(key string) *Hold {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.gates[key]
-	if g == nil || g.locked == nil {
-		return nil
-	}
-	h := g.locked
-	g.locked = nil
 	return h
 }
 
 // restoreCurrent undoes takeCurrent after an Unlock with an unknown outcome, so that the Unlock can
 // be repeated. It does nothing if the key was locked again, or the lease has ended.
-func (s *Session) restoreCurrent(h *Hold) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (t *gateTable) restoreCurrent(h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if g := h.gate; g != nil && g.locked == nil && g.holder == nil {
 		g.locked = h
 	}
 }
 
-// waitersAt returns how many goroutines wait at the gate of key.
-func (s *Session) waitersAt(key string) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if g := s.gates[key]; g != nil {
-		return g.waiters.Len()
-	}
-	return 0
+// gateState is a snapshot of one gate.
+type gateState struct {
+	current *Hold // the hold that Lock or TryLock began, or nil
+	waiters int
+	inUse   bool // a goroutine has passed the gate or waits at it
+	lingers bool // an idle lease waits for the next caller
 }
 
-// lingers reports whether an idle lease waits at the gate of key, for the next caller to take over.
-func (s *Session) lingers(key string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	g := s.gates[key]
-	return g != nil && g.idle != nil
-}
-
-// wanted reports whether a goroutine of the session has or wants a key.
-func (s *Session) wanted(key string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.gates[key].inUse()
-}
-
-// untilShutGate returns the keys before the first one that a goroutine of the session has or wants.
-func (s *Session) untilShutGate(keys []string) []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i, key := range keys {
-		if s.gates[key].inUse() {
-			return keys[:i]
+func (t *gateTable) state(key string) (s gateState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g := t.byKey[key]; g != nil {
+		if s = (gateState{nil, g.waiters.Len(), g.inUse(), g.idle != nil}); g.holder != nil {
+			s.current = g.locked
 		}
 	}
-	return keys
+	return s
 }
 
-// inUse reports whether a goroutine has passed the gate or waits at it. g may be nil.
-func (g *gate) inUse() bool { return g != nil && (g.shut || g.first() != nil) }
+// overdueKeys returns the keys whose holds are over, but not unlocked.
+func (t *gateTable) overdueKeys() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.overdue))
+}
+
+// holders returns the holds for which gates are shut.
+func (t *gateTable) holders() (holds []*Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, g := range t.byKey {
+		if g.holder != nil {
+			holds = append(holds, g.holder)
+		}
+	}
+	return holds
+}
+
+// close wakes all waiters, and returns the contexts that untilClosed has made. It drops the idle
+// leases, which Session.Close finds among its keepers.
+func (t *gateTable) close() (calls []*lazy.Context) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, g := range t.byKey {
+		for first := g.first(); first != nil; first = g.first() {
+			g.waiters.Remove(first.element)
+			first.wake()
+		}
+		if g.backendCtx != nil {
+			calls = append(calls, g.backendCtx)
+		}
+		t.takeIdle(g)
+	}
+	return calls
+}
+
+// The methods below expect mu locked.
+
+// pass shuts an open gate behind the caller, which inherits the lease that waits there.
+func (t *gateTable) pass(g *gate) inheritance {
+	g.shut = true
+	return g.bequeath(t.takeIdle(g))
+}
+
+// takeIdle removes the lease that waits at the gate, if there is one. The caller has to use it or
+// release it.
+func (t *gateTable) takeIdle(g *gate) *keeper {
+	k := g.idle
+	if k != nil {
+		g.idle = nil
+		t.unref(g)
+	}
+	return k
+}
+
+// detach drops the references between h and its gate.
+func (t *gateTable) detach(h *Hold) {
+	if h.gate.locked == h {
+		h.gate.locked = nil
+	}
+	t.unref(h.gate)
+	h.gate = nil
+}
+
+// unref deletes the gate when nothing refers to it any more.
+func (t *gateTable) unref(g *gate) {
+	if g.refs--; g.refs == 0 {
+		delete(t.byKey, g.key)
+	}
+}
+
+func (g *gate) inUse() bool { return g.shut || g.first() != nil }
 
 // first returns the waiter that came first, or nil.
 func (g *gate) first() *gateWaiter {
@@ -377,14 +388,6 @@ func (g *gate) first() *gateWaiter {
 		return front.Value.(*gateWaiter)
 	}
 	return nil
-}
-
-// wake makes the waiter check the gate again.
-func (w *gateWaiter) wake() {
-	select {
-	case w.wakeUp <- struct{}{}:
-	default: // it is being woken already
-	}
 }
 
 // admitNext lets the first waiter pass with the idle lease, which may be nil. If nobody waits, it
@@ -397,35 +400,21 @@ func (g *gate) admitNext(idle *keeper) bool {
 		return false
 	}
 	g.waiters.Remove(first.element)
-	first.passed, first.passage = true, g.passageWith(idle)
+	first.passed, first.inheritance = true, g.bequeath(idle)
 	first.wake()
 	return true
 }
 
-// passageWith returns what the next goroutine gets when it passes.
-func (g *gate) passageWith(idle *keeper) passage {
-	p := passage{idle, g.yield}
-	g.yield = false
-	return p
+// bequeath returns the inheritance of the goroutine that passes now.
+func (g *gate) bequeath(idle *keeper) (next inheritance) {
+	next, g.yield = inheritance{idle, g.yield}, false
+	return next
 }
 
-// failWaiters ends the wait of those whose patience is over too. They have no deadline and came
-// before the last call began, so a call of their own would only take as long again.
-func (g *gate) failWaiters(called time.Duration, err error) {
-	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
-		next = e.Next()
-		if c := e.Value.(*gateWaiter); !c.hasDeadline && c.since <= called {
-			g.waiters.Remove(e)
-			c.failed = err
-			c.wake()
-		}
-	}
-}
-
-// wakeAll ends the wait of all waiters, since the session is closed.
-func (g *gate) wakeAll() {
-	for first := g.first(); first != nil; first = g.first() {
-		g.waiters.Remove(first.element)
-		first.wake()
+// wake makes the waiter check the gate again.
+func (w *gateWaiter) wake() {
+	select {
+	case w.wakeUp <- struct{}{}:
+	default: // it is being woken already
 	}
 }

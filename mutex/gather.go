@@ -18,7 +18,7 @@ type collector interface {
 	collect(ctx context.Context, g *gathering) ([]*Hold, error)
 
 	// blockedBy reports whether collect can't succeed without one of these keys.
-	blockedBy(keys map[string]struct{}) bool
+	blockedBy(keys []string) bool
 }
 
 // overdueCheck is how often a caller that waits for several locks looks for overdue holds.
@@ -46,7 +46,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 			}
 			return nil, withKey("lock", name, ctx.Err())
 		}
-		for s.blocks(c) && !s.closed.Load() {
+		for c.blockedBy(s.gates.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheck) {
 				return nil, withKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
 			}
@@ -81,7 +81,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 // watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.
 func (s *Session) watchOverdue(ctx context.Context, c collector, interrupt context.CancelCauseFunc) {
 	for sleep.For(ctx, overdueCheck) {
-		if s.blocks(c) {
+		if c.blockedBy(s.gates.overdueKeys()) {
 			interrupt(errInterrupted)
 		}
 	}
@@ -99,7 +99,7 @@ type gathering struct {
 
 // lock gets one more lock. It is provisional until the caller has all, and its loss is that of all.
 func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
-	r.provisional = true
+	r.kind = provisionalHold
 	h, err := g.s.lock(ctx, r)
 	if err != nil {
 		return nil, err

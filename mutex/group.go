@@ -133,14 +133,16 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	rest := c.keys[len(c.parts):]
 	var keys []string
 	if !c.singly && backend.CanBatch(c.s.backend) {
-		keys = c.s.untilShutGate(rest[:min(c.size, len(rest))])
+		for len(keys) < min(c.size, len(rest)) && !c.s.gates.state(rest[len(keys)]).inUse {
+			keys = rest[:len(keys)+1]
+		}
 	}
 	if c.size = min(2*c.size, maxBatch); c.try {
 		c.size = maxBatch
 	}
 	if len(keys) < 2 {
 		var h *Hold
-		if h, c.failure = c.g.lock(ctx, request{key: rest[0], opts: c.opts, try: c.try, unobserved: true}); h != nil {
+		if h, c.failure = c.g.lock(ctx, request{key: rest[0], opts: c.opts, waits: forHolder.unless(c.try), unobserved: true}); h != nil {
 			c.parts = append(c.parts, h)
 		}
 		return
@@ -184,7 +186,7 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 		parts[i].ctx, parts[i].giveUp = context.WithCancelCause(all)
 		parts[i].inOrder = make(chan struct{})
 	}
-	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, at *seat) {
+	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, via route) {
 		p := &parts[i]
 		defer context.AfterFunc(batchCtx, func() {
 			if ctx.Err() == nil { // a call has panicked
@@ -196,9 +198,11 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 				parts[j].giveUp(errOutOfOrder)
 			}
 		}
-		h, err := c.g.lock(p.ctx, request{
-			key: keys[i], opts: c.opts, try: true, waitForServer: !c.try, unobserved: true, seat: at, onAttempt: giveUpLater,
-		})
+		r := request{key: keys[i], opts: c.opts, waits: forServer.unless(c.try), unobserved: true, via: via, onAttempt: giveUpLater}
+		if !c.try { // a TryHold keeps the later keys: it would try them again, and their releases would still be under way
+			r.onRetry = giveUpLater
+		}
+		h, err := c.g.lock(p.ctx, r)
 		if err != nil {
 			if context.Cause(p.ctx) != errOutOfOrder {
 				p.err = err
@@ -229,11 +233,4 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 	return holds, nil
 }
 
-func (c *groupCall) blockedBy(keys map[string]struct{}) bool {
-	for key := range keys {
-		if !c.try && c.has(key) {
-			return true
-		}
-	}
-	return false
-}
+func (c *groupCall) blockedBy(keys []string) bool { return !c.try && slices.ContainsFunc(keys, c.has) }

@@ -14,7 +14,7 @@ import (
 type Hold struct {
 	k     *keeper
 	token backend.Token
-	gate  *gate // guarded by Session.mu; nil once Leased.Unlock can't refer to this hold any more
+	gate  *gate // guarded by gateTable.mu; nil once Leased.Unlock can't refer to this hold any more
 
 	// The rest is guarded by k.mu. Times are by the session's clock.
 	since       time.Duration // when the caller got the hold
@@ -148,7 +148,7 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 	h.k.mu.Lock()
 	err := h.check("inspect")
 	h.k.unlockAndReport(h)
-	if err != nil || s.waitersAt(h.Key()) > 0 {
+	if err != nil || s.gates.state(h.Key()).waiters > 0 {
 		return err == nil, err
 	}
 	seen, err := s.Inspect(ctx, h.Key())
@@ -237,7 +237,7 @@ func (h *Hold) setLost(why Reason, cause error) {
 // end ends the hold and its contexts.
 func (h *Hold) end(at time.Duration) {
 	h.over, h.ended = true, at
-	h.k.s.leaps.holds.Add(-1)
+	h.k.s.leaps.count(-1)
 	for l := range h.listeners {
 		l.ended(cmp.Or(h.lostError(), context.Canceled))
 	}

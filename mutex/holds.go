@@ -41,7 +41,7 @@ func (hs *Holds) begin(parts []*Hold) bool {
 		return false
 	}
 	for _, h := range hs.parts {
-		h.k.confirm(h)
+		h.k.deliver(h)
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true

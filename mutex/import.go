@@ -22,16 +22,21 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.closed.Load() {
+	if s.closed() {
 		return nil, withKey("import", from.Key, ErrClosed)
 	}
-	return s.lock(ctx, request{key: from.Key, opts: s.opts, try: true, exported: &from})
+	r := request{key: from.Key, opts: s.opts, waits: forNothing}
+	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
+		// At the gate of the key it would wait for the hold that it takes over. No key has a NUL byte.
+		c := lockCall{request: r, s: s, ctx: ctx}
+		return c.run("\x00"+newOwner(), func() (*Hold, error) { return transfer(&c, from) })
+	})
 }
 
 // transfer has the backend make a new owner the holder of the exported lease. While the backend is
 // unavailable, it repeats the call for as long as a grant would be worth holding.
-func (c *lockCall) transfer() (*Hold, error) {
-	ctx := c.untilClosed()
+func transfer(c *lockCall, from backend.Lease) (*Hold, error) {
+	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
 	defer ctx.Cancel(nil)
 	c.want = backend.Lease{Key: c.key, Owner: newOwner(), TTL: c.opts.TTL}
 	c.startTerm()
@@ -39,7 +44,7 @@ func (c *lockCall) transfer() (*Hold, error) {
 		if err := c.cancelled(); err != nil {
 			return nil, err
 		}
-		got, err := backend.Transfer(ctx, c.s.backend, *c.exported, c.want)
+		got, err := backend.Transfer(ctx, c.s.backend, from, c.want)
 		if err == nil {
 			return c.acceptGrant(ctx, c.termOf(got))
 		}

@@ -22,7 +22,7 @@ import (
 // While goroutines of a session pass one lease to each other (Options.HandOver), the backend knows
 // only the last token that the session has reserved, and Inspect returns that one.
 func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if s.closed.Load() {
+	if s.closed() {
 		return backend.Inspection{}, withKey("inspect", key, ErrClosed)
 	}
 	seen, err := backend.Inspect(ctx, s.backend, key)

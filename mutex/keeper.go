@@ -23,8 +23,7 @@ import (
 // Cohorting", PPoPP 2012).
 //
 // The file has the states, then the requests that change them, then the timer, and then the calls
-// of the backend. A method that does not lock mu itself expects it locked. Session.mu may be
-// locked after mu, and never before it.
+// of the backend. A method that does not lock mu itself expects it locked.
 type keeper struct {
 	s          *Session
 	key        string
@@ -68,31 +67,40 @@ type keeper struct {
 type leaseState uint8
 
 const (
-	idle        leaseState = iota // no hold has it: a Lock is about to take it, or it waits at the gate
-	held                          // a hold has it, and it is renewed
-	owed                          // its hold has ended, and Unlock or Close has to release it
-	unconfirmed                   // the release of an Unlock got no answer; Unlock or Close may repeat it
-	kept                          // its hold has ended, and MinHold keeps the key locked
-	discarded                     // the session releases it in the background
-	done                          // it is released, lost or exported, or left to end on the server
+	idle           leaseState = iota // no hold has it: a Lock is about to take it, or it waits at the gate
+	held                             // a hold has it, and it is renewed
+	releasePending                   // its hold has ended, and Unlock or Close has to release it
+	unconfirmed                      // the release of an Unlock got no answer; Unlock or Close may repeat it
+	minHolding                       // its hold has ended, and MinHold keeps the key locked
+	discarded                        // the session releases it in the background
+	done                             // it is released, lost or exported, or left to end on the server
 )
 
 // successors lists the states that may follow each state.
 var successors = [...][]leaseState{
-	idle:        {held, owed, discarded, done},
-	held:        {idle, owed, kept, done},
-	owed:        {unconfirmed, kept, discarded, done},
-	unconfirmed: {owed, discarded, done},
-	kept:        {owed, discarded, done},
-	discarded:   {done},
-	done:        {},
+	idle:           {held, releasePending, discarded, done},
+	held:           {idle, releasePending, minHolding, done},
+	releasePending: {unconfirmed, minHolding, discarded, done},
+	unconfirmed:    {releasePending, discarded, done},
+	minHolding:     {releasePending, discarded, done},
+	discarded:      {done},
+	done:           {},
 }
 
 // newKeeper takes charge of a lease that was granted, or may have been.
 func (s *Session) newKeeper(t term, opts *settings) *keeper {
 	k := &keeper{s: s, key: t.lease.Key, opts: opts, term: t, nextToken: t.lease.Token, granted: s.clock.Elapsed()}
-	s.track(k)
+	s.keepersMu.Lock()
+	defer s.keepersMu.Unlock()
+	s.keepers[k], s.longestTTL, k.afterClose = struct{}{}, max(s.longestTTL, opts.TTL), s.closed()
 	return k
+}
+
+// untrack takes k from the keepers that Close knows.
+func (k *keeper) untrack() {
+	k.s.keepersMu.Lock()
+	defer k.s.keepersMu.Unlock()
+	delete(k.s.keepers, k)
 }
 
 // enter changes the state, and drops what was planned in the last one.
@@ -115,7 +123,7 @@ func (k *keeper) enter(next leaseState) {
 		k.timer.Stop()
 	}
 	if next == done {
-		k.s.untrack(k)
+		k.untrack()
 	}
 }
 
@@ -129,7 +137,7 @@ func (k *keeper) begin(r *request, g *gate, from *clock.Moment) (*Hold, error) {
 	defer k.mu.Unlock()
 	now := k.s.clock.Now()
 	h := &Hold{k: k, gate: g, token: k.nextToken, since: now.At, maxHoldEnd: unbounded, provisional: true}
-	if !r.provisional {
+	if r.kind != provisionalHold {
 		h.setLimits(now.At, cmp.Or(from, &now).At, r.opts)
 	}
 	switch {
@@ -139,12 +147,13 @@ func (k *keeper) begin(r *request, g *gate, from *clock.Moment) (*Hold, error) {
 		return nil, errLate
 	case k.nextToken > k.term.lease.Token:
 		return nil, errNoToken
-	case !k.s.register(h, r.byLock):
+	case !k.s.gates.register(h, r.kind):
 		return nil, ErrClosed
 	}
 	if k.nextToken > 0 {
 		k.nextToken++
 	}
+	k.s.leaps.count(1)
 	k.enter(held)
 	k.hold, k.opts = h, r.opts
 	k.planRenewal(now)
@@ -153,8 +162,8 @@ func (k *keeper) begin(r *request, g *gate, from *clock.Moment) (*Hold, error) {
 	return h, nil
 }
 
-// confirm makes a provisional hold the caller's: MaxHold and MinHold count from now.
-func (k *keeper) confirm(h *Hold) {
+// deliver makes a provisional hold the caller's: MaxHold and MinHold count from now.
+func (k *keeper) deliver(h *Hold) {
 	k.mu.Lock()
 	defer k.unlockAndReport(h)
 	if now := k.s.clock.Now(); k.lasts(h, now) {
@@ -191,11 +200,11 @@ func (k *keeper) holdEnd(now clock.Moment) time.Duration {
 func (k *keeper) lose(at time.Duration, why Reason, cause error) {
 	k.hold.setLost(why, cause)
 	k.hold.end(at)
-	k.s.noteOverdue(k.hold)
+	k.s.gates.noteOverdue(k.hold)
 	if why == Taken {
 		k.enter(done)
 	} else {
-		k.enter(owed)
+		k.enter(releasePending)
 	}
 }
 
@@ -209,7 +218,7 @@ func (k *keeper) loseTogether(h *Hold, cause error) {
 }
 
 // unlock ends h, and then hands the lease over, keeps it for MinHold or releases it. If ctx has
-// ended, it still waits for the backend until grace has passed since begun.
+// ended, it still waits for the backend until unlockTimeout has passed since begun.
 func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err error) {
 	k.mu.Lock()
 	h.busy++ // the observer learns of the end when it is clear whether the lock was lost
@@ -226,9 +235,9 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 	if k.hold != h {
 		return nil // the lease was handed over
 	}
-	defer func() { k.s.openGate(h, err != nil && k.state == unconfirmed) }() // also if the backend panics
+	defer func() { k.s.gates.open(h, err != nil && k.state == unconfirmed) }() // also if the backend panics
 	if h.err != nil {
-		if k.state == owed {
+		if k.state == releasePending {
 			k.discard(ctx)
 		}
 		return h.err
@@ -240,19 +249,19 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 
 	left := k.term.validUntil(now) - now.At
 	if left <= 0 {
-		left = grace // a repeated Unlock
+		left = unlockTimeout // a repeated Unlock
 	}
-	bound, cancel := withGrace(ctx, begun, k.s.clock.Time(now.At+left))
+	bound, cancel := withUnlockTimeout(ctx, begun, k.s.clock.Time(now.At+left))
 	defer cancel()
 	switch {
-	case k.state == owed || k.state == unconfirmed:
+	case k.state == releasePending || k.state == unconfirmed:
 		err = k.releaseAndWait(ctx, bound)
-	case k.state == kept && first:
+	case k.state == minHolding && first:
 		if err = k.keepAndWait(ctx, bound); !errors.Is(err, ErrLost) {
 			k.reportMinHold(err) // the timer goes on trying
 			err = nil
 		}
-	case k.state == kept && h.busy > 1:
+	case k.state == minHolding && h.busy > 1:
 		_ = k.awaitTurn(bound) // for the result of the first Unlock
 	}
 	if errors.Is(err, ErrLost) {
@@ -265,9 +274,9 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 func (k *keeper) afterHold(h *Hold, now clock.Moment) {
 	switch {
 	case now.At < h.minHoldEnd:
-		k.enter(kept)
+		k.enter(minHolding)
 	case !k.handOver(h, now):
-		k.enter(owed)
+		k.enter(releasePending)
 	}
 }
 
@@ -289,7 +298,7 @@ func (k *keeper) handOver(h *Hold, now clock.Moment) bool {
 	if h.provisional {
 		linger = 0
 	}
-	taken, waiting := k.s.offer(h, now.At, left > 0, linger > 0)
+	taken, waiting := k.s.gates.offer(h, now.At, left > 0, linger > 0)
 	if !taken {
 		return false
 	}
@@ -309,12 +318,12 @@ func (k *keeper) suits(opts *settings) bool { return opts.TTL == k.opts.TTL && o
 // giveBack releases the lease of a provisional hold. Nobody will repeat that, so it goes on in the
 // background if it is not confirmed when ctx ends.
 func (k *keeper) giveBack(ctx context.Context, now clock.Moment) {
-	if k.state == owed && ctx.Err() == nil {
+	if k.state == releasePending && ctx.Err() == nil {
 		bound, cancel := context.WithTimeout(ctx, k.term.validUntil(now)-now.At)
 		defer cancel()
 		_ = k.releaseAndWait(ctx, bound)
 	}
-	if k.state == owed || k.state == unconfirmed {
+	if k.state == releasePending || k.state == unconfirmed {
 		k.discard(ctx)
 	}
 }
@@ -343,7 +352,7 @@ func (k *keeper) export(ctx context.Context, h *Hold, d time.Duration) (l backen
 		return l, time.Time{}, err
 	}
 	h.end(k.s.clock.Elapsed())
-	k.s.noteOverdue(h)
+	k.s.gates.noteOverdue(h)
 	k.enter(done)
 	return k.term.lease, until, nil
 }
@@ -357,19 +366,19 @@ func (k *keeper) close(ctx, bound context.Context) error {
 	defer k.unlockAndReport(k.hold)
 	var err error
 	switch k.state {
-	case kept:
+	case minHolding:
 		if err = k.keepAndWait(ctx, bound); errors.Is(err, ErrLost) {
 			k.reportMinHold(err)
 		} else if err == nil && k.strayParkEnd > max(k.hold.minHoldEnd, k.term.ends(k.s.clock.Now())) {
 			err = withKey("unlock", k.key, errStrayPark)
 		}
-		if k.state == kept {
+		if k.state == minHolding {
 			k.enter(done)
 		}
-	case owed, unconfirmed:
+	case releasePending, unconfirmed:
 		err = k.releaseAndWait(ctx, bound)
 		if k.state == done && k.hold != nil {
-			k.s.forget(k.hold)
+			k.s.gates.forget(k.hold)
 		}
 	}
 	if errors.Is(err, ErrLost) {
@@ -388,10 +397,10 @@ func (k *keeper) loseByClose() {
 		k.lose(now.At, Closed, nil)
 	}
 	switch keep := h != nil && now.At < h.minHoldEnd; {
-	case k.state == owed && keep:
-		k.enter(kept)
-	case k.state == idle, k.state == kept && !keep:
-		k.enter(owed)
+	case k.state == releasePending && keep:
+		k.enter(minHolding)
+	case k.state == idle, k.state == minHolding && !keep:
+		k.enter(releasePending)
 	}
 }
 
@@ -407,16 +416,16 @@ func (k *keeper) releaseLater(ctx context.Context, from leaseState) {
 // discard has the session release the lease in the background, and try until the lease would have
 // ended anyway. Once Close has begun, it leaves the lease to Close.
 func (k *keeper) discard(ctx context.Context) {
-	if !k.s.startWorkIf(k.afterClose) {
+	if !k.s.work.Begin() && !(k.afterClose && k.s.work.Join()) {
 		return
 	}
 	if k.state == unconfirmed && k.hold != nil {
-		k.s.forget(k.hold)
+		k.s.gates.forget(k.hold)
 	}
 	k.enter(discarded)
 	deadline := time.Now().Add(max(k.term.lease.TTL, k.strayParkEnd-k.s.clock.Elapsed()))
 	k.s.releases.Start(func() {
-		defer k.s.finishWork()
+		defer k.s.work.End()
 		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 		defer cancel()
 		defer context.AfterFunc(k.s.background, cancel)()
@@ -435,7 +444,7 @@ func (k *keeper) schedule(now clock.Moment) {
 		at = k.holdEnd(now) - lossMargin
 	case unconfirmed:
 		at = k.term.validUntil(now)
-	case kept:
+	case minHolding:
 		at = min(k.hold.minHoldEnd, k.lockedUntil(now))
 	default:
 		return
@@ -469,7 +478,7 @@ func (k *keeper) tick() {
 	switch k.state {
 	case idle:
 		if k.lingerEnd == 0 || now.At >= k.lingerEnd {
-			if k.lingerEnd != 0 && k.s.endLinger(k) {
+			if k.lingerEnd != 0 && k.s.gates.endLinger(k) {
 				k.discard(context.Background())
 			}
 			return
@@ -483,11 +492,11 @@ func (k *keeper) tick() {
 		if now.At < k.strayParkEnd {
 			k.discard(h.background())
 		} else { // the key is free by now, or about to be
-			k.s.untrack(k)
-			k.s.forget(h)
+			k.untrack()
+			k.s.gates.forget(h)
 		}
 		return
-	case kept:
+	case minHolding:
 		if now.At >= h.minHoldEnd {
 			k.discard(h.background())
 			return
@@ -582,9 +591,9 @@ func (k *keeper) renew() {
 	case k.renewAt != 0: // Export or Unlock has extended the lease meanwhile, and planned the next renewal
 	case k.state == held && k.lasts(h, now):
 		_, _ = k.extend(context.Background(), h.background(), 0)
-	case k.state == kept && now.At < h.minHoldEnd && (k.parkEnd.At != 0 || k.term.ends(now) < h.minHoldEnd):
+	case k.state == minHolding && now.At < h.minHoldEnd && (k.parkEnd.At != 0 || k.term.ends(now) < h.minHoldEnd):
 		_, err := k.extend(context.Background(), h.background(), h.minHoldEnd-now.At)
-		if !k.s.closed.Load() && (k.state == kept || errors.Is(err, ErrLost)) {
+		if !k.s.closed() && (k.state == minHolding || errors.Is(err, ErrLost)) {
 			k.reportMinHold(err)
 		}
 	}
@@ -598,7 +607,7 @@ func (k *keeper) keepAndWait(ctx, bound context.Context) error {
 		err := k.awaitTurn(bound)
 		now := k.s.clock.Now()
 		switch {
-		case k.state != kept || k.lockedUntil(now) >= k.hold.minHoldEnd:
+		case k.state != minHolding || k.lockedUntil(now) >= k.hold.minHoldEnd:
 			return nil
 		case err != nil:
 			k.renewAt = now.At // as soon as the call in progress allows
@@ -656,14 +665,14 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	var by backend.Holder
 	if park > 0 {
 		park = max((min(park, backend.MaxPark) + time.Millisecond - 1).Truncate(time.Millisecond), backend.MinTTL)
-		by = k.holder()
+		by = k.description()
 	}
 	bound, cancel := context.WithTimeout(bound, max(min(k.timeLeft(t.start)/2, k.opts.TTL), 1))
 	defer cancel()
 	k.cancelRenewal = cancel
 
 	// MinHold needs no park while its session lives, so a renewal stands in for one that has failed.
-	mustRenew := state == kept && k.lockedUntil(t.start) < k.hold.minHoldEnd
+	mustRenew := state == minHolding && k.lockedUntil(t.start) < k.hold.minHoldEnd
 	var parked, renewed bool
 	err = errUnknown // if the backend panics
 	defer func() {
@@ -705,7 +714,7 @@ func (k *keeper) timeLeft(now clock.Moment) time.Duration {
 	switch k.state {
 	case held:
 		return k.holdEnd(now) - now.At
-	case kept:
+	case minHolding:
 		return k.lockedUntil(now) - now.At
 	}
 	return k.opts.TTL // nobody relies on an idle lease yet
@@ -720,7 +729,7 @@ func (k *keeper) extended(e extension, err error) {
 	case errors.Is(err, ErrLost) && k.state == held:
 		k.lose(now.At, Taken, err)
 		return
-	case errors.Is(err, ErrLost) && k.state == kept:
+	case errors.Is(err, ErrLost) && k.state == minHolding:
 		k.enter(done)
 		return
 	case err != nil && k.state == held && e.park > 0:
@@ -789,9 +798,9 @@ func (k *keeper) releaseIdle(ctx context.Context) error {
 
 // releaseAndWait releases the lease for Unlock or Close, which wait for the answer.
 func (k *keeper) releaseAndWait(ctx, bound context.Context) error {
-	k.enter(owed)
+	k.enter(releasePending)
 	defer func() { // also if the backend panics
-		if k.state == owed && k.hold != nil && k.hold.err == nil {
+		if k.state == releasePending && k.hold != nil && k.hold.err == nil {
 			k.enter(unconfirmed)
 			k.schedule(k.s.clock.Now())
 		}
@@ -872,10 +881,10 @@ func (k *keeper) resend(ctx context.Context, attempt func() error) error {
 // describe tells the backend who has the lock, for Inspect. If it fails, only the description is
 // missing. The contract lets Describe overlap other calls, so it delays no renewal and no release.
 func (k *keeper) describe(ctx context.Context, h *Hold) {
-	if !k.s.startWork() {
+	if !k.s.work.Begin() {
 		return
 	}
-	defer k.s.finishWork()
+	defer k.s.work.End()
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	ctx, stop := h.Context(ctx) // Unlock does not wait for the call, but ends it
@@ -886,7 +895,7 @@ func (k *keeper) describe(ctx context.Context, h *Hold) {
 	if h.over {
 		return
 	}
-	lease, by := k.term.lease, k.holder()
+	lease, by := k.term.lease, k.description()
 	lease.Token, k.describeAt, k.described = h.token, 0, true
 	var err error
 	k.withoutLock(func() { err = backend.Describe(ctx, k.s.backend, lease, by) })
@@ -904,8 +913,8 @@ func (k *keeper) describe(ctx context.Context, h *Hold) {
 	}
 }
 
-// holder describes the latest hold.
-func (k *keeper) holder() backend.Holder {
+// description describes the latest hold.
+func (k *keeper) description() backend.Holder {
 	by := process()
 	by.Label, by.Since = k.opts.Label, time.Now().Add(k.hold.since-k.s.clock.Elapsed())
 	return by

@@ -38,15 +38,14 @@ func newKeeperRig(t *testing.T, o Options) *keeperRig {
 // The events of TestKeeperStates.
 
 func (r *keeperRig) beginHold() {
-	c := lockCall{request: request{key: "k", opts: r.s.opts}, s: r.s, ctx: r.Context()}
-	if err := c.enterGate(); err != nil {
+	g, _, err := r.s.gates.enter(r.Context(), "k", r.s.opts, false)
+	if err != nil {
 		r.Fatal(err)
 	}
 	if r.h != nil && !r.reserveTokens(r.Context()) {
 		r.Fatal("no tokens were reserved")
 	}
-	var err error
-	if r.h, err = r.begin(&c.request, c.gate, nil); err != nil {
+	if r.h, err = r.begin(&request{key: "k", opts: r.s.opts}, g, nil); err != nil {
 		r.Fatal(err)
 	}
 }
@@ -87,9 +86,9 @@ func TestKeeperStates(t *testing.T) {
 		"unlocked":           {Options{}, []step{{begin, held}, {wait(time.Minute), held}, {unlock, done}}, []string{"renew", "release"}},
 		"never held":         {Options{}, []step{{cutOff, idle}, {giveUp, discarded}, {restore, discarded}, {wait(second), done}}, []string{"release"}},
 		"never released":     {Options{}, []step{{cutOff, idle}, {giveUp, discarded}, {wait(11 * second), done}}, []string{"release"}},
-		"expired":            {Options{}, []step{{begin, held}, {cutOff, held}, {wait(10 * second), owed}, {unlock, discarded}, {restore, discarded}, {wait(second), done}}, []string{"renew", "release"}},
+		"expired":            {Options{}, []step{{begin, held}, {cutOff, held}, {wait(10 * second), releasePending}, {unlock, discarded}, {restore, discarded}, {wait(second), done}}, []string{"renew", "release"}},
 		"taken":              {Options{}, []step{{begin, held}, {takeIt, held}, {wait(4 * second), done}, {unlock, done}}, []string{"renew"}},
-		"held for too long":  {Options{MaxHold: 10 * second}, []step{{begin, held}, {wait(10 * second), owed}, {closing, done}}, []string{"renew", "release"}},
+		"held for too long":  {Options{MaxHold: 10 * second}, []step{{begin, held}, {wait(10 * second), releasePending}, {closing, done}}, []string{"renew", "release"}},
 		"unlocked again":     {Options{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {unlock, unconfirmed}, {restore, unconfirmed}, {unlock, done}}, []string{"release"}},
 		"released later":     {Options{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {retry, discarded}, {restore, discarded}, {wait(second), done}}, []string{"release"}},
 		"released by Close":  {Options{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {restore, unconfirmed}, {closing, done}}, []string{"release"}},
@@ -97,11 +96,11 @@ func TestKeeperStates(t *testing.T) {
 		"closed while idle":  {Options{}, []step{{closing, done}}, []string{"release"}},
 		"lingered":           {linger, []step{{begin, held}, {unlock, idle}, {wait(time.Millisecond), done}}, []string{"release"}},
 		"taken over":         {linger, []step{{begin, held}, {unlock, idle}, {begin, held}, {wait(second), held}, {unlock, done}}, []string{"acquire", "release"}},
-		"kept":               {minHold, []step{{begin, held}, {unlock, kept}, {wait(59 * second), kept}, {wait(second), done}}, []string{"park", "release"}},
-		"kept by its term":   {Options{MinHold: second}, []step{{begin, held}, {unlock, kept}, {wait(second), done}}, []string{"release"}},
+		"kept":               {minHold, []step{{begin, held}, {unlock, minHolding}, {wait(59 * second), minHolding}, {wait(second), done}}, []string{"park", "release"}},
+		"kept by its term":   {Options{MinHold: second}, []step{{begin, held}, {unlock, minHolding}, {wait(second), done}}, []string{"release"}},
 		"kept past Close":    {minHold, []step{{begin, held}, {closing, done}}, []string{"park"}},
-		"kept after a fault": {minHold, []step{{begin, held}, {cutOff, held}, {unlock, kept}, {wait(5 * second), kept}, {restore, kept}, {wait(50 * second), kept}, {closing, done}}, []string{"park", "renew"}},
-		"not kept":           {minHold, []step{{begin, held}, {cutOff, held}, {unlock, kept}, {wait(10 * second), done}}, []string{"park", "renew"}},
+		"kept after a fault": {minHold, []step{{begin, held}, {cutOff, held}, {unlock, minHolding}, {wait(5 * second), minHolding}, {restore, minHolding}, {wait(50 * second), minHolding}, {closing, done}}, []string{"park", "renew"}},
+		"not kept":           {minHold, []step{{begin, held}, {cutOff, held}, {unlock, minHolding}, {wait(10 * second), done}}, []string{"park", "renew"}},
 		"taken before kept":  {minHold, []step{{begin, held}, {takeIt, held}, {unlock, done}}, []string{"park"}},
 		"exported":           {Options{}, []step{{begin, held}, {export, done}, {unlock, done}}, []string{"park"}},
 		"not exported":       {Options{}, []step{{begin, held}, {cutOff, held}, {export, held}, {restore, held}, {wait(time.Minute), held}, {unlock, done}}, []string{"park", "renew", "release"}},
@@ -131,10 +130,10 @@ func TestKeeperStates(t *testing.T) {
 				}
 				r.s.keepersMu.Lock()
 				defer r.s.keepersMu.Unlock()
-				r.s.mu.Lock()
-				defer r.s.mu.Unlock()
-				if len(r.s.keepers) > 0 || r.s.work > 0 {
-					t.Errorf("the session still has %d leases and %d jobs", len(r.s.keepers), r.s.work)
+				ended, end := context.WithCancel(t.Context())
+				end()
+				if jobs := r.s.work.Wait(ended); len(r.s.keepers) > 0 || jobs > 0 {
+					t.Errorf("the session still has %d leases and %d jobs", len(r.s.keepers), jobs)
 				}
 			})
 		})

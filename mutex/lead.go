@@ -24,7 +24,7 @@ import (
 // each begins and once when it is over. MaxHold bounds a leader only if it was set.
 func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) error {
 	outage, loss := l.Reporter(), l.Reporter()
-	r := request{key: l.key, opts: l.opts.withDefaults(LockOptions{MaxHold: Unlimited}), provisional: true, onAttempt: func(err error) {
+	r := request{key: l.key, opts: l.opts.withDefaults(LockOptions{MaxHold: Unlimited}), kind: provisionalHold, onAttempt: func(err error) {
 		outage.Report(err)
 		if err == nil {
 			loss.Report(nil) // there is a leader again, here or elsewhere
@@ -81,7 +81,7 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 			defer cancel()
 			h.k.describe(naming, h)
 		}
-		h.k.confirm(h)
+		h.k.deliver(h)
 		if lost = h.Err() != nil; lost {
 			return nil
 		}

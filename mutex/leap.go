@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	leapCheck = 250 * time.Millisecond // how often the wall clock is read while there are holds, at most
+	leapCheck = 250 * time.Millisecond // the shortest interval between readings of the wall clock
 	leastLeap = 100 * time.Millisecond // smaller steps are ordinary corrections
 )
 
@@ -14,35 +14,30 @@ const (
 // was paused by its host: all of its clocks stood still, and the wall clock is set afterwards.
 // A leap may also be a mere correction, so it ends no hold. A renewal finds out which it was.
 type leapWatch struct {
+	gates *gateTable
+	every time.Duration
+
 	holds   atomic.Int64 // that have not ended
-	running bool         // a check is planned; this and ahead are under Session.mu
-	ahead   time.Duration
+	planned atomic.Bool
+	ahead   atomic.Int64 // Clock.WallAhead at the last check
 }
 
-// watchLeaps plans a check, unless one is planned or nothing is held. s.mu is held.
-func (s *Session) watchLeaps() {
-	if !s.leaps.running && s.leaps.holds.Load() > 0 {
-		s.leaps.running = true
-		time.AfterFunc(max(leapCheck, s.opts.TTL/40), s.checkLeap)
+// count notes that a hold begins (1) or ends (-1), and plans a check if one is needed.
+func (w *leapWatch) count(change int64) {
+	if w.holds.Add(change) > 0 && !w.planned.Load() && !w.planned.Swap(true) {
+		time.AfterFunc(w.every, w.check)
 	}
 }
 
-// checkLeap has all holds renewed if the wall clock has leapt since the last check.
-func (s *Session) checkLeap() {
-	var holds []*Hold
-	s.mu.Lock()
-	ahead := s.clock.WallAhead(time.Now())
-	if ahead-s.leaps.ahead >= leastLeap {
-		for _, g := range s.gates {
-			if g.holder != nil {
-				holds = append(holds, g.holder)
-			}
+// check has all holds renewed if the wall clock has leapt since the last check.
+func (w *leapWatch) check() {
+	ahead := w.gates.clock.WallAhead(time.Now())
+	leap := ahead - time.Duration(w.ahead.Swap(int64(ahead)))
+	w.planned.Store(false)
+	w.count(0)
+	if leap >= leastLeap {
+		for _, h := range w.gates.holders() {
+			h.k.renewNow()
 		}
-	}
-	s.leaps.running, s.leaps.ahead = false, ahead
-	s.watchLeaps()
-	s.mu.Unlock()
-	for _, h := range holds {
-		h.k.renewNow()
 	}
 }

@@ -13,7 +13,7 @@ import (
 // A backend may leave out holds that are less than a second old, and those of other libraries.
 // The error is errors.ErrUnsupported if the backend can't list (backend.Lister).
 func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	if s.closed.Load() {
+	if s.closed() {
 		return nil, withKey("list", prefix, ErrClosed)
 	}
 	all, err := backend.List(ctx, s.backend, prefix)

@@ -17,54 +17,84 @@ import (
 
 // request says which lock a caller wants, and how.
 type request struct {
-	key  string
-	opts *settings
+	key        string
+	opts       *settings
+	waits      waitFor
+	kind       holdKind
+	unobserved bool  // don't tell the observer
+	via        route // nil: Acquire goes straight to the backend
 
-	try           bool           // make one attempt, and don't wait for a holder
-	waitForServer bool           // wait for a server that is unavailable, although it is a try
-	exported      *backend.Lease // take this lease over, for Import
-	seat          *seat          // send the first Acquire in this batch (batch.go)
-
-	byLock      bool // make a hold that Leased.Unlock ends
-	provisional bool // make a hold that no caller has yet (gather.go)
-	unobserved  bool // don't tell the observer
-
-	// onAttempt, if set, gets the error when the backend is unavailable, and nil when it answers.
-	onAttempt func(error)
+	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers
+	onRetry   func(error) // if set, gets the error of any other attempt that is repeated after a pause
 }
 
-// lock gets the lock of a key, or says why not. Every call that locks a key goes through it.
+// waitFor says what a call waits for.
+type waitFor uint8
+
+const (
+	forHolder  waitFor = iota // the lock's holder, and a server that is unavailable
+	forServer                 // only the server
+	forNothing                // it makes one attempt
+)
+
+func (w waitFor) unless(try bool) waitFor {
+	if try {
+		return forNothing
+	}
+	return w
+}
+
+func (r *request) try() bool { return r.waits != forHolder }
+
+// holdKind says who gets a hold.
+type holdKind uint8
+
+const (
+	handleHold      holdKind = iota // the caller
+	currentHold                     // the gate, where Leased.Unlock finds it
+	provisionalHold                 // nobody yet: see keeper.deliver
+)
+
+// route takes the Acquires of one call to the backend in another way than directly.
+type route interface {
+	// acquire is Backend.Acquire. If again is set, the route asks for another attempt, and has paused.
+	acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error)
+
+	// leave tells the route not to wait for an Acquire of this call.
+	leave()
+}
+
+// lock gets the lock of a key, or says why not.
 func (s *Session) lock(ctx context.Context, r request) (*Hold, error) {
+	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
+		c := lockCall{request: r, s: s, ctx: ctx}
+		return c.run(r.key, c.obtain)
+	})
+}
+
+// admit checks a request, and calls get as work that Close waits for and that the observer sees.
+func (s *Session) admit(ctx context.Context, r *request, get func(context.Context) (*Hold, error)) (*Hold, error) {
 	if err := cmp.Or(backend.ValidateKey(r.key), r.opts.err); err != nil {
 		return nil, err
 	}
-	if !s.startWork() {
+	if !s.work.Begin() {
 		return nil, withKey("lock", r.key, ErrClosed)
 	}
-	defer s.finishWork()
-	get := func(ctx context.Context) (*Hold, error) {
-		c := lockCall{request: r, s: s, ctx: ctx}
-		h, err := c.run()
-		if err != nil {
-			return nil, c.callerError(err)
-		}
-		return h, nil
-	}
+	defer s.work.End()
 	if r.unobserved || s.observer == nil {
 		return get(ctx)
 	}
-	return observeLock(ctx, s, Event{Op: OpLock, Key: r.key, Try: r.try}, get)
+	return observeLock(ctx, s, Event{Op: OpLock, Key: r.key, Try: r.try()}, get)
 }
 
 // lockCall is one call of Lock. These are its steps:
 //
 //	run
-//	  enterGate        waits for other goroutines of the session (gate.go)
+//	  gateTable.enter  waits for other goroutines of the session (gate.go)
 //	  takeOver         reuses the lease that the last one left, if any; or else
 //	  attempts         repeats until there is a hold:
-//	    joinAtOnce     comes first if the last Locks of the key had to wait (contention.go)
 //	    acquire        calls Backend.Acquire; attempt.go says with which owner
-//	    wait           after ErrHeld, calls the backend's Wait
+//	    wait           calls the backend's Wait: after ErrHeld, or at once in a streak (contention.go)
 //	    waitOutOutage  after other errors, pauses or gives up (patience.go)
 //	  acceptGrant      gives the lease to a keeper, which begins the hold (keeper.go)
 //
@@ -77,8 +107,8 @@ type lockCall struct {
 	s   *Session
 	ctx context.Context // the caller's
 
-	gate    *gate
-	passage // what the last holder left there: previous, yield
+	gate *gate
+	inheritance
 
 	want     backend.Lease // what this attempt asks for
 	start    clock.Moment  // want.Start by the session's clock
@@ -98,35 +128,52 @@ type lockCall struct {
 	waitPolicy  backoff.BackOff
 }
 
-// run passes the gate and gets a lease. If it fails, the next goroutine can pass.
-func (c *lockCall) run() (h *Hold, err error) {
+// run passes a gate, and has obtain get a hold behind it. If that fails, the next goroutine can pass.
+func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, err error) {
 	if err := c.ctx.Err(); err != nil {
-		return nil, err // nothing is sent
+		return nil, c.callerError(err) // nothing is sent
 	}
-	if err := c.enterGate(); err != nil {
+	if c.gate, c.inheritance, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.try()); err != nil {
 		c.lastFailure = c.gate.outage.failure()
 		c.contended = c.lastFailure == nil // in an outage the goroutine ahead has no lock either
-		return nil, err
+		return nil, c.callerError(err)
 	}
 	defer func() {
 		if h == nil { // the backend may have panicked
 			c.leaveGate()
 		}
 	}()
-	switch {
-	case c.exported != nil:
-		h, err = c.transfer()
-	case c.previous != nil:
-		c.seat.leave() // the batch does not wait for calls about that lease
-		h, err = c.takeOver()
+	if h, err = obtain(); err == nil {
+		return h, nil
 	}
-	if h == nil && err == nil {
-		h, err = c.attempts()
-	}
-	if err != nil && (c.state != fresh || c.inQueue) {
+	if c.state != fresh || c.inQueue {
 		c.abandonAttempt()
 	}
-	return h, err
+	return nil, c.callerError(err)
+}
+
+// leaveGate gives up the place of a call that got no hold, and any lease that it has.
+func (c *lockCall) leaveGate() {
+	if c.unused != nil {
+		c.unused.releaseLater(c.ctx, idle)
+	}
+	if c.gaveUp != nil {
+		c.s.gates.failWaiters(c.gate, c.calledAt, c.gaveUp)
+	}
+	c.s.gates.leave(c.ctx, c.gate, c.previous)
+}
+
+// obtain takes over the lease that the last holder has left, or else asks the backend.
+func (c *lockCall) obtain() (*Hold, error) {
+	if c.previous != nil {
+		if c.via != nil {
+			c.via.leave()
+		}
+		if h, err := c.takeOver(); h != nil || err != nil {
+			return h, err
+		}
+	}
+	return c.attempts()
 }
 
 // takeOver begins a hold on the lease that the last holder left at the gate. It returns nil and nil
@@ -149,7 +196,7 @@ func (c *lockCall) takeOver() (*Hold, error) {
 
 // reserveTokens asks for more tokens with the same patience as for a grant.
 func (c *lockCall) reserveTokens(k *keeper) bool {
-	ctx := c.untilClosed()
+	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
 	defer ctx.Cancel(nil)
 	c.calledAt = c.s.clock.Elapsed()
 	if t := c.startPatienceTimer(ctx); t != nil {
@@ -158,26 +205,17 @@ func (c *lockCall) reserveTokens(k *keeper) bool {
 	return k.reserveTokens(ctx)
 }
 
-// untilClosed returns a context for calls of the backend that ends with the caller's, and when the
-// session is closed. Close finds it at the gate, which is much cheaper than context.AfterFunc.
-func (c *lockCall) untilClosed() *lazy.Context {
-	ctx := lazy.WithCancel(c.ctx)
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
-	c.gate.backendCtx = ctx
-	if c.s.closed.Load() {
-		ctx.Cancel(ErrClosed)
-	}
-	return ctx
-}
+// yieldFor is the time for which the session does not ask for a key after its goroutines have had it
+// for Options.HandOver. Another process that was notified of the release needs a round trip to get it.
+const yieldFor = time.Millisecond
 
 // attempts asks the backend until the lock is granted, or there is a reason to give up. A step
 // that returns neither a hold nor an error asks for another attempt.
 func (c *lockCall) attempts() (h *Hold, err error) {
-	ctx := c.untilClosed()
+	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
 	defer ctx.Cancel(nil)
 	var join bool
-	if !c.try && c.s.contention.enabled {
+	if !c.try() && c.s.contention.enabled {
 		var streak uint
 		streak, join = c.s.contention.take(c.key) // before the pause, which outlasts releaseGap
 		defer func() {
@@ -191,7 +229,11 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 	}
 	// Only acquire releases an unused lease first, and ends an outage.
 	if join && c.unused == nil && c.s.outage.failure() == nil {
-		if h, err := c.joinAtOnce(ctx); h != nil || err != nil {
+		c.want = backend.Lease{Key: c.key, TTL: c.opts.TTL}
+		if h, err = c.wait(ctx); err != nil && !errors.Is(err, ErrHeld) {
+			err = c.waitOutOutage(ctx, err)
+		}
+		if h != nil || err != nil {
 			return h, err
 		}
 	}
@@ -199,7 +241,7 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 		h, err := c.acquire(ctx)
 		if errors.Is(err, ErrHeld) {
 			switch {
-			case !c.try:
+			case !c.try():
 				c.contended = true
 				h, err = c.wait(ctx)
 			case c.retrySplitVote(ctx, err):
@@ -228,11 +270,9 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	if err := c.prepare(ctx); err != nil {
 		return nil, err
 	}
-	batched := c.seat.pending()
-	got, err := c.seat.acquire(ctx, c.s.backend, c.want)
+	got, again, err := c.send(ctx)
 	if err != nil {
-		c.noteFailure(err)
-		if batched && c.pauseIfPostponed(ctx, err) {
+		if c.noteFailure(err); again {
 			return nil, nil
 		}
 		return nil, withKey("acquire", c.key, err)
@@ -310,4 +350,29 @@ func (c *lockCall) acceptGrant(ctx context.Context, t term) (*Hold, error) {
 	}
 	h, err := k.begin(&c.request, c.gate, &t.start)
 	return h, withKey("acquire", c.key, err)
+}
+
+// callerError returns the error that the caller of Lock sees.
+func (c *lockCall) callerError(err error) error {
+	why := c.ctx.Err()
+	if why == nil && c.s.closed() {
+		why, err = ErrClosed, ErrClosed // not the cancellation that Close has caused
+	}
+	if why == nil {
+		return withKey("lock", c.key, hideContextError(err))
+	}
+	all := []error{why, err}
+	if errors.Is(err, why) {
+		all = all[1:] // err already includes it
+	}
+	if why != ErrClosed && c.lastFailure != nil && !errors.Is(err, c.lastFailure) {
+		all = append(all, hideContextError(c.lastFailure)) // what the server last said
+	}
+	if cause := context.Cause(c.ctx); why != ErrClosed && !errors.Is(why, cause) {
+		all = append(all, cause)
+	}
+	if c.contended {
+		all = append(all, ErrHeld)
+	}
+	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine(all)}
 }

@@ -65,7 +65,7 @@ func (l *locker) Lock() {
 // lock is Lock of the Mutex. A *Leased reports at once that its backend is unavailable.
 func (l *locker) lock(unavailable func(error)) error {
 	if m, ok := l.m.(*Leased); ok {
-		_, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, byLock: true, onAttempt: unavailable})
+		_, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, kind: currentHold, onAttempt: unavailable})
 		return err
 	}
 	return l.m.Lock(l.ctx)

@@ -86,7 +86,7 @@ func (l *Leased) WithDefaults(o LockOptions) *Leased {
 // Locks are not re-entrant. A Lock within Do of the same key, with the context that Do
 // gave, could never succeed, and is ErrHeld at once.
 func (l *Leased) Lock(ctx context.Context) error {
-	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, byLock: true})
+	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, kind: currentHold})
 	return err
 }
 
@@ -98,7 +98,7 @@ func (l *Leased) Lock(ctx context.Context) error {
 // has the lock. They then try again, up to four times and after random pauses of a few
 // round trips, until one of them has it.
 func (l *Leased) TryLock(ctx context.Context) error {
-	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, try: true, byLock: true})
+	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forNothing, kind: currentHold})
 	return err
 }
 
@@ -110,13 +110,13 @@ func (l *Leased) TryLock(ctx context.Context) error {
 // that failed, or repeated after another goroutine has locked the key, it ends that
 // goroutine's hold. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
-	h := l.s.takeCurrent(l.key)
+	h := l.s.gates.takeCurrent(l.key)
 	if h == nil {
 		return withKey("unlock", l.key, ErrNotLocked)
 	}
 	err := h.Unlock(ctx)
 	if err != nil {
-		l.s.restoreCurrent(h)
+		l.s.gates.restoreCurrent(h)
 	}
 	return err
 }
@@ -129,13 +129,13 @@ func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
 
 // TryHold is TryLock that returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
-	return l.s.lock(ctx, request{key: l.key, opts: l.opts, try: true})
+	return l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forNothing})
 }
 
 // Current returns the hold that Lock or TryLock began, for its token and its
 // loss. It returns nil if the key is not locked, or was locked by Hold or Do. The
 // next Lock begins another hold, so Current is for the goroutine that has the lock.
-func (l *Leased) Current() *Hold { return l.s.current(l.key) }
+func (l *Leased) Current() *Hold { return l.s.gates.state(l.key).current }
 
 // Do calls f while the lock is held. The context of f ends when ctx does, and
 // when the hold is lost, with the *LostError as its cause; it carries the token,
@@ -161,7 +161,7 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 // only once: a host that stalls for longer than its lease goes on after another has begun, unless it
 // watches its context.
 func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) error {
-	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, try: true, waitForServer: true})
+	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forServer})
 	if err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 	if temporary {
 		c.lastFailure = err
 	}
-	if c.try && !c.waitForServer {
+	if c.waits == forNothing {
 		if c.s.pauseBeforeResend(ctx, err, c.failures, c.want.Owner, now-c.calledAt) {
 			return nil
 		}

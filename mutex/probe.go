@@ -47,7 +47,7 @@ func (p *prober) worthwhile(refusals int) bool {
 // without a request.
 func (p *prober) allLocal() bool {
 	for i := range p.n {
-		if !p.s.wanted(p.slot(i)) {
+		if !p.s.gates.state(p.slot(i)).inUse {
 			return false
 		}
 	}
@@ -69,7 +69,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	}
 	for j, i := range slots {
 		switch stamp := stamps[j]; {
-		case stamp == 0 || p.s.lingers(keys[j]):
+		case stamp == 0 || p.s.gates.state(keys[j]).lingers:
 			free = append(free, i)
 		case p.stamps != nil:
 			p.overtaken = p.overtaken || p.stamps[i] != 0 && p.stamps[i] != stamp
@@ -105,10 +105,10 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if !s.startWork() {
+	if !s.work.Begin() {
 		return nil, ErrClosed
 	}
-	defer s.finishWork()
+	defer s.work.End()
 	timeout := slowCall
 	if _, bounded := ctx.Deadline(); !bounded && s.opts.Patience > 0 {
 		timeout = min(timeout, s.opts.Patience)

@@ -27,7 +27,7 @@ import (
 // that is not ErrLost, Revoke can be called again. The error is errors.ErrUnsupported if the backend
 // can't revoke (backend.Revoker).
 func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (err error) {
-	if s.closed.Load() {
+	if s.closed() {
 		return withKey("revoke", key, ErrClosed)
 	}
 	ctx, end := s.observe(ctx, Event{Op: OpRevoke, Key: key, Token: token})

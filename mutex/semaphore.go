@@ -93,7 +93,7 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 		return SemaphoreInspection{}, err
 	}
 	door, err := m.s.Inspect(ctx, m.door())
-	all := SemaphoreInspection{Held: make(map[int]backend.Inspection), Waiting: m.s.waitersAt(m.door())}
+	all := SemaphoreInspection{Held: make(map[int]backend.Inspection), Waiting: m.s.gates.state(m.door()).waiters}
 	if door.Held {
 		all.Waiting += 1 + max(door.Waiting, 0)
 	}
@@ -145,7 +145,7 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 
 // take gets the slots, and has the session watch for another n while it waits for them or holds them.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
-	size := m.s.watchSize(m)
+	size := m.s.sizes.join(m)
 	defer func() {
 		if hs == nil {
 			size.leave()
@@ -188,12 +188,12 @@ func (m *Semaphore) named(err error) error {
 	return err
 }
 
-func (m *Semaphore) door() string      { return m.auxiliary("#door") }
+func (m *Semaphore) door() string      { return m.auxiliaryKey("#door") }
 func (m *Semaphore) slot(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
-// auxiliary returns the key of one of the semaphore's own locks. If there is no room for the suffix,
+// auxiliaryKey returns the key of one of the semaphore's own locks. If there is no room for the suffix,
 // the SHA-256 of the semaphore's key stands for that key.
-func (m *Semaphore) auxiliary(suffix string) string {
+func (m *Semaphore) auxiliaryKey(suffix string) string {
 	if len(m.key)+len(suffix) > backend.MaxKey {
 		return fmt.Sprintf("%x%s", sha256.Sum256([]byte(m.key)), suffix)
 	}

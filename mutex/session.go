@@ -1,7 +1,11 @@
 package mutex
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/parallel"
 )
 
@@ -24,27 +29,21 @@ type Session struct {
 	// in the same instant get the same owners in every run.
 	ownerFor func(key string) string
 
+	gates      gateTable
 	outage     outage
 	contention contention
 	leaps      leapWatch
+	sizes      sizeWatches
 	anonymous  atomic.Bool // the backend takes no descriptions of holders
 
 	renewals, releases, descriptions parallel.Queue
 
-	open           context.Context // ends when Close begins
+	work           inflight.Counter // attempts and releases in progress, for which Close waits
+	open           context.Context  // ends when Close begins
 	beginClosing   context.CancelFunc
 	background     context.Context // ends when Close can wait no longer
 	stopBackground context.CancelFunc
 
-	mu      sync.Mutex
-	closed  atomic.Bool // set under mu
-	gates   map[string]*gate
-	overdue map[string]struct{} // the gates that are shut for a hold that is over
-	sizes   map[semaphoreID]*sizeWatch
-	work    int           // attempts and releases in progress, for which Close waits
-	idle    chan struct{} // made by Close, and closed when there is no work
-
-	// Every Lock and Unlock changes these, so they do not share mu with the gates.
 	keepersMu  sync.Mutex
 	keepers    map[*keeper]struct{} // of the leases that have not ended
 	longestTTL time.Duration        // of all leases so far
@@ -63,13 +62,10 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	if opts.err != nil {
 		return nil, opts.err
 	}
-	s := &Session{
-		backend: b, opts: opts, clock: clock.New(), longestTTL: opts.TTL,
-		gates:   make(map[string]*gate),
-		overdue: make(map[string]struct{}),
-		sizes:   make(map[semaphoreID]*sizeWatch),
-		keepers: make(map[*keeper]struct{}),
-	}
+	s := &Session{backend: b, opts: opts, clock: clock.New(), keepers: make(map[*keeper]struct{}), longestTTL: opts.TTL}
+	s.gates = gateTable{clock: s.clock, closed: s.closed, byKey: make(map[string]*gate), overdue: make(map[string]struct{})}
+	s.leaps = leapWatch{gates: &s.gates, every: max(leapCheck, opts.TTL/40)}
+	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
 	s.ownerFor = func(string) string { return newOwner() }
 	s.waiter, _ = backend.As[backend.Waiter](b)
 	s.contention.enabled = backend.CanBatch(b)
@@ -82,3 +78,37 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 // Mutex returns the mutex of key. It is cheap, and all mutexes of one key in one session are the
 // same mutex. If the key is not valid, Lock returns a *backend.InvalidError.
 func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key, opts: s.opts} }
+
+// Close ends the session. Callers that wait for a lock get ErrClosed. Every hold is lost, with the
+// reason Closed, and released. Close waits for that, and for the releases that earlier calls have
+// left, until ctx has ended and one second has passed. It waits no longer than the longest TTL and
+// that second, since every term has ended by then.
+//
+// It returns nil if nothing was left undone, and otherwise the unknown outcomes: those keys stay
+// locked until their term ends. A key that MinHold keeps stays locked for the rest of MinHold, or for
+// the backend's largest term if the backend can't park. Close can be called again.
+func (s *Session) Close(ctx context.Context) error {
+	defer s.stopBackground()
+	begun := time.Now()
+	s.work.Close()
+	calls := s.gates.close()
+	s.keepersMu.Lock()
+	keepers, longestTTL := slices.Collect(maps.Keys(s.keepers)), s.longestTTL
+	s.keepersMu.Unlock()
+	s.beginClosing()
+	for _, c := range calls {
+		c.Cancel(ErrClosed)
+	}
+
+	bound, cancel := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+unlockTimeout))
+	defer cancel()
+	errs := make([]error, len(keepers))
+	parallel.Each(bound, len(keepers), func(bound context.Context, i int) { errs[i] = keepers[i].close(ctx, bound) })
+	err := summarize(errs)
+	if n := s.work.Wait(bound); n > 0 {
+		err = summarize([]error{err, fmt.Errorf("close session: %d calls under way: %w", n, cmp.Or(ctx.Err(), errUnknown))})
+	}
+	return err
+}
+
+func (s *Session) closed() bool { return s.work.Closed() }

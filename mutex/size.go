@@ -3,6 +3,7 @@ package mutex
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -26,7 +27,7 @@ type semaphoreID struct {
 type sizeWatch struct {
 	m        *Semaphore
 	users    atomic.Int64 // callers and holders
-	used     bool         // a caller has come since the last check; guarded by Session.mu
+	used     bool         // a caller has come since the last check; guarded by sizeWatches.mu
 	scanned  time.Time    // when a waiter last tried all slots; likewise
 	roomy    atomic.Bool  // the last probe found most slots free
 	reported atomic.Bool
@@ -36,15 +37,21 @@ type sizeWatch struct {
 	other  int   // another n that the boards showed last time, or zero
 }
 
-// watchSize starts the watch of m, unless it is running. The caller has to call leave.
-func (s *Session) watchSize(m *Semaphore) *sizeWatch {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// sizeWatches has the running watches of one session.
+type sizeWatches struct {
+	mu   sync.Mutex
+	byID map[semaphoreID]*sizeWatch
+}
+
+// join starts the watch of m, unless it is running. The caller has to call leave.
+func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
+	all.mu.Lock()
+	defer all.mu.Unlock()
 	id := semaphoreID{m.key, m.n}
-	w := s.sizes[id]
+	w := all.byID[id]
 	if w == nil {
 		w = &sizeWatch{m: m}
-		s.sizes[id] = w
+		all.byID[id] = w
 		time.AfterFunc(time.Millisecond, w.check)
 	}
 	w.users.Add(1)
@@ -57,8 +64,8 @@ func (w *sizeWatch) leave() { w.users.Add(-1) }
 // claimScan reports whether it is the caller's turn to try all slots. That can cost n requests, so
 // only one waiter of the session does it at a time.
 func (w *sizeWatch) claimScan() bool {
-	w.m.s.mu.Lock()
-	defer w.m.s.mu.Unlock()
+	w.m.s.sizes.mu.Lock()
+	defer w.m.s.sizes.mu.Unlock()
 	due := time.Since(w.scanned) >= lookAgainAfter
 	if due {
 		w.scanned = time.Now()
@@ -69,13 +76,13 @@ func (w *sizeWatch) claimScan() bool {
 // check reads the boards. Then it plans the next check, or ends the watch if nobody needs it.
 func (w *sizeWatch) check() {
 	s := w.m.s
-	s.mu.Lock()
-	needed := !s.closed.Load() && (w.used || w.users.Load() > 0)
+	s.sizes.mu.Lock()
+	needed := !s.closed() && (w.used || w.users.Load() > 0)
 	w.used = false
 	if !needed {
-		delete(s.sizes, semaphoreID{w.m.key, w.m.n})
+		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
 	}
-	s.mu.Unlock()
+	s.sizes.mu.Unlock()
 	defer func() {
 		if needed {
 			time.AfterFunc(sizeCheck, w.check)
@@ -96,17 +103,17 @@ func (w *sizeWatch) check() {
 // in use, or zero; ok is false if it could not tell.
 func (w *sizeWatch) update(needed bool) (other int, ok bool) {
 	s := w.m.s
-	if !s.startWork() {
+	if !s.work.Begin() {
 		return 0, false
 	}
-	defer s.finishWork()
+	defer s.work.End()
 	ctx, cancel := context.WithTimeout(s.open, describeTimeout)
 	defer cancel()
 	if !needed || w.notice != nil && w.notice.Err() != nil {
 		w.withdraw(ctx)
 	}
 	free, announced := "", w.notice != nil
-	for _, board := range []string{w.m.auxiliary("#n2"), w.m.auxiliary("#n1")} {
+	for _, board := range []string{w.m.auxiliaryKey("#n2"), w.m.auxiliaryKey("#n1")} {
 		if w.notice != nil && w.notice.Key() == board {
 			continue // it shows this session's own n
 		}
@@ -127,14 +134,14 @@ func (w *sizeWatch) update(needed bool) (other int, ok bool) {
 		}
 	}
 	if needed && !announced && free != "" && !s.anonymous.Load() {
-		w.announce(ctx, free)
+		w.post(ctx, free)
 	}
 	return other, true
 }
 
-func (w *sizeWatch) announce(ctx context.Context, board string) {
+func (w *sizeWatch) post(ctx context.Context, board string) {
 	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabel, w.m.n))
-	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, try: true, provisional: true, unobserved: true})
+	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, waits: forNothing, kind: provisionalHold, unobserved: true})
 	if err == nil {
 		w.notice = h
 		h.k.describe(ctx, h)

@@ -70,9 +70,9 @@ func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
 	return parts, nil
 }
 
-func (c *slotCall) blockedBy(keys map[string]struct{}) bool {
+func (c *slotCall) blockedBy(keys []string) bool {
 	usable := c.n
-	for key := range keys {
+	for _, key := range keys {
 		if _, ok := c.slotNumber(key); ok {
 			usable--
 		}
@@ -133,7 +133,7 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 // takeAsNewcomer tries for one slot before the caller queues. If a probe shows that nobody waits,
 // any free slot will do. Otherwise the caller may only try a few, which it has chosen at random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
-	if !c.probes.worthwhile(0) || c.s.waitersAt(c.door()) > 0 {
+	if !c.probes.worthwhile(0) || c.s.gates.state(c.door()).waiters > 0 {
 		return c.takeFree(ctx, fewRefusals, false)
 	}
 	slots := c.nextSlots(min(c.n, probePage))
@@ -146,7 +146,7 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 		if queued && !slices.Contains(slots[:fewRefusals+1], i) {
 			break
 		}
-		if err := c.lockAll(ctx, free[j:j+1], request{try: true, waitForServer: true}); err != nil || c.missing() <= 0 {
+		if err := c.lockAll(ctx, free[j:j+1], request{waits: forServer}); err != nil || c.missing() <= 0 {
 			return err
 		}
 	}
@@ -208,7 +208,7 @@ func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) er
 			slots = c.nextSlots(batch)
 		}
 		before := len(c.got)
-		if err := c.lockAll(ctx, slots, request{try: true, waitForServer: !c.try}); err != nil {
+		if err := c.lockAll(ctx, slots, request{waits: forServer.unless(c.try)}); err != nil {
 			return err
 		}
 		left -= len(slots)
@@ -265,9 +265,9 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	r.opts, r.unobserved = c.opts, true
-	lock := func(ctx context.Context, i int, at *seat) {
+	lock := func(ctx context.Context, i int, via route) {
 		r := r
-		r.key, r.seat = c.slot(slots[i]), at
+		r.key, r.via = c.slot(slots[i]), via
 		h, err := c.g.lock(ctx, r)
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -275,16 +275,16 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure
 		switch {
 		case err == nil:
 			c.got[slots[i]] = h
-		case r.try && errors.Is(err, ErrHeld) && ctx.Err() == nil:
-		case r.waitForServer && errors.Is(err, errBehindOutage) && ctx.Err() == nil: // the caller queues later
+		case r.try() && errors.Is(err, ErrHeld) && ctx.Err() == nil:
+		case r.waits == forServer && errors.Is(err, errBehindOutage) && ctx.Err() == nil: // the caller queues later
 		case failure == nil, errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
 			failure = err
 		}
-		if failure != nil || c.missing() <= 0 && !r.try { // tries end soon, and cancelling one costs a release
+		if failure != nil || c.missing() <= 0 && !r.try() { // tries end soon, and cancelling one costs a release
 			stop()
 		}
 	}
-	if r.try {
+	if r.try() {
 		c.s.inBatch(ctx, len(slots), lock)
 	} else {
 		parallel.Each(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, nil) })
@@ -309,7 +309,7 @@ func (c *slotCall) lookForLarger(ctx context.Context) {
 	if !sleep.For(ctx, lookAgainAfter) {
 		return
 	}
-	h, err := c.g.lock(ctx, request{key: c.slot(c.n), opts: c.opts.auxiliary(c.opts.Label), try: true, unobserved: true})
+	h, err := c.g.lock(ctx, request{key: c.slot(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: forNothing, unobserved: true})
 	switch {
 	case err == nil:
 		c.g.giveBack(ctx, h)

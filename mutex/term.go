@@ -17,23 +17,6 @@ type term struct {
 	start clock.Moment // lease.Start, with a lower bound of the machine's suspended time until then
 }
 
-// termOf is the term of a grant of c.want, which counts from want.Start if the backend does
-// not say more.
-func (c *lockCall) termOf(got backend.Lease) term {
-	if got.Start.IsZero() {
-		got.Start = c.want.Start
-	}
-	t := term{lease: c.want, start: c.start}
-	t.lease.Start, t.lease.Token = got.Start, got.Token
-	t.lease.TTL = min(got.TTL, c.want.TTL)
-	moved := got.Start.Sub(c.want.Start)
-	t.start.At += moved
-	if moved < 0 {
-		t.start.Suspended -= clock.SuspendedBetween(got.Start, c.want.Start)
-	}
-	return t
-}
-
 // validUntil returns the end of validity: Start + TTL, less the drift, less the time for which the
 // machine was suspended since Start.
 func (t *term) validUntil(now clock.Moment) time.Duration {

@@ -66,7 +66,7 @@ var turns = []fault{
 		{keeperGo, "	k.raises++\n", "	k.raises++\n	k.term.start.At = k.s.clock.Now().At\n"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
-		{gateGo, "		g.admitNext(h.k)\n", "		g.admitNext(h.k)\n		s.work++\n		l := h.k.term.lease\n		go func() { defer s.finishWork(); _ = s.backend.Release(s.background, l) }()\n"},
+		{gateGo, "		g.admitNext(h.k)\n", "		g.admitNext(h.k)\n		s, l := h.k.s, h.k.term.lease\n		s.work.Join()\n		go func() { defer s.work.End(); _ = s.backend.Release(s.background, l) }()\n"},
 	}},
 }
 
@@ -82,6 +82,6 @@ var lingers = []fault{
 		{keeperGo, "				k.discard(context.Background())\n", "				k.enter(done)\n"},
 	}},
 	{"Close leaves what lingers", sim.Quiet, 500, []edit{
-		{keeperGo, "	case k.state == idle, k.state == kept && !keep:\n", "	case k.state == kept && !keep:\n"},
+		{keeperGo, "	case k.state == idle, k.state == minHolding && !keep:\n", "	case k.state == minHolding && !keep:\n"},
 	}},
 }

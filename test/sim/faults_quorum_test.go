@@ -106,7 +106,7 @@ var releases = []fault{
 		{verdictGo, "		if !errors.Is(r.err, backend.ErrHeld) {\n			nodes = append", "		if r.granted {\n			nodes = append"},
 	}},
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
-		{lockGo, "err != nil && (c.state != fresh || c.inQueue) {\n", "false {\n"},
+		{lockGo, "c.state != fresh || c.inQueue {\n", "false {\n"},
 	}},
 	{"a release overtakes its acquire", sim.Quiet, 300, []edit{
 		{orderGo, "		<-before\n", ""},
