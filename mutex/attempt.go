@@ -2,6 +2,8 @@ package mutex
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"time"
 
@@ -12,11 +14,11 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// attemptState is what a server may have of an attempt.
+// attemptState says what an attempt may have left on a server.
 type attemptState uint8
 
 const (
-	fresh    attemptState = iota // nothing that an Acquire left; see inQueue for Wait
+	fresh    attemptState = iota // nothing, unless Wait did (see inQueue)
 	noAnswer                     // perhaps the lease: an Acquire got no answer, and can be repeated
 	resent                       // the same, after the Acquire was repeated
 )
@@ -155,4 +157,16 @@ func (c *lockCall) pause(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return nil
+}
+
+// newOwner draws the owner of one attempt: 20 random bytes, so it can't be guessed or repeat.
+//
+// None is drawn in advance. Two virtual machines that are restored from one snapshot would share it,
+// and each would take the other's lease for its own.
+func newOwner() string {
+	var random [20]byte
+	var text [27]byte
+	rand.Read(random[:]) // never fails: it ends the process instead
+	base64.RawURLEncoding.Encode(text[:], random[:])
+	return string(text[:])
 }

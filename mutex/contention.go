@@ -7,16 +7,16 @@ import (
 )
 
 const (
-	// streakGap is how soon after a grant the next Lock of the key has to begin to continue a streak.
+	// streakGap is the longest time from a grant to the next Lock of the key that continues a streak.
 	// At a slower pace, one request more does not matter.
 	streakGap = 100 * time.Millisecond
 
-	// releaseGap is how soon after a confirmed release of the key a Lock may begin with Wait. Only an
+	// releaseGap is the longest time from a confirmed release to a Lock that begins with Wait. Only an
 	// Acquire reports an outage at once and keeps to Options.Patience. So the release stands in for
 	// it: an outage that begins later is like one that begins while a Lock waits.
 	releaseGap = time.Millisecond
 
-	// checkEvery is how often a Lock in a long streak begins with an Acquire.
+	// checkEvery is the distance between the Locks of a long streak that begin with an Acquire.
 	checkEvery = 32
 
 	// maxStreaks bounds the keys that a session remembers.

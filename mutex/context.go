@@ -79,7 +79,7 @@ func enclosing(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
-// unlockTimeout is how long a release waits for its answer although the caller's context has ended.
+// unlockTimeout is the time that a release may take although the caller's context has ended.
 const unlockTimeout = time.Second
 
 // withUnlockTimeout returns a context for work that has to be done even if ctx has ended. It has the values

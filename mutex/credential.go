@@ -14,7 +14,7 @@ import (
 )
 
 // Credential is a hold on its way to another process, from Hold.Export to Session.Import.
-// Whoever has it can take the lock, so treat it as a password. string(c) is the text for a
+// Anybody who has it can take the lock, so treat it as a password. string(c) is the text for a
 // message; logs and package fmt show a placeholder.
 type Credential string
 
@@ -41,7 +41,7 @@ func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 	}
 	parts := strings.Split(string(c), ".")
 	if len(parts) != 4 || parts[0] != credentialForm {
-		return backend.Lease{}, invalid("Credential", "is not of Hold.Export")
+		return backend.Lease{}, invalid("Credential", "was not made by Hold.Export")
 	}
 	key, badKey := base64.RawURLEncoding.DecodeString(parts[1])
 	owner, badOwner := base64.RawURLEncoding.DecodeString(parts[2])

@@ -35,8 +35,8 @@
 //		return write(ctx, row) // stops when the lock is lost; carries its token
 //	})
 //
-// [Leased.Hold] gives the same as a handle. [Hold.Until] is how long the holder
-// may rely on it, counted by the clock of this machine from before the request
+// [Leased.Hold] gives the same as a handle. [Hold.Until] is the time up to which the
+// holder may rely on it, counted by the clock of this machine from before the request
 // was sent, less an allowance for drift. About a millisecond before that,
 // [Hold.Lost] is closed and the contexts of the hold end, even if no server
 // answers.

@@ -17,10 +17,10 @@ var (
 	// backend.ErrLost.
 	ErrLost = backend.ErrLost
 
-	// ErrNotLocked is the answer to an Unlock without a Lock.
+	// ErrNotLocked is the error of an Unlock without a Lock.
 	ErrNotLocked = errors.New("not locked")
 
-	// ErrClosed is the answer to a Lock of a closed Session.
+	// ErrClosed is the error of a Lock on a closed Session.
 	ErrClosed = errors.New("session closed")
 
 	// ErrRecovered tells Options.Report that a fault which it was told of is over. No call returns it.
@@ -43,7 +43,7 @@ const (
 type LostError struct {
 	Key    string
 	Reason Reason
-	Err    error // what the last call of the backend failed with, or nil
+	Err    error // the error of the backend's last call, or nil
 }
 
 func (e *LostError) Error() string {

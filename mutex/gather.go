@@ -21,7 +21,7 @@ type collector interface {
 	blockedBy(keys []string) bool
 }
 
-// overdueCheck is how often a caller that waits for several locks looks for overdue holds.
+// overdueCheck is the interval at which a caller that waits for several locks looks for overdue holds.
 const overdueCheck = 250 * time.Millisecond
 
 var (

@@ -33,7 +33,7 @@ type Group struct {
 func (s *Session) All(keys ...string) *Group {
 	g := &Group{s: s, opts: s.opts}
 	if len(keys) == 0 {
-		g.err = invalid("Keys", "are none")
+		g.err = invalid("Keys", "is an empty list")
 		return g
 	}
 	distinct := make(map[string]struct{}, min(len(keys), MaxLocks))
@@ -97,7 +97,7 @@ type groupCall struct {
 
 	g       *gathering
 	parts   []*Hold // of the first keys; a batch adds several
-	size    int     // how many keys the next request may have
+	size    int     // the most keys of the next request
 	singly  bool    // a batch took longer than the term, so no more are sent
 	failure error   // why the key after parts can't be locked, if a batch has shown that
 }

@@ -115,16 +115,15 @@ func (h *Hold) Unlock(ctx context.Context) error { return h.k.unlock(ctx, h, tim
 // Export gives the hold to another process, which takes it with Session.Import: from a web request
 // to a worker, or from one step of a workflow to the next. Nobody else has the lock in between.
 //
-// It leaves the key locked for the time that the message may travel, and returns until when the
-// credential is good. That is at least the TTL and at most backend.MaxPark. A backend that can't
+// It leaves the key locked for the time that the message may travel, and returns the time at which
+// the credential expires. That is at least the TTL and at most backend.MaxPark. A backend that can't
 // park (backend.Parker) allows only its largest term (backend.MaxTTLOf), so check until. The hold
 // and its contexts have then ended here. Unlock still has to be called, for the next goroutine of
 // the session; it returns nil and sends nothing.
 //
-// After an error the hold goes on as before. The request may have arrived, however, and then the key stays
-// locked for the time of travel unless it is released: after Unlock, the session tries that until it
-// is closed. The error is errors.ErrUnsupported if
-// the backend can't transfer a lease (backend.Transferrer).
+// After an error the hold goes on as before. The request may have arrived, however, and then the key
+// stays locked for the time of travel unless it is released: after Unlock, the session tries that until
+// it is closed. The error is errors.ErrUnsupported if the backend can't transfer (backend.Transferrer).
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, until time.Time, err error) {
 	if !backend.CanTransfer(h.k.s.backend) {
 		return "", until, withKey("export", h.Key(), errors.ErrUnsupported)

@@ -36,13 +36,13 @@ type keeper struct {
 	term    term
 	parkEnd clock.Moment // when the last confirmed park ends
 
-	// strayParkEnd is until when an Export that failed may have left the key locked. Until then the
-	// lease does not end by itself, so its release is repeated for that long.
+	// strayParkEnd is the latest end of a park that a failed Export may have made. The lease does not
+	// end by itself before that, so its release is repeated for that long.
 	strayParkEnd time.Duration
 
 	granted   time.Duration // when the grant came; Options.HandOver counts from it
 	nextToken backend.Token // the first token that no hold has had; zero if the backend has no tokens
-	raises    int           // how often more tokens were reserved
+	raises    int           // the number of token reservations
 
 	timer      *time.Timer
 	timerAt    time.Duration // when it fires, by the session's clock; this and the next three are zero if not planned
@@ -51,7 +51,7 @@ type keeper struct {
 	lingerEnd  time.Duration
 
 	calling       bool               // a call of the backend is in progress
-	returned      chan struct{}      // closed when that call returns; made by whoever waits for it
+	returned      chan struct{}      // closed when that call returns; made by the first waiter
 	cancelRenewal context.CancelFunc // ends that call if it is a renewal
 	releaseSent   bool               // a Release may have arrived, so the next one repeats it
 	described     bool               // the backend may know who the holder is
@@ -573,7 +573,7 @@ func (k *keeper) jitter(most time.Duration) time.Duration {
 	return jitter.Of(k.term.lease.Owner[:8], k.draws, most)
 }
 
-// lockedUntil returns until when the key is known to stay locked on the server.
+// lockedUntil returns the earliest time at which the server may free the key.
 func (k *keeper) lockedUntil(now clock.Moment) time.Duration {
 	if k.parkEnd.At == 0 {
 		return k.term.ends(now)
@@ -636,7 +636,7 @@ func (k *keeper) reportMinHold(err error) {
 	}
 }
 
-// topUp renews an idle lease until at least least is left of its term. A slow renewal leaves too
+// topUp renews an idle lease until its term has the given time left. A slow renewal leaves too
 // little as well, so it is repeated, but not for ever.
 func (k *keeper) topUp(ctx context.Context, least time.Duration) error {
 	k.mu.Lock()
@@ -654,7 +654,7 @@ func (k *keeper) topUp(ctx context.Context, least time.Duration) error {
 
 // extend makes one attempt to keep the key locked, and plans the next one. If park is zero, it
 // renews the lease for the lock's TTL. Otherwise it parks the lease for that long, or renews it for
-// as much of that time as the backend allows. It returns until when the key is locked for certain.
+// as much of that time as the backend allows. The key is certain to stay locked before until.
 //
 // No call may be in progress. The attempt ends with bound, and early enough to leave time for
 // another one; ctx is the caller's.
@@ -702,14 +702,14 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	return t.lease.Until(), err
 }
 
-// extension is what an attempt of extend has asked for, and what it has got.
+// extension is the request and the outcome of one attempt of extend.
 type extension struct {
 	term            term
 	park            time.Duration
 	parked, renewed bool
 }
 
-// timeLeft returns how long there is to renew the lease.
+// timeLeft returns the time that remains to renew the lease.
 func (k *keeper) timeLeft(now clock.Moment) time.Duration {
 	switch k.state {
 	case held:
@@ -789,7 +789,7 @@ func (k *keeper) reserveTokens(ctx context.Context) bool {
 	return true
 }
 
-// releaseIdle makes one attempt to release a lease of which no hold has come.
+// releaseIdle makes one attempt to release a lease that never had a hold.
 func (k *keeper) releaseIdle(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -957,7 +957,7 @@ func (k *keeper) call(ctx, bound context.Context, op Op, h *Hold, verb func(cont
 			k.returned = nil
 		}
 	}()
-	octx, end := bound, nothing
+	octx, end := bound, ignore
 	if e.Link != nil {
 		octx, end = k.s.observe(bound, e)
 	}

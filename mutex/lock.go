@@ -110,19 +110,19 @@ type lockCall struct {
 	gate *gate
 	inheritance
 
-	want     backend.Lease // what this attempt asks for
+	want     backend.Lease // the request of this attempt
 	start    clock.Moment  // want.Start by the session's clock
-	state    attemptState  // what the backend may have of it
+	state    attemptState  // what it may have left on a server
 	inQueue  bool          // Wait may have left a place in the queue, or a grant; Release undoes both
 	calledAt time.Duration // when the last call of the backend began, by the session's clock
-	unused   *keeper       // a lease of which no hold came; it is released before the next attempt
+	unused   *keeper       // a lease that yielded no hold; it is released before the next attempt
 
 	contended   bool  // another was seen to hold the lock
 	queued      bool  // Wait has granted the lock, or says that the caller was in a queue
-	shortWaits  int   // how often in a row the backend's Wait returned nearly at once
-	splits      int   // how many split votes there were
-	lateGrants  int   // how many grants came after their term
-	failures    int   // how often the backend was unavailable
+	shortWaits  int   // Waits in a row that returned nearly at once
+	splits      int   // split votes so far
+	lateGrants  int   // grants that came after their term
+	failures    int   // calls that found the backend unavailable
 	gaveUp      error // the last error, if Options.Patience is over
 	lastFailure error // why the backend is unavailable; nil once it has answered
 	waitPolicy  backoff.BackOff
@@ -366,7 +366,7 @@ func (c *lockCall) callerError(err error) error {
 		all = all[1:] // err already includes it
 	}
 	if why != ErrClosed && c.lastFailure != nil && !errors.Is(err, c.lastFailure) {
-		all = append(all, hideContextError(c.lastFailure)) // what the server last said
+		all = append(all, hideContextError(c.lastFailure)) // the server's last error
 	}
 	if cause := context.Cause(c.ctx); why != ErrClosed && !errors.Is(why, cause) {
 		all = append(all, cause)

@@ -31,13 +31,12 @@ const (
 	// semaphore's key; each slot that the caller gets then has its own OpAcquired.
 	OpLock Op = "lock"
 
-	// OpAcquired is the moment a hold begins, within its OpLock, and OpEnded the
-	// one in which its end was found out: each once for each hold.
+	// OpAcquired is the moment a hold begins, within its OpLock, and OpEnded the moment its end is
+	// noticed. Each comes once for each hold.
 	OpAcquired Op = "acquired"
 	OpEnded    Op = "ended"
 
-	// OpRenew is one attempt to renew or to park. Its outcome is nil, ErrLost, or unknown and
-	// to be tried again.
+	// OpRenew is one attempt to renew or to park. After any error but ErrLost it is tried again.
 	OpRenew Op = "renew"
 
 	// OpUnlock is the release that an Unlock, or a Close, sends and waits for.
@@ -61,19 +60,19 @@ type Event struct {
 	// its own.
 	Link context.Context
 
-	// Batched says of an OpLock that the batch of an earlier key of its Group has asked for this key
-	// too. So the OpLock makes no call of its own.
+	// Batched reports that this key was requested in the batch of an earlier key of its Group, so
+	// its OpLock makes no call of its own.
 	Batched bool
 }
 
 // observe tells the observer, if there is one.
 func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(error)) {
 	if s.observer == nil {
-		return ctx, nothing
+		return ctx, ignore
 	}
 	ctx, end := s.observer.Observe(ctx, e)
 	if end == nil {
-		end = nothing
+		end = ignore
 	}
 	return ctx, end
 }
@@ -107,4 +106,4 @@ func (s *Session) happened(ctx context.Context, e Event, err error) {
 	end(err)
 }
 
-func nothing(error) {}
+func ignore(error) {}

@@ -37,22 +37,19 @@ type Options struct {
 	// the key stays locked for the backend's largest term at most.
 	MinHold time.Duration
 
-	// RenewEvery is how long after a term began the next one is asked for, less
-	// up to a tenth at random. At least 1 ms and less than the validity of a
-	// term. Default: a third of the validity. Negative: never renew, so that a
-	// hold lasts one term at most.
+	// RenewEvery is the interval between renewals. Jitter shortens it by up to 10 %. At least 1 ms
+	// and less than the validity of a term. Default: a third of the validity. Negative: never renew,
+	// so that a hold lasts one term at most.
 	RenewEvery time.Duration
 
-	// HandOver is how long goroutines of this session may pass one lease to each
-	// other before they release it. Each has a token of its own, and most need no
-	// call of the backend. So one session keeps other processes waiting for at most
-	// HandOver and one more hold. A lease of which Session.Inspect names the holder
-	// is not passed on, and none is passed to a lock with another TTL. Default 20 ms.
-	// Negative, or with MinHold: every Unlock
-	// releases the lease.
+	// HandOver is the time for which goroutines of this session may pass one lease to each other
+	// before they release it. Each has a token of its own, and most need no call of the backend. So
+	// one session keeps other processes waiting for at most HandOver and one more hold. A lease whose
+	// holder Session.Inspect names is not passed on, and none is passed to a lock with another TTL.
+	// Default 20 ms. Negative, or with MinHold: every Unlock releases the lease.
 	HandOver time.Duration
 
-	// Linger is how long the session keeps the lease after an Unlock if none of its
+	// Linger is the time for which the session keeps the lease after an Unlock if none of its
 	// goroutines waits, though not past HandOver. The next Lock or TryLock of the
 	// session then needs no call of the backend. Meanwhile other processes find the
 	// key held; if this process dies, until the end of the term. At most HandOver,
@@ -62,7 +59,7 @@ type Options struct {
 	// now and then.
 	Linger time.Duration
 
-	// Patience is how long a Lock without a deadline of its own waits for a lock server that
+	// Patience limits the time that a Lock without a deadline waits for a lock server that
 	// is unavailable (backend.ErrUnavailable): it restarts, fails over, or can't be reached. It
 	// counts from the beginning of the outage for all locks of the session, so during a long
 	// outage each Lock fails after one attempt. Default 45 s, since a brand-new quorum grants
@@ -173,23 +170,23 @@ func (o *settings) auxiliary(label string) *settings {
 }
 
 func (o *settings) check() error {
-	validity := o.TTL - backend.Drift(o.TTL)
+	validity := validityOf(o.TTL)
 	switch {
 	case o.TTL > o.maxTTL:
 		return invalid("TTL", "is %v, more than the %v that the backend allows. "+
-			"A lock is renewed until Unlock, so a long job needs no long term", o.TTL, o.maxTTL)
+			"A lock is renewed, so a long job needs no long term", o.TTL, o.maxTTL)
 	case o.MaxHold < o.TTL:
 		return invalid("MaxHold", "is %v, less than TTL, %v", o.MaxHold, o.TTL)
 	case o.MinHold < 0:
-		return invalid("MinHold", "is %v, negative", o.MinHold)
+		return invalid("MinHold", "is %v, and must not be negative", o.MinHold)
 	case o.MinHold > o.TTL && o.RenewEvery < 0:
 		return invalid("MinHold", "is %v, more than TTL, %v, but RenewEvery forbids renewals", o.MinHold, o.TTL)
 	case o.Linger < 0:
-		return invalid("Linger", "is %v, negative", o.Linger)
+		return invalid("Linger", "is %v, and must not be negative", o.Linger)
 	case o.Linger > max(o.HandOver, 0):
 		return invalid("Linger", "is %v, more than HandOver, %v", o.Linger, o.HandOver)
 	case o.Linger > 0 && o.MinHold > 0:
-		return invalid("Linger", "is %v, but MinHold lets no lease be passed on", o.Linger)
+		return invalid("Linger", "is %v, but a lease with MinHold is never passed on", o.Linger)
 	case len(o.Label) > 256:
 		return invalid("Label", "has %d bytes, more than 256", len(o.Label))
 	case o.RenewEvery > 0 && o.RenewEvery < time.Millisecond:

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// lastCallTimeout is how long one call may take when all of Options.Patience is over.
+	// lastCallTimeout limits one call when all of Options.Patience is over.
 	lastCallTimeout = 5 * time.Second
 
-	// maxResends is how often TryLock and Unlock send a call again, in case a connection turns out
-	// to be dead. After a call that took slowCall or longer, they do so only once.
+	// maxResends limits how often TryLock and Unlock send a call again, in case a connection is
+	// dead. After a call that took slowCall or longer, they do so only once.
 	maxResends = 2
 	slowCall   = time.Second
 )
@@ -32,7 +32,7 @@ var errPatience = errors.New("the lock server did not answer in time")
 // one for its key, since one part of a cluster can be unavailable while the others answer.
 type outage struct {
 	err         atomic.Pointer[error] // of the last call that failed; nil if there is no outage
-	since, last atomic.Int64          // when the outage began, and until when a caller has waited for its end
+	since, last atomic.Int64          // when the outage began, and the end of the last wait for the backend
 }
 
 // failed notes that a call which began at the given time has failed now.
@@ -83,7 +83,7 @@ func (c *lockCall) endOutage() {
 	}
 }
 
-// patienceLeft is how much longer this Lock may wait for a backend that is unavailable now: until its
+// patienceLeft returns how much longer this Lock may wait for a backend that is unavailable now: until its
 // deadline, if it has one, or else as Options.Patience says.
 func (c *lockCall) patienceLeft(now time.Duration) time.Duration {
 	if deadline, ok := c.ctx.Deadline(); ok {

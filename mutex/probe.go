@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// fewSlots is up to how many slots it is cheap to try each and to queue for each. If there are
-	// more, a caller probes them (backend.Batcher).
+	// fewSlots is the size of the largest semaphore whose slots are tried and queued for one by one.
+	// A larger one is probed (backend.Batcher).
 	fewSlots = 32
 
-	// probePage is how many slots one probe has. It leaves room for the door.
+	// probePage is the number of slots in one probe. It leaves room for the door.
 	probePage = backend.MaxProbe - 1
 
 	// probeEvery is the longest pause between the probes of a waiter, for each page of slots.
@@ -25,22 +25,33 @@ type prober struct {
 	*Semaphore
 	size *sizeWatch
 
-	enabled  bool // the semaphore is large, and the backend has not declined
-	answered bool // the last probe had a result
+	state proberState
 
 	// The holder of the door compares stamps, to find out whether others get slots before it does.
 	stamps    map[int]backend.Stamp // the last one of each slot that was not zero; nil for other callers
 	overtaken bool
 }
 
+type proberState uint8
+
+const (
+	probesOff     proberState = iota // the semaphore is small, or the backend has declined
+	probesOn                         // there was no probe yet, or the last one failed
+	probeAnswered                    // the last probe had a result
+)
+
 func newProber(m *Semaphore, size *sizeWatch) prober {
-	return prober{Semaphore: m, size: size, enabled: m.n > fewSlots && backend.CanBatch(m.s.backend)}
+	p := prober{Semaphore: m, size: size}
+	if m.n > fewSlots && backend.CanBatch(m.s.backend) {
+		p.state = probesOn
+	}
+	return p
 }
 
 // worthwhile reports whether a caller that has met so many held slots should probe. While most
 // slots are free, trying one at random saves a request.
 func (p *prober) worthwhile(refusals int) bool {
-	return p.enabled && (refusals > fewRefusals || !p.size.roomy.Load())
+	return p.state != probesOff && (refusals > fewRefusals || !p.size.roomy.Load())
 }
 
 // allLocal reports whether goroutines of the session have or want every slot. A try is then refused
@@ -63,10 +74,13 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	}
 	keys = append(keys, p.door())
 	stamps, err := p.s.probe(ctx, keys)
-	if p.answered = err == nil && len(stamps) == len(keys); !p.answered {
-		p.enabled = !errors.Is(err, errors.ErrUnsupported)
+	if err != nil || len(stamps) != len(keys) {
+		if p.state = probesOn; errors.Is(err, errors.ErrUnsupported) {
+			p.state = probesOff
+		}
 		return nil, false, false
 	}
+	p.state = probeAnswered
 	for j, i := range slots {
 		switch stamp := stamps[j]; {
 		case stamp == 0 || p.s.gates.state(keys[j]).lingers:
@@ -88,7 +102,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 // prevents that, so a waiter that has seen it happen queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
 func (p *prober) suffices(waited time.Duration) bool {
-	return p.answered && p.s.waiter != nil && (!p.overtaken || waited < lookAgainAfter)
+	return p.state == probeAnswered && p.s.waiter != nil && (!p.overtaken || waited < lookAgainAfter)
 }
 
 // pause returns the time until the next probe. It is a small part of the wait so far.

@@ -27,7 +27,7 @@ type Semaphore struct {
 	opts *settings
 }
 
-// Semaphore returns the semaphore of key, for n at once. If the key or n is not valid, Acquire
+// Semaphore returns the semaphore of key with n slots. If the key or n is not valid, Acquire
 // returns a *backend.InvalidError.
 //
 // All processes have to use the same n. Otherwise as many get in as the largest n allows, and a
@@ -80,7 +80,7 @@ type SemaphoreInspection struct {
 	// Held has the slots that are in use, or that a waiter has collected, by their numbers.
 	Held map[int]backend.Inspection
 
-	// Waiting is how many callers wait, at least. All of this session's are counted. Of another
+	// Waiting is a lower bound of the callers that wait. All of this session's are counted. Of another
 	// session the backend sees only the first, and some backends see no queue at all.
 	Waiting int
 }
@@ -120,7 +120,7 @@ func (m *Semaphore) validate() error {
 	case err != nil:
 		return err
 	case m.n < 1:
-		return invalid("Semaphore", "is for %d at once", m.n)
+		return invalid("Semaphore", "has n = %d, and n must be at least 1", m.n)
 	case len(m.key) > room:
 		return invalid("Key", "has %d bytes, more than the %d that this semaphore allows", len(m.key), room)
 	}
@@ -132,7 +132,7 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	case err != nil:
 		return nil, err
 	case weight < 1 || weight > m.n:
-		return nil, invalid("weight", "is %d, not 1 to %d", weight, m.n)
+		return nil, invalid("weight", "is %d, and must be from 1 to %d", weight, m.n)
 	case weight > MaxLocks:
 		return nil, invalid("weight", "is %d, more than the %d slots that one call may take", weight, MaxLocks)
 	case m.ownSlots(ctx) > m.n-weight:

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// sizeCheck is how often a session compares the n of a semaphore that it uses with that of others.
+// sizeCheck is the interval at which a session compares a semaphore's n with that of others.
 const sizeCheck = time.Second
 
 // sizeLabel is the label with which a session announces the n of a semaphore.

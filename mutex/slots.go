@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// fewRefusals is how many held slots a caller may meet before it has to queue at the door. It is
+	// fewRefusals is the number of held slots that a caller may meet before it has to queue at the door. It is
 	// small, so that newcomers can't take every free slot of a busy semaphore from the waiters.
 	fewRefusals = 1
 
-	// lookAgainAfter is how often a waiter looks for free slots that it is not queued for.
+	// lookAgainAfter is the interval at which a waiter looks for free slots that it is not queued for.
 	lookAgainAfter = time.Second
 
-	// maxQueues is for how many slots a caller queues at once. It leaves a request for lookForLarger.
+	// maxQueues limits the slots for which a caller queues at once. It leaves a request for lookForLarger.
 	maxQueues = maxBatch - 1
 
-	// maxTries is how often TryAcquire looks for its slots if it finds only some of them.
+	// maxTries limits the tries of a TryAcquire that finds only some of its slots.
 	maxTries = 3
 )
 
@@ -189,7 +189,7 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 //
 // A try, and a caller that may look at many slots, skip those that a probe has shown to be held.
 func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) error {
-	mayProbe := hurry || c.try && c.probes.enabled && !c.probes.allLocal()
+	mayProbe := hurry || c.try && c.probes.state != probesOff && !c.probes.allLocal()
 	var free []int // a probe has shown them, and they were not tried yet
 	for left, refusals := c.n-len(c.got), 0; c.missing() > 0 && left > 0 && refusals <= maxRefusals; {
 		if mayProbe && len(free) == 0 && c.probes.worthwhile(refusals) {

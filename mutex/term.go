@@ -7,8 +7,7 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// lossMargin is how long before the end of validity a hold is lost, so that whoever
-// listens hears of it in time.
+// lossMargin ends a hold shortly before its validity, so that its listeners learn of the loss in time.
 const lossMargin = time.Millisecond
 
 // term is a lease that was granted or renewed, and how long it may be relied on.

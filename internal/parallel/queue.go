@@ -2,9 +2,8 @@ package parallel
 
 import "sync"
 
-// Limit bounds the concurrent requests of one call, and the renewals and the releases that a
-// session makes by itself. It is far more than a healthy server needs, and keeps a dead one from
-// collecting a goroutine for each of ten thousand holds.
+// Limit bounds the concurrent calls of one Each or one Queue. It is far more than a healthy server
+// needs, and keeps a dead one from collecting a goroutine for each of ten thousand holds.
 const Limit = 256
 
 // Queue runs jobs in order, Limit at a time. Jobs that wait have no goroutine.

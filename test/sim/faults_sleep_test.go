@@ -8,6 +8,6 @@ var asleep = []fault{
 		{clockGo, "slept >= minSuspension {", "slept < 0 {"},
 	}},
 	{"a grant does not know of a sleep on its way", sim.Told, 3000, []edit{
-		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}\n"},
+		{attemptGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}\n"},
 	}},
 }

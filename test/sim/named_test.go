@@ -96,7 +96,7 @@ var named = []schedule{
 	{"boot time is ignored", here, "TestPlans/sleep_of_a_holder", "exclusion:", unslept},
 	{"boot time is ignored in a hold", "mutex", "TestHoldEndsEarlierIfTheMachineSlept", "Until is", unslept},
 	{"a sleep on the way of a grant", "mutex", "TestGrantIsRefusedIfTheMachineSleptTooLong", "locked; want an error", []edit{
-		{termGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}\n"},
+		{attemptGo, "	t := term{lease: c.want, start: c.start}\n", "	t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}\n"},
 	}},
 	{"a sleep on the way of a renewal", "mutex", "TestRenewalDoesNotCoverASleepOnItsWay", "Until is", []edit{
 		{keeperGo, "	if e.renewed &&", "	if t.start.Suspended = now.Suspended; e.renewed &&"},
