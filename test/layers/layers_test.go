@@ -23,20 +23,21 @@ type layer struct {
 // builds on quorum. Tests, commands, examples and internal packages without a row are not limited
 // here.
 var layers = map[string]layer{
-	"backend":              {},
+	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
 	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep"}},
 	"backend/etcd":         {ours: []string{"backend"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
-	"backend/kubernetes":   {ours: []string{"backend", "backend/cas"}, libs: []string{"k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
+	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight"}, libs: []string{"k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend"}},
-	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep"}, libs: []string{"golang.org/x/sync"}},
-	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep"}},
+	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight"}, libs: []string{"golang.org/x/sync"}},
+	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
-	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep"}},
-	"retry":                {ours: []string{"backend", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"fencing":              {ours: []string{"backend", "internal/absent"}},
+	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},
+	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent"}, libs: []string{"go.opentelemetry.io/otel"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
@@ -49,10 +50,10 @@ var layers = map[string]layer{
 	"adapters/tusdlock":       {ours: []string{"backend", "mutex", "adapters/internal/watch"}},
 	"adapters/internal/watch": {ours: []string{"backend", "mutex"}},
 
-	"internal/backendtest": {ours: []string{"backend"}},
+	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// These parts of the Redis backend don't import each other.
-	"backend/redis/internal/client": {libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/redis/internal/guard":  {ours: []string{"backend", "backend/quorum"}, libs: []string{"github.com/redis/go-redis/v9", "golang.org/x/sync"}},
 	"backend/redis/internal/wake":   {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 }
