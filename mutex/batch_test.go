@@ -15,6 +15,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -580,9 +581,7 @@ func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
 
 // Callers do job after job, half of them without batches. In order, each would wait for 150 ms.
 func TestCallersWithAndWithoutBatchesShareASemaphore(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not checked: a busy semaphore with and without batches")
-	}
+	effort.Long(t, "a busy semaphore with and without batches")
 	const slots, callers, job = 40, 100, 100 * ms
 	bubble(t, func(t *testing.T) {
 		store, ctx := memory.New(nil), within(t, 2*time.Second)

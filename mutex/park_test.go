@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -72,7 +73,7 @@ func loseFirst(n *backendtest.Double, verbs ...string) {
 
 func TestMinHoldOutlivesItsProcess(t *testing.T) {
 	minHold := 24 * time.Hour
-	if testing.Short() {
+	if !effort.IsLong() {
 		minHold = time.Hour // the session tries to repeat its park all that time
 	}
 	for name, lose := range map[string]bool{"healthy": false, "one request is lost": true} {

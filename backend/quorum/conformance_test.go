@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/faultlink"
 )
 
@@ -20,9 +21,7 @@ func TestConformance(t *testing.T) {
 		"bubble": synctest.Test, "real time": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() { // test/endtoend and backend/redis run the suite on quorums then
-				t.Skip("it takes long, and make check runs it")
-			}
+			effort.Long(t, "the suite on a quorum of memory backends") // test/endtoend and backend/redis run it on other quorums
 			conformance.Run(t, conformance.Harness{New: ofMemory, Peer: peer, Around: around, Wakes: true, Faults: conformance.Faults{
 				LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 					var lost []func() bool
@@ -170,9 +169,7 @@ func holdBack(links []faultlink.Waiting) (deliver func()) {
 
 // The links of TestConformance carry only the required verbs, so the optional ones run here.
 func TestConformanceOfTheOptionalVerbs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes long, and make check runs it")
-	}
+	effort.Full(t, "the suite on a quorum's optional verbs")
 	type client struct {
 		*quorum.Backend
 		nodes []backend.Backend

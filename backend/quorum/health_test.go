@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // One frozen node, and then two of five, cost no time, and neither goroutines
@@ -24,7 +25,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 				before := runtime.NumGoroutine()
 				f.freeze([]int{1, 3}[:frozen]...)
 				cycles := 5000
-				if testing.Short() {
+				if !effort.IsLong() {
 					cycles = 1000
 				}
 				begun := time.Now()

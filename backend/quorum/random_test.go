@@ -17,7 +17,7 @@ import (
 
 var (
 	firstSeed = flag.Int64("seed", 1, "first seed of TestRandomSchedules")
-	schedules = flag.Int64("schedules", 200, "how many seeds TestRandomSchedules runs")
+	schedules = flag.Int64("schedules", effort.Rounds[int64](200), "how many seeds TestRandomSchedules runs")
 )
 
 // TestRandomSchedules runs clients against nodes whose messages are late, lost,
@@ -26,10 +26,10 @@ var (
 // a lock.
 func TestRandomSchedules(t *testing.T) {
 	holds := 0
-	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*schedules) && !t.Failed(); seed++ {
+	for seed := *firstSeed; seed < *firstSeed+*schedules && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) { holds += schedule(t, seed) })
 	}
-	t.Logf("%d holds in %d schedules from seed %d", holds, effort.Rounds(*schedules), *firstSeed)
+	t.Logf("%d holds in %d schedules from seed %d", holds, *schedules, *firstSeed)
 	if holds == 0 {
 		t.Error("no lock was ever held: the schedules show nothing")
 	}
