@@ -63,50 +63,32 @@ func (d Dialect) String() string {
 	return cmp.Or(dialects[d].name, "Dialect("+strconv.Itoa(int(d))+")")
 }
 
-// statements are all that is sent for one table.
-type statements struct {
-	create, get, scan, insert, update, delete string
+const channel = "distmutex" // for all tables: its payloads are waiters, which are unique
 
-	updateAndNotify string // empty unless the database is PostgreSQL
-}
-
-const (
-	channel  = "distmutex" // for all tables: its payloads are waiters, which are unique
-	pageSize = 500
-)
+// recordColumn reads enough of the record of the row l to see that it is too large.
+var recordColumn = "substr(l.record, 1, " + strconv.Itoa(cas.MaxRecord+1) + ")"
 
 // tableName has no counted repeats, which would slow the start of every program.
 var tableName = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
-func (d Dialect) statements(table string) (statements, error) {
+// quoteTable checks Options.Table, and returns it as SQL.
+func (d Dialect) quoteTable(table string) (string, error) {
 	db, ok := dialects[d]
 	if !ok {
-		return statements{}, &backend.InvalidError{Field: "Dialect", Reason: "is not PostgreSQL, MySQL or SQLite"}
+		return "", &backend.InvalidError{Field: "Dialect", Reason: "is not PostgreSQL, MySQL or SQLite"}
 	}
 	table = cmp.Or(table, DefaultTable)
 	if first, second, _ := strings.Cut(table, "."); !tableName.MatchString(table) || max(len(first), len(second)) > 63 {
-		return statements{}, &backend.InvalidError{Field: "Table", Reason: fmt.Sprintf(
+		return "", &backend.InvalidError{Field: "Table", Reason: fmt.Sprintf(
 			"is %.140q, not name or schema.name, each a letter or underscore and up to 62 more of a-z, 0-9 and _", table)}
 	}
-	table = db.quote + strings.Replace(table, ".", db.quote+"."+db.quote, 1) + db.quote
-	record := fmt.Sprintf("substr(l.record, 1, %d)", cas.MaxRecord+1) // enough to see that it is too large
-	s := statements{
-		create: "CREATE TABLE IF NOT EXISTS " + table + " " + db.columns,
-		// The join returns the clock even if there is no row.
-		get: fmt.Sprintf("SELECT %s, %s, l.version, %s FROM (SELECT 1 AS one) one LEFT JOIN %s l ON l.name = ?", db.clock, db.commits, record, table),
-		scan: fmt.Sprintf("SELECT %s, l.name, l.version, %s FROM %s l WHERE l.name >= ? AND l.name < ? ORDER BY l.name LIMIT %d",
-			db.clock, record, table, pageSize),
-		insert: "INSERT INTO " + table + " (record, version, name) VALUES (?, ?, ?)" + db.ifAbsent,
-		update: "UPDATE " + table + " SET record = ?, version = ? WHERE name = ? AND version = ?",
-		delete: "DELETE FROM " + table + " WHERE name = ? AND version = ?",
+	return db.quote + strings.Replace(table, ".", db.quote+"."+db.quote, 1) + db.quote, nil
+}
+
+// render returns the SQL of a statement's text.
+func (d Dialect) render(text, table string) string {
+	for n := 1; d == PostgreSQL && strings.Contains(text, "?"); n++ {
+		text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
 	}
-	if d == PostgreSQL {
-		s.updateAndNotify = s.update + " RETURNING pg_notify('" + channel + "', ?)"
-		for _, query := range []*string{&s.get, &s.scan, &s.insert, &s.update, &s.delete, &s.updateAndNotify} {
-			for n := 1; strings.Contains(*query, "?"); n++ {
-				*query = strings.Replace(*query, "?", "$"+strconv.Itoa(n), 1)
-			}
-		}
-	}
-	return s, nil
+	return strings.ReplaceAll(text, "{table}", table)
 }

@@ -47,7 +47,7 @@ func (c class) mark(err error) error {
 	case duplicate:
 		return cas.ErrConflict
 	case missingTable:
-		return fmt.Errorf("%w; create the table with the statement of sqldb.Schema", err)
+		return fmt.Errorf("%w: %w; create the table with the statement of sqldb.Schema", ErrNoTable, err)
 	case unprepared:
 		return fmt.Errorf("%w; set max_prepared_statements in the pooler, or have the driver prepare no statements", err)
 	}

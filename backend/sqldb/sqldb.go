@@ -16,6 +16,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -25,14 +26,18 @@ import (
 // DefaultTable is the table that holds the locks unless Options.Table names another.
 const DefaultTable = "distmutex_locks"
 
+// ErrNoTable reports that the table does not exist, and Options.NoCreate is set.
+var ErrNoTable = errors.New("the table of locks does not exist")
+
 // Options configure the backend. Nil and zero values mean the defaults.
 type Options struct {
 	// Table is "name" or "schema.name". Each part has at most 63 lower-case letters, digits and
 	// underscores, and does not begin with a digit. The default is DefaultTable.
 	Table string
 
-	// NoCreate makes a missing table an error. By default it is created at first use, even by
-	// Inspect or List, which many processes may do at once. [Schema] returns the statement.
+	// NoCreate makes a missing table an error, [ErrNoTable]. By default the first lock or Check
+	// creates it, which many processes may do at once, and until then Inspect and List find every
+	// key free. [Schema] returns the statement.
 	NoCreate bool
 
 	// Listen lets PostgreSQL wake a waiter when its turn has come. Without it, waiters poll.
@@ -72,7 +77,7 @@ type ListenFunc func(ctx context.Context, channel string, notify func(payload st
 // Close the backend after its sessions. That does not close db.
 func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	opts := *cmp.Or(o, &Options{})
-	queries, err := d.statements(opts.Table)
+	table, err := d.quoteTable(opts.Table)
 	switch {
 	case err != nil:
 		return nil, err
@@ -81,7 +86,7 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	case opts.Listen != nil && d != PostgreSQL:
 		return nil, &backend.InvalidError{Field: "Listen", Reason: "is only for PostgreSQL"}
 	}
-	s := &store{db: db, dialect: d, sql: queries, noCreate: opts.NoCreate, timeout: cmp.Or(opts.Timeout, 5*time.Second)}
+	s := &store{db: db, dialect: d, table: table, noCreate: opts.NoCreate, timeout: cmp.Or(opts.Timeout, 5*time.Second)}
 	name := cmp.Or(opts.Name, d.String())
 	var records cas.Store = s
 	if opts.Listen != nil {
@@ -95,6 +100,9 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 // Schema returns the statement that creates the table, for a program's own migrations. The empty
 // name means DefaultTable. A bad dialect or name is a *backend.InvalidError.
 func Schema(d Dialect, table string) (string, error) {
-	queries, err := d.statements(table)
-	return queries.create, err
+	table, err := d.quoteTable(table)
+	if err != nil {
+		return "", err
+	}
+	return "CREATE TABLE IF NOT EXISTS " + table + " " + dialects[d].columns, nil
 }

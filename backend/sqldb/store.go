@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +20,7 @@ import (
 type store struct {
 	db       *sql.DB
 	dialect  Dialect
-	sql      statements
+	table    string // quoted
 	noCreate bool
 	timeout  time.Duration // of each page of a Scan; package cas limits the other statements
 
@@ -50,15 +49,16 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 	return cas.Entry{Data: record, Version: version, Earliest: now, Latest: now.Add(dialects[s.dialect].tick)}
 }
 
+// Get takes a missing table for an empty one, so only a write creates it.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
-	return run(ctx, s, func(ctx context.Context) (cas.Entry, error) {
+	read := func(rows *sql.Rows) (cas.Entry, error) {
 		var (
 			now     int64
 			commits bool
 			version sql.NullString
 			record  []byte
 		)
-		err := s.db.QueryRowContext(ctx, s.sql.get, []byte(key)).Scan(&now, &commits, &version, &record)
+		err := rows.Scan(&now, &commits, &version, &record)
 		switch {
 		case err != nil:
 		case !commits:
@@ -67,8 +67,25 @@ func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 			err = errNoVersion
 		}
 		return s.entry(now, version.String, record), err
-	})
+	}
+	db := dialects[s.dialect]
+	// The join returns the clock even if there is no row.
+	all, err := query(ctx, s, read, "SELECT "+db.clock+", "+db.commits+", l.version, "+recordColumn+
+		" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
+	if s.notCreatedYet(err) {
+		all, err = query(ctx, s, read, "SELECT "+db.clock+", "+db.commits+", NULL, NULL")
+	}
+	if err == nil && len(all) != 1 {
+		err = fmt.Errorf("the database returned %d rows for one key", len(all))
+	}
+	if err != nil {
+		return cas.Entry{}, err
+	}
+	return all[0], nil
 }
+
+// notCreatedYet reports whether err only says that no lock has created the table yet.
+func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(err, ErrNoTable) }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	next := crand.Text() // a counter would start again after a deletion
@@ -76,86 +93,71 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	if s.dialect == MySQL {
 		record = data // whatever the connection's character set is
 	}
-	query, args := s.sql.insert, []any{record, next, []byte(key)}
+	db := dialects[s.dialect]
+	text, args := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)"+db.ifAbsent, []any{record, next, []byte(key)}
 	if version != "" {
-		query, args = s.sql.update, append(args, version)
+		text, args = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?", append(args, version)
 		// A notification makes commits wait for each other, so it is sent only for a waiter.
-		if s.sql.updateAndNotify != "" {
-			if waiter := cas.Turn(data); waiter != "" {
-				query, args = s.sql.updateAndNotify, append(args, waiter)
-			}
+		if waiter := cas.Turn(data); s.dialect == PostgreSQL && waiter != "" {
+			text, args = text+" RETURNING pg_notify('"+channel+"', ?)", append(args, waiter)
 		}
 	}
-	return next, s.changeRow(ctx, query, args...)
-}
-
-func (s *store) Delete(ctx context.Context, key, version string) error {
-	return s.changeRow(ctx, s.sql.delete, []byte(key), version)
+	err := s.changeRow(ctx, text, args...)
+	if s.notCreatedYet(err) {
+		// PostgreSQL may refuse a CREATE that races with another. The table exists then.
+		_, createErr := s.exec(ctx, "CREATE TABLE IF NOT EXISTS {table} "+db.columns)
+		if err = s.changeRow(ctx, text, args...); errors.Is(err, ErrNoTable) && createErr != nil {
+			err = fmt.Errorf("creating the table of locks (see sqldb.Schema): %w", createErr)
+		}
+	}
+	return next, err
 }
 
 // changeRow executes a statement, and returns cas.ErrConflict if it has changed no row.
-func (s *store) changeRow(ctx context.Context, query string, args ...any) error {
-	rows, err := run(ctx, s, func(ctx context.Context) (int64, error) {
-		result, err := s.db.ExecContext(ctx, query, args...)
-		if err != nil {
-			return 0, err
-		}
-		return result.RowsAffected()
-	})
+func (s *store) changeRow(ctx context.Context, text string, args ...any) error {
+	rows, err := s.exec(ctx, text, args...)
 	if err == nil && rows == 0 {
 		return cas.ErrConflict
 	}
 	return err
 }
 
-// Scan reads a page at a time, and holds no connection while it calls visit.
-func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
-	type row struct {
-		key string
-		cas.Entry
-	}
-	// No key has a NUL, or is as long as end. Some drivers would send an empty start as NULL.
-	start, end := max(prefix, "\x00"), prefix+strings.Repeat("\xff", backend.MaxKey+1-len(prefix))
-	for {
-		limited, cancel := context.WithTimeout(ctx, s.timeout)
-		page, err := run(limited, s, func(ctx context.Context) (page []row, _ error) {
-			rows, err := s.db.QueryContext(ctx, s.sql.scan, []byte(start), []byte(end))
+// exec sends a statement that writes, and returns the number of rows that it changed. text has
+// {table} for the table, and ? for each argument: a []byte, a string or an int64.
+func (s *store) exec(ctx context.Context, text string, args ...any) (int64, error) {
+	return run(ctx, s, func(ctx context.Context) (int64, error) {
+		result, err := s.db.ExecContext(ctx, s.dialect.render(text, s.table), args...)
+		if err != nil {
+			return 0, err
+		}
+		return result.RowsAffected()
+	})
+}
+
+// query sends a statement that reads, and returns what read makes of each row. text and args are
+// as for exec. read may still be running when query returns an error.
+func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
+	return run(ctx, s, func(ctx context.Context) (all []T, _ error) {
+		rows, err := s.db.QueryContext(ctx, s.dialect.render(text, s.table), args...)
+		if err != nil {
+			return nil, err
+		}
+		defer rows.Close()
+		for rows.Next() {
+			row, err := read(rows)
 			if err != nil {
 				return nil, err
 			}
-			defer rows.Close()
-			for rows.Next() {
-				var now int64
-				var key, version string
-				var record []byte
-				if err := rows.Scan(&now, &key, &version, &record); err != nil {
-					return nil, err
-				}
-				page = append(page, row{key, s.entry(now, version, record)})
-			}
-			return page, rows.Err()
-		})
-		cancel()
-		if err != nil {
-			return err
+			all = append(all, row)
 		}
-		for _, r := range page {
-			if err := visit(r.key, r.Entry); err != nil {
-				return err
-			}
-		}
-		if len(page) < pageSize {
-			return nil
-		}
-		start = page[len(page)-1].key + "\x00"
-	}
+		return all, rows.Err()
+	})
 }
 
 // run executes a statement, and marks its error. It repeats the statement after the database has
-// rolled it back because of another, and after creating the table.
+// rolled it back because of another.
 func run[T any](ctx context.Context, s *store, statement func(context.Context) (T, error)) (T, error) {
-	var created bool
-	var createErr, collided error
+	var collided error
 	for attempt := 0; ; attempt++ {
 		result, err := detach(ctx, s, statement)
 		if err == nil {
@@ -164,16 +166,7 @@ func run[T any](ctx context.Context, s *store, statement func(context.Context) (
 		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
 			return result, backend.Unavailable(collided)
 		}
-		switch c := s.dialect.classify(err); {
-		case c == missingTable && !s.noCreate && !created:
-			// PostgreSQL may refuse a CREATE that races with another. The table exists then.
-			_, createErr = detach(ctx, s, s.createTable)
-			if created = createErr == nil || s.dialect.classify(createErr) != collision; created {
-				continue
-			}
-		case c == missingTable && createErr != nil:
-			return result, fmt.Errorf("creating the table of locks (see sqldb.Schema): %w", s.dialect.classify(createErr).mark(createErr))
-		case c != collision:
+		if c := s.dialect.classify(err); c != collision {
 			return result, c.mark(err)
 		}
 		collided = err
@@ -181,10 +174,6 @@ func run[T any](ctx context.Context, s *store, statement func(context.Context) (
 			return result, backend.Unavailable(err)
 		}
 	}
-}
-
-func (s *store) createTable(ctx context.Context) (sql.Result, error) {
-	return s.db.ExecContext(ctx, s.sql.create)
 }
 
 // requireFile refuses an SQLite database in memory. It asks until it has seen a file.
