@@ -81,10 +81,16 @@ func (t *trial) renew(b backend.Backend, held backend.Lease) {
 // repetition may find another owner's grant. So may a backend that says it has repeated the call.
 func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 	err := b.Release(t.ctx, held)
-	if repeated, ok := errors.AsType[backend.RepeatedError](err); ok && repeated.SentAgain() && errors.Is(err, backend.ErrLost) {
+	if mayHaveFreed(err) {
 		return nil
 	}
 	return t.settleRelease(b, held, err)
+}
+
+// mayHaveFreed reports whether err is the ErrLost of a Release that the backend has sent again.
+func mayHaveFreed(err error) bool {
+	repeated, ok := errors.AsType[backend.RepeatedError](err)
+	return ok && repeated.SentAgain() && errors.Is(err, backend.ErrLost)
 }
 
 // settleRelease returns err, the error of a Release, or repeats the call if its outcome is unknown.

@@ -153,6 +153,16 @@ var endFaults = []planted{
 			return release(ctx, l)
 		}
 	}},
+	{fault: "every loss said to be sent again", id: "release/foreign", plant: func(f *faulty) {
+		release := f.release
+		f.release = func(ctx context.Context, l backend.Lease) error {
+			err := release(ctx, l)
+			if errors.Is(err, backend.ErrLost) {
+				return sentAgain{err}
+			}
+			return err
+		}
+	}},
 	{fault: "a loss that is not told", id: "release/after-expiry", plant: func(f *faulty) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {

@@ -51,8 +51,24 @@ func releaseForeign(t *trial) {
 	other.Token = max(held.Token, 1)
 	t.lostRelease("by another than the holder", t.b, other)
 	t.lostRelease("by another than the holder", t.peer, other)
+	if hidesLosses(t, other.Token) {
+		t.Errorf("Release by another than the holder: each ErrLost says SentAgain, so Unlock would never report a loss; want a plain ErrLost if the first request is answered")
+	}
 	t.holds(held)
 	t.release(t.b, held)
+}
+
+// hidesLosses reports whether every Release of a key that another holds says that it may have freed
+// the key. A slow answer can make a backend repeat some of them.
+func hidesLosses(t *trial, token backend.Token) bool {
+	for range 10 {
+		other := t.lease(long)
+		other.Token = token
+		if !mayHaveFreed(t.b.Release(t.ctx, other)) {
+			return false
+		}
+	}
+	return true
 }
 
 func releaseAfterExpiry(t *trial) {

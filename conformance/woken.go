@@ -22,18 +22,21 @@ const (
 func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
-		hands, refusal, cycle := t.handOvers()
+		hands, cycles, refusal := t.handOvers()
 		if median := hands[len(hands)/2]; t.handOver == 0 || median < t.handOver {
 			t.handOver = max(median, 1) // in a bubble it takes no time
 		}
 		slow := hands[len(hands)-2] // a poll is just in time now and then
-		if slow < 10*refusal+quick {
+		slack := 10*refusal + quick
+		if slow < slack {
 			t.notByPolling(slow)
 			return
 		}
-		slowWrites = slowWrites || slow < 3*cycle+quick
+		// A hand-over writes twice, and may wait for a disk where a refusal only reads. It then varies as
+		// the writes do, whereas a poller's varies by the interval between its polls.
+		slowWrites = slowWrites || slow < 3*cycles[len(cycles)-2]+quick && slow-hands[0] < 3*(cycles[len(cycles)-1]-cycles[0])+slack
 	}
-	if slowWrites { // a hand-over writes twice, and may wait for a disk where a refusal only reads
+	if slowWrites {
 		t.notChecked("writes take so long that the time of a hand-over can't tell waking from polling")
 	}
 	why := fmt.Sprintf(polls, t.handOver.Round(10*time.Microsecond))
@@ -87,12 +90,12 @@ func (t *trial) asksOften(window time.Duration) bool {
 	return cut()
 }
 
-// handOvers returns the times of some hand-overs, the quickest first, and what a refusal and a
-// slow cycle of Acquire and Release took meanwhile. The Releases come at random, or a poll might be
+// handOvers returns the times of some hand-overs and of as many cycles of Acquire and Release, the
+// quickest first, and the usual time of a refusal. The Releases come at random, or a poll might be
 // just in time for each.
-func (t *trial) handOvers() (hands []time.Duration, refusal, cycle time.Duration) {
+func (t *trial) handOvers() (hands, cycles []time.Duration, refusal time.Duration) {
 	t.Helper()
-	var refusals, cycles []time.Duration
+	var refusals []time.Duration
 	for range 7 {
 		began := time.Now()
 		held := t.acquire(t.b, t.lease(long))
@@ -113,5 +116,5 @@ func (t *trial) handOvers() (hands []time.Duration, refusal, cycle time.Duration
 	slices.Sort(hands)
 	slices.Sort(refusals)
 	slices.Sort(cycles)
-	return hands, refusals[len(refusals)/2], cycles[len(cycles)-2]
+	return hands, cycles, refusals[len(refusals)/2]
 }

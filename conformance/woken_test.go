@@ -46,16 +46,15 @@ func polling(every time.Duration) func(*faulty) {
 }
 
 func TestSlowWritesNeitherFailNorEarnCreditForWaking(t *testing.T) {
-	for name, plant := range map[string]func(*faulty){"woken": slowWrites, "polls": polling(100 * time.Millisecond)} {
-		if r := record(t, harness(plant), "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), "writes take so long") {
-			t.Errorf("%s: want the case skipped for its slow writes\n%s", name, r)
-		}
+	if r := record(t, harness(slowWrites), "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), "writes take so long") {
+		t.Errorf("want the case skipped for its slow writes\n%s", r)
 	}
 }
 
 func TestPollingIsFoundBehindSlowWrites(t *testing.T) {
-	h := harness(polling(time.Second))
-	if r := record(t, h, "wait/woken"); !r.failed {
-		t.Errorf("a backend that only polls passed\n%s", r)
+	for _, every := range []time.Duration{100 * time.Millisecond, time.Second} {
+		if r := record(t, harness(polling(every)), "wait/woken"); !r.failed {
+			t.Errorf("a backend that only polls every %v did not fail, though its harness says Wakes\n%s", every, r)
+		}
 	}
 }
