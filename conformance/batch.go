@@ -430,7 +430,7 @@ func batchOvertaken(t *trial) {
 	}
 	delayed := deliver()
 	if t.wantResults(err); !delayed {
-		t.TB.Fatalf("nothing was checked: Faults.Delay has kept no request back")
+		t.harnessFailed("Faults.Delay has kept no request back")
 	}
 	t.fault("what was late arrives")
 	for _, want := range unreleased {

@@ -35,8 +35,8 @@ import (
 // Only New is required.
 type Harness struct {
 	// New returns a client of the backend, and registers what has to be closed with t.Cleanup. Each
-	// case calls it once, and once more for each client that has to end before the case does. For
-	// those, t is the client's own and is not a *testing.T. The store may be new each time, or a
+	// run of a case calls it once, and once more for each client that has to end before the case does.
+	// For those, t is the client's own and is not a *testing.T. The store may be new each time, or a
 	// server that others use as well, since the keys are unique.
 	New func(t testing.TB) backend.Backend
 
@@ -84,7 +84,9 @@ type Harness struct {
 	// before they wait for its end, and the report says so.
 	ObservedExpiry bool
 
-	endless *atomic.Bool // a case has seen leases that do not end with their terms
+	endless  *atomic.Bool         // a case has seen leases that do not end with their terms
+	deadline time.Time            // no case is judged after it; zero: none
+	stall    func() time.Duration // replaces the measurement of stalls, in tests
 }
 
 // withDefaults returns the harness with its defaults filled in.
@@ -106,13 +108,16 @@ func (h Harness) withDefaults() Harness {
 // a badge for a README. With go test -buildvcs=true it names the commit. If the harness itself
 // skips a case although it claims what the case needs, the test fails.
 //
-// Cases that wait for the end of a term use a short one. If the machine stalls for longer than
-// that, the case notices it by its own clock and repeats the scenario with a longer term.
+// It first logs how long it will take. A case that fails after a stall of this process is repeated
+// with new clients, twice at most. If it keeps failing while the process stalls for a second or more,
+// it is not checked. Neither are the cases that are left shortly before go test's time-out.
 func Run(t *testing.T, h Harness) {
 	if h.New == nil {
 		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")
 	}
 	h = h.withDefaults()
+	h.deadline = deadlineOf(t)
+	t.Log(h.forecast())
 	r := newReport(t, h)
 	// The groups run one after the other, so Run returns after the last case although the cases of a
 	// group run in parallel.
@@ -144,7 +149,7 @@ func (g group) run(t *testing.T, h Harness, r *report) {
 	for _, c := range g.cases {
 		_, name, _ := strings.Cut(c.id, "/")
 		t.Run(name, func(t *testing.T) {
-			if h.Around == nil && c.needs&faults == 0 && (c.needs&counting == 0 || h.Faults.CutOff == nil) {
+			if !h.runsAlone(c) {
 				t.Parallel()
 			}
 			o := &outcome{ID: c.id, Rule: c.rule, law: c.law, Result: notChecked}
@@ -156,6 +161,10 @@ func (g group) run(t *testing.T, h Harness, r *report) {
 				}
 				r.add(o)
 			}()
+			if h.pastDeadline() {
+				o.Why = outOfTime
+				t.Skip(notChecked + ": " + outOfTime)
+			}
 			if h.Around == nil {
 				c.on(t, h, o)
 				return
@@ -220,29 +229,42 @@ func checks() []check {
 // on runs the case against the backend of h, and stores the result in o.
 func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	tb.Helper()
+	skip := func(result, why string) {
+		tb.Helper()
+		o.Result, o.Why = result, why
+		tb.Skip(result + ": " + why)
+	}
 	t := newTrial(tb, h, c)
-	defer t.cleanUp()
 	o.backend = raw(t.b)
 	if why, applies := c.missing(t); why != "" {
+		defer t.cleanUp()
 		if seen := unclaimed[c.id]; seen != nil {
 			o.works = seen(t)
 		}
-		if o.Why, o.Result = why, notChecked; !applies {
-			o.Result = notApplicable
+		if applies {
+			skip(notChecked, why)
 		}
-		t.TB.Skip(o.Result + ": " + why)
+		skip(notApplicable, why)
 	}
-	defer func() {
-		o.broke, o.Why, o.handOver = t.breaks(), t.why, t.handOver
-		switch {
-		case tb.Failed():
-			o.Result = broken
-		case !tb.Skipped():
-			o.Result = held
-		}
-	}()
-	c.run(t)
-	t.tookEffect()
+	for t.play(); t.excuse == repeatCase && !tb.Failed(); t.play() {
+		number, stall := t.number+1, max(t.stall(), t.earlierStall)
+		t = newTrial(tb, h, c)
+		t.number, t.earlierStall = number, stall
+	}
+	o.broke, o.handOver = t.breaks(), t.handOver
+	switch {
+	case tb.Failed():
+		o.Result = broken
+	case tb.Skipped(): // by the harness
+	case t.excuse == stalledTooOften:
+		skip(notChecked, stalled)
+	case t.excuse == timeIsUp:
+		skip(notChecked, outOfTime)
+	case t.why != "":
+		skip(notChecked, t.why)
+	default:
+		o.Result = held
+	}
 }
 
 // missing says what keeps a case from being run, and whether its rule means anything

@@ -23,12 +23,12 @@ func crashClient(t *trial) {
 		for answers := 0; t.cutOff(verb, answers, briefly); answers++ {
 			cuts = append(cuts, fmt.Sprintf("%s, after %d answers", verb, answers))
 			if t.key = key + fmt.Sprint(len(cuts)); answers == mostAnswers {
-				t.TB.Fatalf("nothing was checked: Faults.CutOff says that it cut off a client which got %d answers to one %s", answers, verb)
+				t.harnessFailed("Faults.CutOff says that it cut off a client which got %d answers to one %s", answers, verb)
 			}
 		}
 	}
 	if len(cuts) == 0 {
-		t.TB.Fatalf("nothing was checked: Faults.CutOff has cut no client off")
+		t.harnessFailed("Faults.CutOff has cut no client off")
 	}
 	time.Sleep(t.short + t.late)
 	for i, cut := range cuts {

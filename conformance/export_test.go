@@ -1,6 +1,9 @@
 package conformance
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // IDs are the cases, in order.
 func IDs() []string {
@@ -31,3 +34,15 @@ func Law(id string) int { return find(id).law }
 
 // NeedsFaults says that a case takes faults.
 func NeedsFaults(id string) bool { return find(id).needs&faults != 0 }
+
+// WithStalls replaces the measurement of the machine's stalls.
+func WithStalls(h Harness, longest func() time.Duration) Harness {
+	h.stall = longest
+	return h
+}
+
+// WithDeadline sets the time that Run derives from go test's time-out.
+func WithDeadline(h Harness, at time.Time) Harness {
+	h.deadline = at
+	return h
+}

@@ -159,7 +159,7 @@ func (t *trial) lossesArmed() int {
 func (t *trial) tookEffect() {
 	t.Helper()
 	if len(t.losses) > 0 && !slices.ContainsFunc(t.losses, func(lost func() bool) bool { return lost() }) {
-		t.TB.Fatalf("nothing was checked: Faults.LoseReply lost no reply")
+		t.harnessFailed("Faults.LoseReply lost no reply")
 	}
 }
 
@@ -276,6 +276,6 @@ func (t *trial) silences(b backend.Backend) {
 		return
 	}
 	if _, err := t.peer.Acquire(ctx, other); errors.Is(err, backend.ErrHeld) {
-		t.TB.Fatalf("nothing was checked: Faults.%s does nothing, as requests still arrive and are answered", t.silence)
+		t.harnessFailed("Faults.%s does nothing, as requests still arrive and are answered", t.silence)
 	}
 }

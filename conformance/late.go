@@ -153,7 +153,7 @@ func lateGrant(t *trial) {
 		select {
 		case err = <-answer:
 		case <-time.After(waitLimit):
-			t.TB.Fatalf("nothing was checked: what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", waitLimit)
+			t.harnessFailed("what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", waitLimit)
 		}
 		switch {
 		case err == nil && got.Start.After(want.Start):

@@ -56,7 +56,7 @@ func overtaken(t *trial) {
 	wg.Wait()
 	for _, s := range all {
 		if !s.deliver() {
-			t.TB.Fatalf("nothing was checked: Faults.Delay has kept no request back")
+			t.harnessFailed("Faults.Delay has kept no request back")
 		}
 		t.fault("what was late arrives")
 		if !s.told {

@@ -26,15 +26,17 @@ func record(t *testing.T, h conformance.Harness, id string) *recorder {
 	r := new(recorder)
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t
-		ended := make(chan struct{})
-		go func() { // which a Fatalf of the case ends
-			defer close(ended)
-			conformance.Check(r, h, id)
-		}()
-		<-ended
+		r.check(h, id)
 		time.Sleep(5 * backend.MaxTTL) // what a fault has left behind runs out
 	})
 	return r
+}
+
+// check runs one case in a goroutine of its own, which Skip ends.
+func (r *recorder) check(h conformance.Harness, id string) {
+	var wg sync.WaitGroup
+	wg.Go(func() { conformance.Check(r, h, id) })
+	wg.Wait()
 }
 
 func (r *recorder) note(failed bool, text string) {

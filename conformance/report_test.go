@@ -72,6 +72,10 @@ func TestGuest(t *testing.T) {
 	}
 	h := guests[name]
 	h.Around = synctest.Test
+	if name == "stopped" {
+		h = refusing(1, stopProcess)
+		h.Around = nil
+	}
 	conformance.Run(t, h)
 }
 

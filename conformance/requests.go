@@ -43,7 +43,7 @@ func lostEveryRequest(t *trial) {
 			hit := lost()
 			t.free()
 			if !hit && answers == 0 {
-				t.TB.Fatalf("nothing was checked: Faults.LoseReplyAfter lost no reply")
+				t.harnessFailed("Faults.LoseReplyAfter lost no reply")
 			}
 			if !hit {
 				break
@@ -83,7 +83,7 @@ func lateEveryRequest(t *trial) {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
 			hit := t.playLate(scene, answers)
 			if !hit && answers == 0 {
-				t.TB.Fatalf("nothing was checked: the harness kept no request back")
+				t.harnessFailed("the harness kept no request back")
 			}
 			if !hit {
 				break

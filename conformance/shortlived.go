@@ -85,7 +85,7 @@ func (m *shortLived) cleanUp() {
 func (m *shortLived) end() {
 	m.trial.Helper()
 	if !m.hasEnded() {
-		m.trial.Fatalf("what New left to Cleanup is not back after %v", recovery)
+		m.trial.Fatalf("the client's cleanup functions did not return within %v", recovery)
 	}
 }
 

@@ -37,11 +37,11 @@ func (t *trial) timed(scenario func(term time.Duration) string) {
 		t.Logf("with a term of %v: %s", term, missed)
 		t.grace = term
 	}
-	switch missed {
-	case stalled:
-		t.TB.Fatalf("not checked: the machine stalled each time")
-	case refused:
-		t.notChecked(refused)
+	if missed == refused || missed == stalled && t.stall() >= minorStall {
+		t.notChecked(missed)
+	}
+	if missed == stalled {
+		t.harnessFailed("with every term up to %v, the calls took too much of it", t.grace)
 	}
 	t.Fatalf("%s, with every term up to %v (%s)", missed, t.grace, sayLate)
 }

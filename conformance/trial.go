@@ -5,6 +5,7 @@ import (
 	crand "crypto/rand"
 	"hash/fnv"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -48,6 +49,12 @@ type trial struct {
 
 	handOver time.Duration // as in outcome
 
+	number       int                  // counts the trials of the case, from 1
+	stall        func() time.Duration // returns the machine's longest stall in this trial
+	earlierStall time.Duration        // the longest stall in the trials before
+	decide       sync.Once
+	excuse       excuse // for the first failure
+
 	mu     sync.Mutex
 	broken bool            // the rule has been printed
 	found  *violation      // what the history shows to be wrong
@@ -61,7 +68,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	if raw == nil {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
-	t := &trial{TB: tb, check: c, key: "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text()}
+	t := &trial{TB: tb, check: c, number: 1, key: "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text()}
 	t.h, t.unfenced, t.late = h, h.Unfenced, h.Late
 	t.long = min(long, backend.MaxTTLOf(raw))
 	t.short = min(h.Term, t.long)
@@ -71,12 +78,39 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		t.peer = &recorded{h.Peer(tb, raw), "peer", &t.history}
 	}
 	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
+	t.stall = func() time.Duration { return 0 }
+	if h.stall != nil {
+		t.stall = h.stall
+	} else if !t.virtual {
+		var stop func()
+		t.stall, stop = watchStalls()
+		t.atEnd = append(t.atEnd, stop)
+	}
 	t.startBudget()
 	return t
 }
 
 func (t *trial) startBudget() {
-	t.ctx, t.cancel = context.WithTimeout(t.TB.Context(), budget+100*t.short)
+	limit := budget + 100*t.short
+	if !t.virtual && !t.h.deadline.IsZero() {
+		limit = min(limit, time.Until(t.h.deadline))
+	}
+	t.ctx, t.cancel = context.WithTimeout(t.TB.Context(), limit)
+}
+
+// play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
+// that the test can go on with another trial.
+func (t *trial) play() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer t.cleanUp()
+		t.run(t)
+		t.tookEffect()
+		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
+			t.notChecked(outOfTime)
+		}
+	})
+	wg.Wait()
 }
 
 // randomly is the random numbers of one goroutine of a random case.
@@ -84,18 +118,6 @@ func (t *trial) randomly(goroutine int) *rand.Rand {
 	id := fnv.New64a()
 	id.Write([]byte(t.id))
 	return rand.New(rand.NewPCG(t.h.Seed, id.Sum64()+uint64(goroutine)))
-}
-
-func (t *trial) Errorf(format string, args ...any) {
-	t.Helper()
-	t.announce()
-	t.TB.Errorf(format, args...)
-}
-
-func (t *trial) Fatalf(format string, args ...any) {
-	t.Helper()
-	t.announce()
-	t.TB.Fatalf(format, args...)
 }
 
 // breaks is the law that the case has seen broken, if any.
@@ -106,11 +128,10 @@ func (t *trial) breaks() int {
 	return t.law
 }
 
-// notChecked skips a case that can't be judged.
+// notChecked ends a case that can't be judged.
 func (t *trial) notChecked(why string) {
-	t.Helper()
 	t.why = why
-	t.TB.Skip("not checked: " + why)
+	runtime.Goexit()
 }
 
 func (t *trial) announce() {

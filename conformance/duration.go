@@ -1,0 +1,71 @@
+package conformance
+
+import (
+	"flag"
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+)
+
+// deadlineOf returns the time at which the suite stops checking, or zero if go test has no time-out.
+// The rest is for the cases' clean-up and the report.
+func deadlineOf(t *testing.T) time.Time {
+	end, ok := t.Deadline()
+	if !ok {
+		return time.Time{}
+	}
+	return end.Add(-min(time.Minute, time.Until(end)/4))
+}
+
+func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
+
+// runsAlone reports whether no other case may run at the same time as c.
+func (h Harness) runsAlone(c check) bool {
+	return h.Around != nil || c.needs&faults != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+}
+
+// forecast says how long a run of all cases will take.
+func (h Harness) forecast() string {
+	text := fmt.Sprintf("%d cases", len(checks()))
+	if h.Around == nil {
+		parallel := 1
+		if f := flag.Lookup("test.parallel"); f != nil {
+			parallel, _ = strconv.Atoi(f.Value.String())
+		}
+		text += fmt.Sprintf(" take about %v on a quick store with -parallel %d", h.estimate(max(parallel, 1)).Round(5*time.Second), parallel)
+	} else {
+		text += " take a few seconds if Harness.Around runs them in virtual time"
+	}
+	if !h.deadline.IsZero() {
+		text += fmt.Sprintf("; those that are left after %v will be reported as not checked", time.Until(h.deadline).Round(time.Second))
+	}
+	return text
+}
+
+// estimate adds up the waiting in the cases that the harness can run. The figures are averages of
+// runs on Redis.
+func (h Harness) estimate(parallel int) (total time.Duration) {
+	for _, g := range groups() {
+		var together, longest time.Duration
+		for _, c := range g.cases {
+			if why, _ := h.Faults.missing(c.needs, h.Peer != nil); why != "" {
+				continue
+			}
+			d := 100 * time.Millisecond
+			if c.needs&faults != 0 {
+				d = time.Second
+			}
+			if c.needs&expiry != 0 && !h.NoExpiry {
+				d += 3*h.Term + h.Late
+			}
+			if h.runsAlone(c) {
+				total += d
+			} else {
+				together, longest = together+d, max(longest, d)
+			}
+		}
+		total += max(longest, together/time.Duration(parallel))
+	}
+	return total
+}

@@ -1,0 +1,133 @@
+package conformance
+
+import (
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+)
+
+// A stall of the machine can make a sound backend miss any limit. So each trial watches for stalls,
+// and a failure that follows one counts only if the case keeps failing.
+const (
+	maxTrials = 3
+
+	// minorStall is the shortest stall that leads to another trial: the shortest limit of any case.
+	minorStall = briefly
+
+	// majorStall is the shortest stall that may explain a failure in every trial. The cases allow
+	// several times as much for whatever has to happen, so a machine that is only busy hides no fault.
+	majorStall = time.Second
+)
+
+// outOfTime is why a case was not checked at the end of a slow run.
+const outOfTime = "go test's -timeout left no time"
+
+// excuse is what becomes of a trial's failure.
+type excuse int
+
+const (
+	noExcuse        excuse = iota // the rule is broken
+	repeatCase                    // the case gets another trial
+	stalledTooOften               // the case is not checked
+	timeIsUp                      // the case is not checked
+)
+
+// excuseFor judges a failure in the nth trial of a case, from 1. stall is the longest stall of this
+// trial, and earlier that of the trials before it.
+func excuseFor(n int, stall, earlier time.Duration) excuse {
+	switch {
+	case stall < minorStall:
+		return noExcuse
+	case n < maxTrials:
+		return repeatCase
+	case max(stall, earlier) >= majorStall:
+		return stalledTooOften
+	}
+	return noExcuse
+}
+
+// excused reports whether the trial's failures are put down to the machine. Its first failure
+// decides, since the others may follow from it.
+func (t *trial) excused() bool {
+	t.decide.Do(func() {
+		switch {
+		case t.found != nil && t.found.call == nil: // no stall explains two holders, or tokens that go back
+		case t.h.pastDeadline() && !t.virtual:
+			t.excuse = timeIsUp
+		default:
+			t.excuse = excuseFor(t.number, t.stall(), t.earlierStall)
+		}
+	})
+	return t.excuse != noExcuse
+}
+
+// fail fails the test, unless the failure is excused. Then it only logs it.
+func (t *trial) fail(blame func(), format string, args ...any) {
+	t.Helper()
+	if t.excused() {
+		t.Logf("not counted (longest stall of the machine: %v): %s", t.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
+		return
+	}
+	blame()
+	t.TB.Errorf(format, args...)
+}
+
+func (t *trial) Errorf(format string, args ...any) {
+	t.Helper()
+	t.fail(t.announce, format, args...)
+}
+
+func (t *trial) Fatalf(format string, args ...any) {
+	t.Helper()
+	t.Errorf(format, args...)
+	runtime.Goexit()
+}
+
+// harnessFailed ends a case whose fault did not do what it says. It does not blame the backend.
+func (t *trial) harnessFailed(format string, args ...any) {
+	t.Helper()
+	t.fail(func() {}, "nothing was checked: "+format, args...)
+	runtime.Goexit()
+}
+
+// watchStalls measures how late a goroutine is woken, until stop is called. longest includes a stall
+// that has only just ended, since the caller may be woken before the watcher.
+func watchStalls() (longest func() time.Duration, stop func()) {
+	const interval = 10 * time.Millisecond
+	var (
+		mu      sync.Mutex
+		last    = time.Now()
+		worst   time.Duration
+		stopped bool
+	)
+	longest = func() time.Duration {
+		mu.Lock()
+		defer mu.Unlock()
+		if now := time.Now(); !stopped {
+			worst, last = max(worst, now.Sub(last)-interval), now
+		}
+		return worst
+	}
+	done := make(chan struct{})
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				longest()
+			case <-done:
+				return
+			}
+		}
+	})
+	return longest, func() {
+		close(done)
+		watcher.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		stopped = true
+	}
+}
