@@ -119,39 +119,3 @@ type Waiter interface {
 	// A caller that gives up must release want, even after an error.
 	Wait(ctx context.Context, want Lease) (Lease, error)
 }
-
-// Middleware makes a layer over a Backend. The layer has a method Unwrap() Backend, through which
-// [As] finds what is below it.
-//
-// As also finds an inner Waiter, whose grants then bypass the layer. So a layer that changes keys,
-// owners or tokens must offer Wait itself if the backend below has a Waiter.
-//
-// Inspect, Describe, Revoke, Transfer, Park and List skip a layer only if it has no Wait although
-// the backend below it has one, since only then is it known to change none of these. Any other
-// layer implements those calls itself, or they are unsupported. A layer that changes nothing can
-// embed [Passthrough]. Batches skip no layer at all: see [Batcher].
-type Middleware func(Backend) Backend
-
-// Wrap puts layers over b; the first is outermost.
-func Wrap(b Backend, ms ...Middleware) Backend {
-	for i := len(ms) - 1; i >= 0; i-- {
-		b = ms[i](b)
-	}
-	return b
-}
-
-// As finds the outermost T among b and what it wraps.
-func As[T any](b Backend) (T, bool) {
-	for b != nil {
-		if t, ok := b.(T); ok {
-			return t, true
-		}
-		w, ok := b.(interface{ Unwrap() Backend })
-		if !ok {
-			break
-		}
-		b = w.Unwrap()
-	}
-	var none T
-	return none, false
-}

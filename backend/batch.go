@@ -66,34 +66,17 @@ var ErrPostponed = errors.New("the lease is to be repeated outside its batch")
 // tell which keys change hands. A hold's token is a good stamp. A stamp never reveals an owner.
 type Stamp uint64
 
-// CanBatch reports whether b itself offers batches. It sends nothing, and b may still decline a call.
-func CanBatch(b Backend) bool {
-	batcher, ok := b.(Batcher)
-	return ok && batcher.Batches(b)
-}
+// CanBatch is [Stack.CanBatch] for one call.
+func CanBatch(b Backend) bool { return (&Stack{top: b}).CanBatch() }
 
-// AcquireBatch asks b for several leases at once: see [Batcher]. If b does not offer that itself,
-// the error is errors.ErrUnsupported.
+// AcquireBatch is [Stack.AcquireBatch] for one call.
 func AcquireBatch(ctx context.Context, b Backend, wants []Lease) ([]Result, error) {
-	if err := ValidateBatch(wants); err != nil {
-		return nil, err
-	}
-	if !CanBatch(b) {
-		return nil, unsupported("acquire", wants[0].Key)
-	}
-	return b.(Batcher).AcquireBatch(ctx, wants)
+	return (&Stack{top: b}).AcquireBatch(ctx, wants)
 }
 
-// Probe asks b which keys are free: see [Batcher]. If b does not offer that itself, the error is
-// errors.ErrUnsupported.
+// Probe is [Stack.Probe] for one call.
 func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
-	if err := ValidateProbe(keys); err != nil {
-		return nil, err
-	}
-	if !CanBatch(b) {
-		return nil, unsupported("probe", keys[0])
-	}
-	return b.(Batcher).Probe(ctx, keys)
+	return (&Stack{top: b}).Probe(ctx, keys)
 }
 
 // ValidateBatch returns an *InvalidError unless there are 1 to MaxBatch leases with different keys.

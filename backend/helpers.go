@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // WrapError returns the error of a verb that failed with err, as the contract wants it: an
@@ -47,17 +49,13 @@ func marked(ctx context.Context, err error) error {
 	case IsDefinite(err), ended != nil && errors.Is(err, ended):
 		return err
 	case ended != nil:
-		return fmt.Errorf("%w: %w", ended, notContext{err})
-	case isContextError(err):
-		return Unavailable(notContext{err})
+		return fmt.Errorf("%w: %w", ended, mask.Context(err))
+	case mask.IsContext(err):
+		return Unavailable(mask.Context(err))
 	case isConnectionError(err):
 		return Unavailable(err)
 	}
 	return err
-}
-
-func isContextError(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
 func isConnectionError(err error) bool {
@@ -67,14 +65,6 @@ func isConnectionError(err error) bool {
 	_, lookup := errors.AsType[*net.DNSError](err)
 	return lookup || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded)
 }
-
-// notContext is everything that its error is, except the end of a context.
-type notContext struct{ error }
-
-func (e notContext) Is(target error) bool {
-	return target != context.Canceled && target != context.DeadlineExceeded && errors.Is(e.error, target)
-}
-func (e notContext) As(target any) bool { return errors.As(e.error, target) }
 
 // ReleaseAnswer returns the answer of a Release that did not find the key held by held.Owner:
 // nil or ErrLost, by the rules of [Backend]. taken says that another owner has the key, or that it

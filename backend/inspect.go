@@ -2,7 +2,6 @@ package backend
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -59,51 +58,12 @@ type Describer interface {
 // DescribedFor is how long a backend keeps a description.
 const DescribedFor = 2 * time.Minute
 
-// Inspect asks the Inspector of b. If it has none, the error is errors.ErrUnsupported. Like the
-// other optional calls, it does not look below a layer that may change keys: see [Middleware].
+// Inspect is [Stack.Inspect] for one call.
 func Inspect(ctx context.Context, b Backend, key string) (Inspection, error) {
-	if err := ValidateKey(key); err != nil {
-		return Inspection{}, err
-	}
-	i, ok := below[Inspector](b)
-	if !ok {
-		return Inspection{}, unsupported("inspect", key)
-	}
-	return i.Inspect(ctx, key)
+	return unchecked(b).Inspect(ctx, key)
 }
 
-// Describe tells the Describer of b who holds a lease. If it has none, the error is
-// errors.ErrUnsupported.
+// Describe is [Stack.Describe] for one call.
 func Describe(ctx context.Context, b Backend, held Lease, by Holder) error {
-	if err := held.Validate(); err != nil {
-		return err
-	}
-	d, ok := below[Describer](b)
-	if !ok {
-		return unsupported("describe", held.Key)
-	}
-	return d.Describe(ctx, held, by)
-}
-
-func unsupported(op, key string) error {
-	return &Error{Op: op, Key: key, Err: errors.ErrUnsupported}
-}
-
-// below finds the outermost T, like As, but not below a layer that may change keys. That is a layer
-// that offers Wait, or any layer if there is no Waiter at all.
-func below[T any](b Backend) (T, bool) {
-	_, waits := As[Waiter](b)
-	for b != nil {
-		if t, ok := b.(T); ok {
-			return t, true
-		}
-		_, isWaiter := b.(Waiter)
-		w, wraps := b.(interface{ Unwrap() Backend })
-		if isWaiter || !waits || !wraps {
-			break
-		}
-		b = w.Unwrap()
-	}
-	var none T
-	return none, false
+	return unchecked(b).Describe(ctx, held, by)
 }

@@ -26,6 +26,15 @@ func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecon
 // time. It means nothing if Start is zero.
 func (l Lease) Until() time.Time { return l.Start.Add(l.TTL - Drift(l.TTL)) }
 
+// Started returns l with the current time as its Start, if that is zero. A backend or layer that
+// needs Start calls it once, before its first request.
+func (l Lease) Started() Lease {
+	if l.Start.IsZero() {
+		l.Start = time.Now()
+	}
+	return l
+}
+
 // Ended reports whether the whole term has passed at now. It returns false if Start is zero.
 func (l Lease) Ended(now time.Time) bool {
 	return !l.Start.IsZero() && !now.Before(l.Start.Add(l.TTL))

@@ -25,16 +25,9 @@ type Listing struct {
 	Inspection
 }
 
-// List asks the Lister of b. If it has none, the error is errors.ErrUnsupported.
+// List is [Stack.List] for one call.
 func List(ctx context.Context, b Backend, prefix string) ([]Listing, error) {
-	if err := ValidatePrefix(prefix); err != nil {
-		return nil, err
-	}
-	l, ok := below[Lister](b)
-	if !ok {
-		return nil, unsupported("list", prefix)
-	}
-	return l.List(ctx, prefix)
+	return unchecked(b).List(ctx, prefix)
 }
 
 // ValidatePrefix returns an *InvalidError if no valid key begins with prefix.

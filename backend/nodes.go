@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Namer is an optional interface of a Backend that talks to one server. A quorum names its
@@ -65,7 +67,7 @@ func (e *QuorumError) Unwrap() []error {
 		case errors.As(err, &invalid):
 			refused = append(refused, err)
 		default:
-			all = append(all, nodeCause{err})
+			all = append(all, mask.Errors(err, ErrUnavailable)) // the quorum decides that itself
 		}
 	}
 	if len(refused) == len(e.Nodes) {

@@ -36,16 +36,9 @@ type Parker interface {
 	Park(ctx context.Context, held Lease, d time.Duration, by Holder) error
 }
 
-// Park asks the Parker of b. If it has none, the error is errors.ErrUnsupported.
+// Park is [Stack.Park] for one call, whose answer no Renew checks.
 func Park(ctx context.Context, b Backend, held Lease, d time.Duration, by Holder) error {
-	if err := ValidatePark(held, d); err != nil {
-		return err
-	}
-	p, ok := below[Parker](b)
-	if !ok {
-		return unsupported("park", held.Key)
-	}
-	return p.Park(ctx, held, d, by)
+	return unchecked(b).Park(ctx, held, d, by)
 }
 
 // ValidatePark returns an *InvalidError if held is not valid, or if d is not a whole number of

@@ -5,9 +5,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // Prefix is a layer that puts prefix before each key, so that applications on the same servers can
@@ -18,211 +18,110 @@ import (
 // Both names are then the same lock, and List shows it under the digest. If the prefix leaves no
 // room for the digest, or has a NUL byte, each such call returns an *InvalidError.
 func Prefix(prefix string) Middleware {
-	return func(b Backend) Backend {
-		p := &prefixed{b, prefix}
-		if w, ok := As[Waiter](b); ok {
-			return &prefixedWaiter{p, w}
-		}
-		return p
+	if prefix == "" {
+		return NewLayer(Hooks{})
 	}
-}
-
-type prefixed struct {
-	inner  Backend
-	prefix string
-}
-
-type prefixedWaiter struct {
-	*prefixed
-	waiter Waiter
-}
-
-func (p *prefixed) Unwrap() Backend { return p.inner }
-
-func (p *prefixed) Acquire(ctx context.Context, want Lease) (Lease, error) {
-	return p.ask(ctx, want, p.inner.Acquire)
-}
-
-func (p *prefixedWaiter) Wait(ctx context.Context, want Lease) (Lease, error) {
-	return p.ask(ctx, want, p.waiter.Wait)
-}
-
-func (p *prefixed) Renew(ctx context.Context, held Lease) error {
-	return p.tell(ctx, held, p.inner.Renew)
-}
-
-func (p *prefixed) Release(ctx context.Context, held Lease) error {
-	return p.tell(ctx, held, p.inner.Release)
-}
-
-// ask makes a call that returns a lease. An empty Key in the result has a meaning, so it stays
-// empty.
-func (p *prefixed) ask(ctx context.Context, l Lease, verb func(context.Context, Lease) (Lease, error)) (got Lease, err error) {
-	err = p.tell(ctx, l, func(ctx context.Context, full Lease) (err error) {
-		got, err = verb(ctx, full)
-		return err
+	return NewLayer(Hooks{
+		Key: func(key string) string {
+			if len(prefix)+len(key) > MaxKey {
+				return fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(key)))
+			}
+			return prefix + key
+		},
+		Unkey:  func(stored string) (string, bool) { return strings.CutPrefix(stored, prefix) },
+		prefix: prefix,
 	})
+}
+
+// stored returns the key that the backend below sees. After an error it is one that is not valid.
+func (h *Hooks) stored(key string) (string, error) {
+	if err := ValidateKey(key); err != nil {
+		return key, err
+	}
+	key = h.Key(key)
+	return key, h.blame("key", ValidateKey(key))
+}
+
+// blame turns the *InvalidError of a key or prefix that the layer has made into one of the layer.
+func (h *Hooks) blame(made string, err error) error {
+	if err == nil {
+		return nil
+	}
+	field := "Hooks.Key"
+	if h.prefix != "" {
+		field = "Prefix"
+	}
+	return &InvalidError{Field: field, Reason: "leads to a " + made + " that " + err.(*InvalidError).Reason}
+}
+
+// restore puts the caller's key into an answer. An empty Key has a meaning, so it stays empty.
+func restore(got Lease, err error, stored, key string) (Lease, error) {
 	if got.Key != "" {
-		got.Key = l.Key
+		got.Key = key
 	}
-	return got, err
+	return got, renamed(err, stored, key)
 }
 
-func (p *prefixed) tell(ctx context.Context, l Lease, verb func(context.Context, Lease) error) error {
-	if err := l.Validate(); err != nil {
-		return err
+func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]Result, error) {
+	if h.Key == nil {
+		return b.AcquireBatch(ctx, wants)
 	}
-	return p.rename(l.Key, func(full string) error {
-		l.Key = full
-		return verb(ctx, l)
-	})
-}
-
-// Inspect implements Inspector.
-func (p *prefixed) Inspect(ctx context.Context, key string) (seen Inspection, err error) {
-	err = p.rename(key, func(full string) (err error) {
-		seen, err = Inspect(ctx, p.inner, full)
-		return err
-	})
-	return seen, err
-}
-
-// Describe implements Describer.
-func (p *prefixed) Describe(ctx context.Context, held Lease, by Holder) error {
-	return p.tell(ctx, held, func(ctx context.Context, full Lease) error { return Describe(ctx, p.inner, full, by) })
-}
-
-// Revoke implements Revoker.
-func (p *prefixed) Revoke(ctx context.Context, key string, token Token) (left time.Duration, err error) {
-	err = p.rename(key, func(full string) (err error) {
-		left, err = Revoke(ctx, p.inner, full, token)
-		return err
-	})
-	return left, err
-}
-
-// Transfer implements Transferrer.
-func (p *prefixed) Transfer(ctx context.Context, from, to Lease) (got Lease, err error) {
-	if !CanTransfer(p.inner) {
-		return Lease{}, unsupported("transfer", to.Key)
+	sent := slices.Clone(wants)
+	for i := range sent {
+		sent[i].Key, _ = h.stored(sent[i].Key) // the backend refuses a bad key, and no other
 	}
-	if err := ValidateTransfer(from, to); err != nil {
-		return Lease{}, err
-	}
-	return p.ask(ctx, to, func(ctx context.Context, full Lease) (Lease, error) {
-		from.Key = full.Key
-		return Transfer(ctx, p.inner, from, full)
-	})
-}
-
-// Park implements Parker.
-func (p *prefixed) Park(ctx context.Context, held Lease, d time.Duration, by Holder) error {
-	return p.tell(ctx, held, func(ctx context.Context, full Lease) error { return Park(ctx, p.inner, full, d, by) })
-}
-
-// List implements Lister.
-func (p *prefixed) List(ctx context.Context, prefix string) ([]Listing, error) {
-	if err := ValidatePrefix(prefix); err != nil {
-		return nil, err
-	}
-	full := p.prefix + prefix
-	if invalid, ok := errors.AsType[*InvalidError](ValidatePrefix(full)); ok {
-		return nil, &InvalidError{Field: "Prefix", Reason: "leads to a prefix that " + invalid.Reason}
-	}
-	all, err := List(ctx, p.inner, full)
-	if err != nil {
-		return nil, &renamedError{err, full, prefix}
-	}
-	var own []Listing
-	for _, l := range all {
-		if l.Key = strings.TrimPrefix(l.Key, p.prefix); l.Key != "" {
-			own = append(own, l)
+	results, err := b.AcquireBatch(ctx, sent)
+	for i, r := range results {
+		results[i].Lease, results[i].Err = restore(r.Lease, r.Err, sent[i].Key, wants[i].Key)
+		if ValidateKey(sent[i].Key) != nil {
+			_, results[i].Err = h.stored(wants[i].Key)
 		}
 	}
-	return own, nil
+	return results, renamed(err, sent[0].Key, wants[0].Key)
 }
 
-// Batches implements Batcher.
-func (p *prefixed) Batches(self Backend) bool { return self == p && CanBatch(p.inner) }
-
-func (p *prefixedWaiter) Batches(self Backend) bool { return self == p && CanBatch(p.inner) }
-
-// AcquireBatch implements Batcher.
-func (p *prefixed) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, error) {
-	if err := ValidateBatch(wants); err != nil {
-		return nil, err
+func (h *Hooks) probe(ctx context.Context, b Batcher, keys []string) (_ []Stamp, err error) {
+	if h.Key == nil {
+		return b.Probe(ctx, keys)
 	}
-	results := make([]Result, len(wants))
-	var sent []Lease
-	var from []int // the index in wants of each lease that is sent
-	for i, want := range wants {
-		if want.Key, results[i].Err = p.fullKey(want.Key); results[i].Err == nil {
-			sent, from = append(sent, want), append(from, i)
-		}
-	}
-	if len(sent) == 0 {
-		return results, nil
-	}
-	answers, err := AcquireBatch(ctx, p.inner, sent)
-	if err != nil {
-		return nil, &renamedError{err, sent[0].Key, wants[from[0]].Key}
-	}
-	for j, r := range answers {
-		key := wants[from[j]].Key
-		if r.Lease.Key != "" {
-			r.Lease.Key = key
-		}
-		if r.Err != nil {
-			r.Err = &renamedError{r.Err, sent[j].Key, key}
-		}
-		results[from[j]] = r
-	}
-	return results, nil
-}
-
-// Probe implements Batcher.
-func (p *prefixed) Probe(ctx context.Context, keys []string) (_ []Stamp, err error) {
-	if err := ValidateProbe(keys); err != nil {
-		return nil, err
-	}
-	full := make([]string, len(keys))
+	sent := make([]string, len(keys))
 	for i, key := range keys {
-		if full[i], err = p.fullKey(key); err != nil {
+		if sent[i], err = h.stored(key); err != nil {
 			return nil, err
 		}
 	}
-	stamps, err := Probe(ctx, p.inner, full)
-	if err != nil {
-		return nil, &renamedError{err, full[0], keys[0]}
-	}
-	return stamps, nil
+	stamps, err := b.Probe(ctx, sent)
+	return stamps, renamed(err, sent[0], keys[0])
 }
 
-// fullKey returns the key that the backend below sees.
-func (p *prefixed) fullKey(key string) (string, error) {
-	if err := ValidateKey(key); err != nil {
-		return "", err
+func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listing, _ error) {
+	var sent string // Key in general keeps neither prefixes nor the order
+	switch {
+	case h.Key == nil:
+		return l.List(ctx, prefix)
+	case h.Unkey == nil:
+		return nil, unsupported(OpList, prefix)
+	case h.prefix != "":
+		sent = h.prefix + prefix
 	}
-	full := p.prefix + key
-	if len(full) > MaxKey {
-		full = fmt.Sprintf("%s%x", p.prefix, sha256.Sum256([]byte(key)))
+	if err := h.blame("prefix", ValidatePrefix(sent)); err != nil {
+		return nil, err
 	}
-	if invalid, ok := errors.AsType[*InvalidError](ValidateKey(full)); ok {
-		return "", &InvalidError{Field: "Prefix", Reason: "leads to a key that " + invalid.Reason}
+	all, err := l.List(ctx, sent)
+	for _, l := range all {
+		if key, ok := h.Unkey(l.Key); ok && key != "" && strings.HasPrefix(key, prefix) {
+			own = append(own, Listing{key, l.Inspection})
+		}
 	}
-	return full, nil
+	slices.SortFunc(own, func(a, b Listing) int { return strings.Compare(a.Key, b.Key) })
+	return own, renamed(err, sent, prefix)
 }
 
-// rename calls call with the prefixed key, and puts the caller's key into its error.
-func (p *prefixed) rename(key string, call func(full string) error) error {
-	full, err := p.fullKey(key)
-	if err != nil {
-		return err
+func renamed(err error, from, to string) error {
+	if err == nil {
+		return nil
 	}
-	if err := call(full); err != nil {
-		return &renamedError{err, full, key}
-	}
-	return nil
+	return &renamedError{err, from, to}
 }
 
 // renamedError shows the key to in place of the key from.

@@ -20,18 +20,7 @@ type Revoker interface {
 	Revoke(ctx context.Context, key string, token Token) (left time.Duration, err error)
 }
 
-// Revoke asks the Revoker of b. If it has none, the error is errors.ErrUnsupported. A token of zero
-// is an *InvalidError, since a call without a token could hit the next holder.
+// Revoke is [Stack.Revoke] for one call.
 func Revoke(ctx context.Context, b Backend, key string, token Token) (left time.Duration, err error) {
-	if err := ValidateKey(key); err != nil {
-		return 0, err
-	}
-	if token <= 0 || token > MaxToken {
-		return 0, &InvalidError{Field: "Token", Reason: "is not that of a hold, so the next holder could be hit"}
-	}
-	r, ok := below[Revoker](b)
-	if !ok {
-		return 0, unsupported("revoke", key)
-	}
-	return r.Revoke(ctx, key, token)
+	return unchecked(b).Revoke(ctx, key, token)
 }

@@ -1,9 +1,6 @@
 package backend
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // Transferrer is an optional interface of a Backend. It gives a lease to another owner, so that a
 // hold can continue in another process. Call [Transfer], which finds it below layers.
@@ -21,20 +18,13 @@ type Transferrer interface {
 	Transfer(ctx context.Context, from, to Lease) (Lease, error)
 }
 
-// Transfer asks the Transferrer of b. If it has none, the error is errors.ErrUnsupported.
+// Transfer is [Stack.Transfer] for one call, whose answer no Renew checks.
 func Transfer(ctx context.Context, b Backend, from, to Lease) (Lease, error) {
-	t, ok := below[Transferrer](b)
-	if !ok {
-		return Lease{}, unsupported("transfer", to.Key)
-	}
-	return t.Transfer(ctx, from, to)
+	return unchecked(b).Transfer(ctx, from, to)
 }
 
-// CanTransfer reports whether b supports Transfer. It sends nothing.
-func CanTransfer(b Backend) bool {
-	_, err := Transfer(context.Background(), b, Lease{}, Lease{})
-	return !errors.Is(err, errors.ErrUnsupported)
-}
+// CanTransfer is [Stack.CanTransfer] for one call.
+func CanTransfer(b Backend) bool { return unchecked(b).CanTransfer() }
 
 // ValidateTransfer returns an *InvalidError unless from and to are valid leases of one key with
 // different owners.

@@ -78,12 +78,3 @@ func (e *QuorumError) unavailableFor() time.Duration {
 func (e *QuorumError) Is(target error) bool {
 	return target == ErrUnavailable && e.Verdict == nil && e.unavailableFor() < forever
 }
-
-// nodeCause matches everything that a node's error matches, except ErrUnavailable: the quorum
-// decides that itself.
-type nodeCause struct{ error }
-
-func (c nodeCause) Is(target error) bool {
-	return target != ErrUnavailable && errors.Is(c.error, target)
-}
-func (c nodeCause) As(target any) bool { return errors.As(c.error, target) }

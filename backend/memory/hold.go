@@ -76,9 +76,7 @@ func (s *shard) open(key string) *hold {
 // try grants a key that is free or already the owner's.
 func (b *Backend) try(s *shard, want backend.Lease) (backend.Lease, error) {
 	h, now := b.at(s, want.Key)
-	if want.Start.IsZero() {
-		want.Start = time.Now()
-	}
+	want = want.Started()
 	switch {
 	case h == nil && b.isLate(s, want):
 		return backend.Lease{}, backend.ErrHeld

@@ -18,9 +18,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := ctx.Err(); err != nil {
 		return backend.Lease{}, fail("transfer", to.Key, err)
 	}
-	if to.Start.IsZero() {
-		to.Start = time.Now()
-	}
+	to = to.Started()
 	s := b.lock(to.Key)
 	defer s.mu.Unlock()
 	h, now := b.at(s, to.Key)

@@ -59,9 +59,7 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 // the key's last token and near the server's clock, so the nodes of a quorum usually grant the
 // same token at once.
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
-	if want.Start.IsZero() {
-		want.Start = time.Now()
-	}
+	want = want.Started()
 	if s.mayShare(ctx, want.Key) {
 		if p, sent := s.acquirePart(want, value), time.Now(); p != nil {
 			if s.share(ctx, p); p.decided() {

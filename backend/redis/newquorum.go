@@ -12,11 +12,13 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // Quorum stores each lease on a majority of independent servers. It implements backend.Backend and
 // backend.Waiter; package quorum explains how answers are counted.
 type Quorum struct {
+	_ bypass.Safe
 	*quorum.Backend
 	nodes   []*Backend
 	changes *nodeLog
@@ -60,7 +62,7 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Quorum{q, nodes, changes}, nil
+	return &Quorum{Backend: q, nodes: nodes, changes: changes}, nil
 }
 
 func nodesOf(clients []goredis.UniversalClient, o *Options) ([]*Backend, error) {

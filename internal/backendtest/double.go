@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // The verbs of a Call.
@@ -208,6 +209,7 @@ func (p Parking) Park(ctx context.Context, held backend.Lease, d time.Duration, 
 // Full is a Double that offers every optional interface. Wait and Park meet the hooks and are
 // logged; Inspect, Describe, Revoke, Transfer and List go straight to Inner.
 type Full struct {
+	_ bypass.Safe
 	*Double
 	Waiting
 	Parking
@@ -219,7 +221,7 @@ type rest struct{ backend.Passthrough }
 
 // WithAll returns d with every optional interface.
 func WithAll(d *Double) Full {
-	return Full{d, Waiting{d}, Parking{d}, rest{backend.Passthrough{Backend: d.Inner}}}
+	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, rest: rest{backend.Passthrough{Backend: d.Inner}}}
 }
 
 // Layer is a Double below which backend.As finds what else Inner offers. Calls of what it

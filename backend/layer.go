@@ -1,0 +1,149 @@
+package backend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+)
+
+// Middleware makes a layer over a Backend. [NewLayer] returns one.
+type Middleware func(Backend) Backend
+
+// Wrap puts layers over b; the first is outermost.
+func Wrap(b Backend, ms ...Middleware) Backend {
+	for i := len(ms) - 1; i >= 0; i-- {
+		b = ms[i](b)
+	}
+	return b
+}
+
+// NewLayer returns a layer that offers all that the backend below it offers, and takes every call
+// through the hooks.
+func NewLayer(h Hooks) Middleware {
+	return func(b Backend) Backend {
+		s := Resolve(b)
+		if s.hooks = h; s.waiter.found {
+			return waiting{Stack: s}
+		}
+		return s
+	}
+}
+
+// Hooks are the functions of a layer. Each may be nil, and is called concurrently.
+type Hooks struct {
+	// Key returns the key that the backend below sees. Its result depends only on key, is the same in
+	// all processes, and differs for different keys. Results and errors show the caller's key.
+	Key func(key string) string
+
+	// Unkey is the inverse of Key, and returns false for a key of somebody else. A layer with Key and
+	// without Unkey does not support List.
+	Unkey func(stored string) (key string, ok bool)
+
+	// Around is called for every call, with the caller's keys. It returns the results of c.Next, or
+	// an error of its own to refuse the call. The keys of a refused batch come again one by one.
+	Around func(ctx context.Context, c Call) (Reply, error)
+
+	prefix string // Prefix sets it: all results of Key begin with it
+}
+
+// Op is the kind of a [Call]. Later versions may add kinds.
+type Op string
+
+// OpAcquire stands for Acquire, Wait and AcquireBatch, since each of them can take a free key. The
+// others stand for the method of their name.
+const (
+	OpAcquire  Op = "acquire"
+	OpRenew    Op = "renew"
+	OpRelease  Op = "release"
+	OpPark     Op = "park"
+	OpTransfer Op = "transfer"
+	OpRevoke   Op = "revoke"
+	OpDescribe Op = "describe"
+	OpInspect  Op = "inspect"
+	OpList     Op = "list"
+	OpProbe    Op = "probe"
+)
+
+// Call is a call on its way through a layer.
+type Call struct {
+	Op    Op
+	Wait  bool // it is a Wait, and may last for as long as another owner holds the key
+	Batch bool // it is an AcquireBatch or a Probe
+
+	lease Lease
+	wants []Lease  // of AcquireBatch
+	keys  []string // of Probe
+	s     *Stack
+	send  func(context.Context, Call) Reply
+}
+
+// Keys returns the keys of the call, which are several only in a batch. For List it is the prefix.
+func (c Call) Keys() []string {
+	if c.Batch {
+		return batchKeys(c.keys, c.wants)
+	}
+	return []string{c.lease.Key}
+}
+
+func batchKeys(keys []string, wants []Lease) []string {
+	keys = append(make([]string, 0, len(keys)+len(wants)), keys...)
+	for _, want := range wants {
+		keys = append(keys, want.Key)
+	}
+	return keys
+}
+
+// Token returns the token that the caller has passed, or zero.
+func (c Call) Token() Token { return c.lease.Token }
+
+// String returns the kind and the keys, and never an owner.
+func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
+
+// Next passes the call to the backend below. It must have returned before Around does.
+func (c Call) Next(ctx context.Context) (r Reply, err error) {
+	key := c.lease.Key
+	if c.s.hooks.Key == nil || c.Batch || c.Op == OpList {
+		r = c.send(ctx, c)
+	} else if c.lease.Key, r.err = c.s.hooks.stored(key); r.err == nil {
+		r = c.send(ctx, c)
+		r.lease, r.err = restore(r.lease, r.err, c.lease.Key, key)
+	}
+	r.valid = true
+	return r, r.err
+}
+
+// Reply is the answer of the backend below. Only [Call.Next] can make one, so a layer can't confirm
+// what the backend has not.
+type Reply struct {
+	lease   Lease
+	results []Result
+	err     error
+	valid   bool
+}
+
+// Lease returns the result of Acquire, Wait or Transfer.
+func (r Reply) Lease() Lease { return r.lease }
+
+// Results returns the results of AcquireBatch.
+func (r Reply) Results() []Result { return r.results }
+
+var errNoReply = errors.New("Hooks.Around returned neither an error nor the Reply of Call.Next")
+
+// do takes a call through the hooks to send.
+func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
+	if c.s, c.send = s, send; s.hooks.Around == nil {
+		return c.Next(ctx)
+	}
+	r, err := s.hooks.Around(ctx, c)
+	if err == nil && !r.valid {
+		err = &Error{Op: string(c.Op), Key: c.Keys()[0], Err: errNoReply}
+	}
+	return r, cmp.Or(err, r.err)
+}
+
+// tell is do for a call of which only the error counts.
+func (s *Stack) tell(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
+	_, err := s.do(ctx, Call{Op: op, lease: l}, send)
+	return err
+}

@@ -1,0 +1,201 @@
+package backend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/bypass"
+)
+
+// Stack is a backend with its layers, resolved into the calls that it offers. An optional call that
+// it lacks returns errors.ErrUnsupported. Its methods may be called concurrently.
+type Stack struct {
+	_     bypass.Safe
+	top   Backend
+	hooks Hooks // zero unless NewLayer made it
+
+	waiter      route[Waiter]
+	inspector   route[Inspector]
+	describer   route[Describer]
+	revoker     route[Revoker]
+	transferrer route[Transferrer]
+	parker      route[Parker]
+	lister      route[Lister]
+
+	misled atomic.Bool // a route was refuted, so no call skips a layer any more
+}
+
+// Resolve finds out what b and the layers in it offer. It sends nothing.
+//
+// A layer from [NewLayer] sees every call. For one that is written by hand, the rules are:
+//
+//   - Wait skips a layer that lacks it and has a method Unwrap() Backend.
+//   - Batches skip no layer: see [Batcher].
+//   - The other optional calls skip only a layer that Wait skips too.
+//
+// A call may bypass a layer's code if it skips the layer, or if the layer embeds a type that has the
+// method. The Stack checks the grant or the ErrLost of such a Wait, Transfer or Park by a Renew
+// through all layers. If they disagree, it releases the grant where it was made. That call, and all
+// calls that skip a layer, are then unsupported.
+func Resolve(b Backend) *Stack {
+	s := unchecked(b)
+	s.waiter.audit(b)
+	s.transferrer.audit(b)
+	s.parker.audit(b)
+	return s
+}
+
+// unchecked resolves b for one call, which is taken at its word.
+func unchecked(b Backend) *Stack {
+	s := &Stack{top: b}
+	s.waiter.find(b, nil)
+	stop := func(layer Backend) bool { // at a layer that does not let Wait pass it by
+		_, waits := layer.(Waiter)
+		return waits || !s.waiter.found
+	}
+	s.inspector.find(b, stop)
+	s.describer.find(b, stop)
+	s.revoker.find(b, stop)
+	s.transferrer.find(b, stop)
+	s.parker.find(b, stop)
+	s.lister.find(b, stop)
+	return s
+}
+
+// As finds the outermost T among b and what it wraps. For calls with a key use [Resolve], since As
+// looks below layers that change keys.
+func As[T any](b Backend) (T, bool) {
+	var r route[T]
+	r.find(b, nil)
+	return r.to, r.found
+}
+
+func unwrap(b Backend) Backend {
+	if layer, ok := b.(interface{ Unwrap() Backend }); ok {
+		return layer.Unwrap()
+	}
+	return nil
+}
+
+// route is the way of an optional call through the layers.
+type route[T any] struct {
+	to       T
+	found    bool
+	skips    bool    // it skips a layer that is not bypass.Safe
+	doubtful bool    // it may bypass code, here or further down
+	arrival  Backend // where it arrives if it does; nil if that is unknown
+	refuted  atomic.Bool
+}
+
+// find looks for the outermost T, but not below a layer for which stop is true.
+func (r *route[T]) find(b Backend, stop func(Backend) bool) {
+	for ; b != nil; b = unwrap(b) {
+		if r.to, r.found = b.(T); r.found || stop != nil && stop(b) {
+			return
+		}
+		r.skips = r.skips || !bypass.IsSafe(b)
+	}
+}
+
+// audit follows the call down to a layer that does its own checks. It goes on below a foreign layer
+// that has the method, since that layer may find the next one by As.
+func (r *route[T]) audit(b Backend) {
+	for _, ok := As[T](b); ok; _, ok = As[T](b) {
+		_, has := b.(T)
+		from, inherits := bypass.Inherited[T](b)
+		switch safe := bypass.IsSafe(b); {
+		case safe && has:
+			return
+		case has && inherits:
+			b, _ = from.(Backend)
+			r.doubtful, r.arrival = true, b
+		case has, safe:
+			b = unwrap(b)
+		default:
+			b = unwrap(b)
+			r.doubtful, r.arrival = true, b
+		}
+	}
+}
+
+func (r *route[T]) open(s *Stack) bool {
+	return r.found && !r.refuted.Load() && !(r.skips && s.misled.Load())
+}
+
+// refusal returns errors.ErrUnsupported unless the route is open.
+func (r *route[T]) refusal(s *Stack, op Op, key string) error {
+	if r.open(s) {
+		return nil
+	}
+	return unsupported(op, key)
+}
+
+// check compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
+// layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
+func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer error) error {
+	if !r.doubtful || answer != nil && !errors.Is(answer, ErrLost) {
+		return answer
+	}
+	renewal := l
+	renewal.Start = time.Now()
+	err := s.top.Renew(ctx, renewal)
+	switch lost := errors.Is(err, ErrLost); {
+	case err != nil && !lost, lost && answer == nil && !time.Now().Before(l.Until()):
+		return WrapError(ctx, string(op), l.Key, "", fmt.Errorf("%w: %v", errUnconfirmed, err))
+	case lost == (answer != nil):
+		return answer
+	case lost && r.arrival != nil:
+		_ = r.arrival.Release(ctx, l) // or else the grant ends with its term
+	}
+	s.misled.Store(true)
+	if !r.refuted.Swap(true) {
+		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: the call bypassed a layer of %T, and a Renew through all layers contradicts "+
+			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, s.top))
+	}
+	return &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}
+}
+
+var errUnconfirmed = Unavailable(errors.New("a Renew through all layers did not confirm the answer"))
+
+// Waiter returns the stack's Waiter, or nil if it has none.
+func (s *Stack) Waiter() Waiter {
+	if !s.waiter.found {
+		return nil
+	}
+	return waiting{Stack: s}
+}
+
+// MayWaitFirst reports whether a caller may begin with Wait, and leave out the Acquire before it.
+// Each [Batcher] promises that.
+func (s *Stack) MayWaitFirst() bool { return !s.waiter.skips && s.waiter.found && s.CanBatch() }
+
+// CanPark reports whether Park is offered. A call may still find that it is unsupported.
+func (s *Stack) CanPark() bool { return s.parker.open(s) }
+
+// CanTransfer reports whether Transfer is supported. It sends nothing.
+func (s *Stack) CanTransfer() bool {
+	if !s.transferrer.open(s) {
+		return false
+	}
+	_, err := s.transferrer.to.Transfer(context.Background(), Lease{}, Lease{})
+	return !errors.Is(err, errors.ErrUnsupported)
+}
+
+// CanBatch reports whether AcquireBatch and Probe are offered. A call may still be declined.
+func (s *Stack) CanBatch() bool {
+	batcher, ok := s.top.(Batcher)
+	return ok && batcher.Batches(s.top)
+}
+
+// Batches implements [Batcher].
+func (s *Stack) Batches(self Backend) bool { return bypass.IsSafe(self) && s.CanBatch() }
+
+// Unwrap returns the backend that was resolved.
+func (s *Stack) Unwrap() Backend { return s.top }
+
+func unsupported(op Op, key string) error {
+	return &Error{Op: string(op), Key: key, Err: errors.ErrUnsupported, Unsent: true}
+}

@@ -1,0 +1,52 @@
+// Package bypass helps backend.Resolve to find the calls that may miss a layer's code, and to tell a
+// session of those that did harm.
+package bypass
+
+import (
+	"context"
+	"reflect"
+)
+
+// Safe, as the first field of a struct, declares that no call has to pass code of that type which it
+// misses, and that the type's own calls of the layers below go through a backend.Stack. A type that
+// embeds such a struct does not inherit the declaration, as it would inherit a method.
+type Safe struct{}
+
+// IsSafe reports whether the type of v declares itself Safe.
+func IsSafe(v any) bool {
+	s := reflect.Indirect(reflect.ValueOf(v))
+	return s.Kind() == reflect.Struct && s.NumField() > 0 && s.Field(0).Type() == reflect.TypeFor[Safe]()
+}
+
+// Inherited reports whether v embeds a T. Reflection can't tell whether v overrides its methods.
+// from is the embedded value, or nil if that is nil or private.
+func Inherited[T any](v any) (from any, ok bool) {
+	s, t := reflect.Indirect(reflect.ValueOf(v)), reflect.TypeFor[T]()
+	if s.Kind() != reflect.Struct {
+		return nil, false
+	}
+	for _, f := range reflect.VisibleFields(s.Type()) {
+		if !f.Anonymous || !f.Type.Implements(t) && !reflect.PointerTo(f.Type).Implements(t) {
+			continue
+		}
+		if field, err := s.FieldByIndexErr(f.Index); err == nil && field.CanInterface() && !field.IsZero() {
+			return field.Interface(), true
+		}
+		ok = true
+	}
+	return nil, ok
+}
+
+type reportKey struct{}
+
+// WithReport returns a context through which Report reaches f, from below any layers and quorums.
+func WithReport(ctx context.Context, f func(key string, err error)) context.Context {
+	return context.WithValue(ctx, reportKey{}, f)
+}
+
+// Report passes err to the function of WithReport, if ctx has one.
+func Report(ctx context.Context, key string, err error) {
+	if f, ok := ctx.Value(reportKey{}).(func(string, error)); ok {
+		f(key, err)
+	}
+}

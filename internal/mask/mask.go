@@ -1,0 +1,35 @@
+// Package mask hides causes of an error that its receiver would misread.
+package mask
+
+import (
+	"context"
+	"errors"
+	"slices"
+)
+
+// Errors returns an error that matches all that err matches, except the targets.
+func Errors(err error, targets ...error) error { return &masked{err, targets} }
+
+// Context keeps the time-out of a library or a backend from being taken for the end of the caller's
+// context. It returns any other error unchanged.
+func Context(err error) error {
+	if !IsContext(err) {
+		return err
+	}
+	return Errors(err, context.Canceled, context.DeadlineExceeded)
+}
+
+// IsContext reports whether err says that a context has ended.
+func IsContext(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+}
+
+type masked struct {
+	error
+	hidden []error
+}
+
+func (m *masked) As(target any) bool { return errors.As(m.error, target) }
+func (m *masked) Is(target error) bool {
+	return !slices.Contains(m.hidden, target) && errors.Is(m.error, target)
+}
