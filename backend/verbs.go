@@ -83,10 +83,13 @@ func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
 
 // Park implements [Parker].
 func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder) error {
-	if err := cmp.Or(ValidatePark(held, d), s.parker.refusal(s, OpPark, held.Key)); err != nil {
+	if err := ValidatePark(held, d); err != nil {
 		return err
 	}
 	return s.tell(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
+		if r.err = s.parker.refusal(s, c.Op, c.lease.Key); r.err != nil {
+			return r
+		}
 		if err := s.parker.to.Park(ctx, c.lease, d, by); err != nil { // a park of another key would be ErrLost
 			r.err = s.parker.check(ctx, s, c.Op, c.lease, err)
 		}

@@ -12,15 +12,11 @@ import (
 // pool of connections.
 const maxDraws = 16
 
-func (l *layer) Batches(self backend.Backend) bool { return self == l && backend.CanBatch(l.inner) }
-
-func (l *waitingLayer) Batches(self backend.Backend) bool {
-	return self == l && backend.CanBatch(l.inner)
-}
+func (l *layer) Batches(self backend.Backend) bool { return l.stack.Batches(self) }
 
 // Probe passes the backend's stamps on: callers compare them only with each other.
 func (l *layer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, l.inner, keys)
+	return l.stack.Probe(ctx, keys)
 }
 
 // AcquireBatch sends the leases to the backend together, and then draws a token for each grant.
@@ -28,7 +24,7 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
 	}
-	if !backend.CanBatch(l.inner) {
+	if !l.stack.CanBatch() {
 		return nil, fail("acquire", wants[0].Key, errors.ErrUnsupported)
 	}
 	var sent []backend.Lease
@@ -37,12 +33,12 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		if _, raises := l.holds.raised(want); raises || want.Validate() != nil {
 			single = append(single, i) // Acquire sends no Acquire for it
 		} else {
-			sent, batched = append(sent, bare(started(want))), append(batched, i)
+			sent, batched = append(sent, bare(want.Started())), append(batched, i)
 		}
 	}
 	results := make([]backend.Result, len(wants))
 	if len(sent) > 0 {
-		answers, err := backend.AcquireBatch(ctx, l.inner, sent)
+		answers, err := l.stack.AcquireBatch(ctx, sent)
 		if err != nil {
 			return nil, err
 		}

@@ -9,13 +9,13 @@ import (
 // Inspect implements backend.Inspector. The backend knows a token of the layer only from the
 // holder's description.
 func (l *layer) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	seen, err := backend.Inspect(ctx, l.inner, key)
+	seen, err := l.stack.Inspect(ctx, key)
 	return described(seen), err
 }
 
 // List implements backend.Lister, with the tokens of Inspect.
 func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	all, err := backend.List(ctx, l.inner, prefix)
+	all, err := l.stack.List(ctx, prefix)
 	for i := range all {
 		all[i].Inspection = described(all[i].Inspection)
 	}
@@ -32,5 +32,5 @@ func described(seen backend.Inspection) backend.Inspection {
 
 // Describe implements backend.Describer.
 func (l *layer) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	return backend.Describe(ctx, l.inner, held, by)
+	return l.stack.Describe(ctx, held, by)
 }

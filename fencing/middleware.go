@@ -8,6 +8,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Middleware gives the holds of a backend tokens from s, in place of any that the backend has. Use
@@ -44,22 +46,26 @@ func Middleware(s Source) backend.Middleware {
 		panic("fencing: Middleware of a nil Source")
 	}
 	return func(b backend.Backend) backend.Backend {
-		l := &layer{inner: b, source: s}
-		if w, ok := backend.As[backend.Waiter](b); ok {
-			return &waitingLayer{l, w}
+		l := &layer{inner: b, stack: backend.Resolve(b), source: s}
+		if w := l.stack.Waiter(); w != nil {
+			return &waitingLayer{layer: l, waiter: w}
 		}
 		return l
 	}
 }
 
+// layer does not embed its stack, since each call that it offers has to deal with tokens.
 type layer struct {
+	_      bypass.Safe
 	inner  backend.Backend
+	stack  *backend.Stack // of inner
 	source Source
 	holds  holds
 }
 
 // waitingLayer is the layer over a backend that has a Waiter.
 type waitingLayer struct {
+	_ bypass.Safe
 	*layer
 	waiter backend.Waiter
 }
@@ -70,7 +76,7 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	want = started(want)
+	want = want.Started()
 	if held, ok := l.holds.raised(want); ok {
 		if got, err := l.raise(ctx, want, held); !errors.Is(err, backend.ErrLost) {
 			return got, err
@@ -95,7 +101,7 @@ func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Le
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	want = started(want)
+	want = want.Started()
 	got, err := l.waiter.Wait(ctx, bare(want))
 	if err != nil || got.TTL == 0 {
 		return bare(got), err
@@ -107,7 +113,7 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	held = started(held)
+	held = held.Started()
 	err := l.inner.Renew(ctx, bare(held))
 	if errors.Is(err, backend.ErrLost) {
 		l.holds.forget(held)
@@ -132,8 +138,8 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 
 // Park sends the token along, as Describe does, so that Inspect reports it.
 func (l *layer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
-	held = started(held)
-	err := backend.Park(ctx, l.inner, held, d, by)
+	held = held.Started()
+	err := l.stack.Park(ctx, held, d, by)
 	switch {
 	case errors.Is(err, backend.ErrLost):
 		l.holds.forget(held)
@@ -221,28 +227,14 @@ func (l *layer) draw(ctx context.Context, lease backend.Lease, floor Token) (Tok
 // unknown hides those causes of a Source's error that the caller would take for an answer about the
 // lease, or for the end of its own context.
 func unknown(err error) error {
-	var invalid *backend.InvalidError
-	if errors.As(err, &invalid) {
+	if backend.IsDefinite(err) {
 		return errors.New(err.Error())
 	}
-	for _, answer := range []error{backend.ErrHeld, backend.ErrLost, context.Canceled, context.DeadlineExceeded} {
-		if errors.Is(err, answer) {
-			return errors.New(err.Error())
-		}
-	}
-	return err
+	return mask.Context(err)
 }
 
 func fail(op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: err}
-}
-
-// started sets Start, from which validity counts, if it is zero.
-func started(l backend.Lease) backend.Lease {
-	if l.Start.IsZero() {
-		l.Start = time.Now()
-	}
-	return l
 }
 
 // bare returns l without its tokens, since the backend's tokens and the layer's are not comparable.

@@ -8,8 +8,8 @@ import (
 
 // Transfer implements backend.Transferrer. The new holder has a token from the source.
 func (l *layer) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	to = started(to)
-	got, err := backend.Transfer(ctx, l.inner, bare(from), bare(to))
+	to = to.Started()
+	got, err := l.stack.Transfer(ctx, bare(from), bare(to))
 	if err != nil {
 		return bare(got), err
 	}

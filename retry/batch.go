@@ -13,23 +13,15 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-func (r *repeater) Batches(self backend.Backend) bool {
-	return self == r && backend.CanBatch(r.Backend)
-}
-
-func (r *repeater) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, r.Backend, keys)
-}
-
 // AcquireBatch repeats the leases whose outcome is unknown, until one lease is granted or refused.
 // Then it postpones the others: the caller can't renew or release a grant that it does not know of.
 func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	sent := make([]backend.Lease, len(wants))
 	open := make([]int, len(wants)) // the leases without an answer, by their index
 	for i, want := range wants {
-		sent[i], open[i] = started(want), i
+		sent[i], open[i] = want.Started(), i
 	}
-	answers, err := backend.AcquireBatch(ctx, r.Backend, sent)
+	answers, err := r.Stack.AcquireBatch(ctx, sent)
 	if err != nil {
 		return nil, err
 	}
@@ -82,11 +74,11 @@ func (r *repeater) acquireAgain(ctx context.Context, all []backend.Lease, some [
 	for j, i := range some {
 		wants[j] = all[i]
 	}
-	results, err := backend.AcquireBatch(ctx, r.Backend, wants)
+	results, err := r.Stack.AcquireBatch(ctx, wants)
 	if err != nil {
 		results = make([]backend.Result, len(wants))
 		for j, want := range wants {
-			results[j].Lease, results[j].Err = r.Backend.Acquire(ctx, want)
+			results[j].Lease, results[j].Err = r.Unwrap().Acquire(ctx, want)
 		}
 	}
 	return results

@@ -9,6 +9,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -30,18 +31,19 @@ func Middleware(p Policy) backend.Middleware {
 	if p == nil {
 		panic("retry: Middleware of a nil Policy")
 	}
-	return func(b backend.Backend) backend.Backend { return &repeater{backend.Passthrough{Backend: b}, p} }
+	return func(b backend.Backend) backend.Backend { return &repeater{Stack: backend.Resolve(b), policy: p} }
 }
 
 // repeater repeats Acquire and Release, and passes every other call on.
 type repeater struct {
-	backend.Passthrough
+	_ bypass.Safe
+	*backend.Stack
 	policy Policy
 }
 
 func (r *repeater) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	err = r.repeat(ctx, want, func(l backend.Lease) error {
-		got, err = r.Backend.Acquire(ctx, l)
+		got, err = r.Unwrap().Acquire(ctx, l)
 		return err
 	})
 	if err == nil {
@@ -51,11 +53,11 @@ func (r *repeater) Acquire(ctx context.Context, want backend.Lease) (got backend
 }
 
 func (r *repeater) Release(ctx context.Context, held backend.Lease) error {
-	return r.repeat(ctx, held, func(l backend.Lease) error { return r.Backend.Release(ctx, l) })
+	return r.repeat(ctx, held, func(l backend.Lease) error { return r.Unwrap().Release(ctx, l) })
 }
 
 func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backend.Lease) error) error {
-	l = started(l)
+	l = l.Started() // a repetition is the same call
 	var pace backoff.BackOff
 	var tries attempts
 	for {
@@ -74,15 +76,6 @@ func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backen
 			return ended(ctx, tries.cause)
 		}
 	}
-}
-
-// started sets Start if it is zero. Zero means the moment of the call, and a repetition is the same
-// call.
-func started(l backend.Lease) backend.Lease {
-	if l.Start.IsZero() {
-		l.Start = time.Now()
-	}
-	return l
 }
 
 // attempts is what the attempts for one lease have shown so far.

@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -9,72 +10,47 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// layer measures the verbs of one backend. It passes the other calls on without measuring them.
+// layer measures the calls of one backend.
 type layer struct {
-	backend.Passthrough
 	t    *Instrumentation
 	next mutex.Observer // the observer below; nil if there is none
 	node string         // the name of the backend, if it is a backend.Namer
 }
 
+// observing is a layer that is also an observer.
+type observing struct {
+	_ bypass.Safe
+	*backend.Stack
+	mutex.Observer
+	inner backend.Backend
+}
+
+func (o *observing) Unwrap() backend.Backend { return o.inner }
+
+// waiting is observing with the Wait of its hooks.
+type waiting struct {
+	_ bypass.Safe
+	*observing
+	backend.Waiter
+}
+
 // errPanicked is the outcome of a call of the backend that did not return.
 var errPanicked = errors.New("the backend panicked")
 
-func (l *layer) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
-	ctx, c := l.call(ctx, acquire, want)
+// around measures the calls that have a verb. A batch is one attempt, under its first key.
+func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, err error) {
+	v := verbOf(of)
+	if v == nil {
+		return of.Next(ctx)
+	}
+	ctx, c := l.call(ctx, v, of)
 	err = errPanicked
-	defer func() { c.end(ctx, granted(got, err), err) }()
-	return l.Backend.Acquire(ctx, want)
-}
-
-func (l *layer) Renew(ctx context.Context, held backend.Lease) (err error) {
-	ctx, c := l.call(ctx, renew, held)
-	err = errPanicked
-	defer func() { c.end(ctx, held.Token, err) }()
-	return l.Backend.Renew(ctx, held)
-}
-
-func (l *layer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) (err error) {
-	ctx, c := l.call(ctx, park, held)
-	err = errPanicked
-	defer func() {
-		if !errors.Is(err, errors.ErrUnsupported) {
-			c.end(ctx, held.Token, err)
-		} else if c.span != nil { // nothing was sent, and the caller renews instead
-			c.finish(held.Token, outcome{word: "unsupported"})
-		}
-	}()
-	return l.Passthrough.Park(ctx, held, d, by)
-}
-
-func (l *layer) Release(ctx context.Context, held backend.Lease) (err error) {
-	ctx, c := l.call(ctx, release, held)
-	err = errPanicked
-	defer func() { c.end(ctx, held.Token, err) }()
-	return l.Backend.Release(ctx, held)
-}
-
-// waiter is a layer over a backend that offers Wait.
-type waiter struct {
-	*layer
-	inner backend.Waiter
-}
-
-func (w *waiter) Wait(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
-	ctx, c := w.call(ctx, wait, want)
-	err = errPanicked
-	defer func() {
-		if err == nil && got.TTL > 0 && c.of != nil {
-			c.of.attempts.Add(1) // a Wait that grants is an attempt: no Acquire follows
-		}
-		if c.span != nil {
-			c.finish(granted(got, err), waited(ctx, got, err))
-		}
-	}()
-	return w.inner.Wait(ctx, want)
+	defer func() { c.end(ctx, of.Token(), r, err) }()
+	return of.Next(ctx)
 }
 
 // verb is a method of the backend.
@@ -85,26 +61,43 @@ type verb struct {
 }
 
 var (
-	acquire = verb{"acquire", "acquire attempt", ""}
-	renew   = verb{"renew", "renew attempt", mutex.OpRenew}
-	park    = verb{"park", "park attempt", mutex.OpRenew}
-	release = verb{"release", "release attempt", mutex.OpUnlock}
-	wait    = verb{"wait", "wait", ""}
-
-	acquireBatch = verb{"acquire", "acquire batch", ""}
+	acquire = &verb{"acquire", "acquire attempt", ""}
+	renew   = &verb{"renew", "renew attempt", mutex.OpRenew}
+	park    = &verb{"park", "park attempt", mutex.OpRenew}
+	release = &verb{"release", "release attempt", mutex.OpUnlock}
+	wait    = &verb{"wait", "wait", ""}
+	batch   = &verb{"acquire", "acquire batch", ""}
 )
+
+func verbOf(c backend.Call) *verb {
+	switch {
+	case c.Wait:
+		return wait
+	case c.Op == backend.OpAcquire && c.Batch:
+		return batch
+	case c.Op == backend.OpAcquire:
+		return acquire
+	case c.Op == backend.OpRenew:
+		return renew
+	case c.Op == backend.OpPark:
+		return park
+	case c.Op == backend.OpRelease:
+		return release
+	}
+	return nil
+}
 
 // call is one call of the backend. Its span and begun are zero unless it is measured.
 type call struct {
 	l     *layer
 	of    *operation // the operation that makes the call, or nil
-	verb  verb
+	verb  *verb
 	span  trace.Span
 	begun time.Time
 }
 
 // call begins to measure a call of the backend.
-func (l *layer) call(ctx context.Context, v verb, lease backend.Lease) (context.Context, call) {
+func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Context, call) {
 	c := call{l: l, verb: v}
 	tracing := l.t.tracing()
 	measured := l.node != "" && v != wait && l.t.meters.node.Enabled(ctx)
@@ -122,7 +115,10 @@ func (l *layer) call(ctx context.Context, v verb, lease backend.Lease) (context.
 		tracing = tracing && c.of.op != v.part && c.of.recorded
 	}
 	if tracing {
-		ctx, c.span = l.span(ctx, v.span, lease.Key)
+		keys := of.Keys()
+		if ctx, c.span = l.span(ctx, v.span, keys[0]); v == batch {
+			c.span.SetAttributes(attrKeys.Int(len(keys)))
+		}
 	}
 	return ctx, c
 }
@@ -139,32 +135,47 @@ func (l *layer) span(ctx context.Context, name, key string, more ...trace.SpanSt
 	return ctx, span
 }
 
-// granted returns the token of a grant, or zero.
-func granted(got backend.Lease, err error) backend.Token {
-	if err != nil || got.TTL <= 0 {
-		return 0
+// end records the outcome of a call that was made with token.
+func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err error) {
+	granted := err == nil && r.Lease().TTL > 0
+	declined := (c.verb == park || c.verb == batch) && errors.Is(err, errors.ErrUnsupported) // the caller makes other calls
+	if c.of != nil && (c.verb == wait && granted || c.verb == batch && !declined) {
+		c.of.attempts.Add(1) // no Acquire follows
 	}
-	return got.Token
-}
-
-func (c call) end(ctx context.Context, token backend.Token, err error) {
 	if c.begun.IsZero() && c.span == nil {
 		return
 	}
-	o := outcomeOf(err)
-	if !c.begun.IsZero() {
+	o := outcomeOf(worstOf(r.Results(), err))
+	switch {
+	case declined:
+		o = outcome{word: "unsupported"}
+	case c.verb == wait:
+		o = waited(ctx, r.Lease(), err)
+	case !c.begun.IsZero():
 		c.l.t.meters.took(ctx, c.l.t.meters.node, time.Since(c.begun),
 			labels{verb: c.verb.name, node: c.l.node, outcome: o.word, failure: o.failure()})
 	}
-	if c.span != nil {
-		c.finish(token, o)
+	if c.span == nil {
+		return
 	}
-}
-
-// finish ends the span.
-func (c call) finish(token backend.Token, o outcome) {
+	if granted {
+		token = r.Lease().Token
+	} else if c.verb == acquire || c.verb == wait {
+		token = 0 // it was only a floor
+	}
 	if token != 0 && c.span.IsRecording() {
 		c.span.SetAttributes(attrToken.Int64(int64(token)))
 	}
 	o.end(c.span)
+}
+
+// worstOf returns the error that stands for a batch: its first failure, or else a refusal, or nil.
+func worstOf(results []backend.Result, err error) error {
+	for _, r := range results {
+		if r.Err != nil && !errors.Is(r.Err, backend.ErrHeld) {
+			return r.Err
+		}
+		err = cmp.Or(err, r.Err)
+	}
+	return err
 }

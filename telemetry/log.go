@@ -19,9 +19,9 @@ import (
 // has the key and any token, but never the owner.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
-		lg := &logger{Passthrough: backend.Passthrough{Backend: b}, l: l}
+		lg := &logger{l: l}
 		lg.next, _ = backend.As[mutex.Observer](b)
-		return lg
+		return &observing{Stack: backend.Resolve(b), Observer: lg, inner: b}
 	}
 }
 
@@ -49,9 +49,7 @@ func orDefault(l *slog.Logger) *slog.Logger {
 	return l
 }
 
-// logger is a layer that passes all calls on unchanged.
 type logger struct {
-	backend.Passthrough
 	next mutex.Observer
 	l    *slog.Logger
 }

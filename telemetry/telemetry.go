@@ -100,15 +100,17 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	if t.noTraces && t.noMetrics {
 		return b
 	}
-	l := &layer{t: t, Passthrough: backend.Passthrough{Backend: b}}
+	l := &layer{t: t}
 	l.next, _ = backend.As[mutex.Observer](b)
 	if named, ok := backend.As[backend.Namer](b); ok {
 		l.node = validText(named.Name())
 	}
-	if w, ok := backend.As[backend.Waiter](b); ok {
-		return &waiter{l, w}
+	measured := backend.NewLayer(backend.Hooks{Around: l.around})(b)
+	o := &observing{Stack: backend.Resolve(measured), Observer: l, inner: b}
+	if w, ok := measured.(backend.Waiter); ok {
+		return &waiting{observing: o, Waiter: w}
 	}
-	return l
+	return o
 }
 
 // OnNode counts the nodes that are set aside. It is for quorum.Options.OnNode.
