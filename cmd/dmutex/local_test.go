@@ -41,3 +41,21 @@ func TestFolderOfLocksThatCannotBe(t *testing.T) {
 	start(t, "run", "--backend", "file:///a", "--backend", "file:///b", "a", "--", "true").want(64, "several folders")
 	start(t, "run", "--local", "--backend", "file:///a", "a", "--", "true").want(64, "choose one")
 }
+
+func TestLookingCreatesNoFolder(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "locks")
+	flags := []string{"--backend", "file://" + dir}
+	verb(t, "status", flags, "a").want(0, dir+" does not exist")
+	verb(t, "list", flags).want(0, dir+" does not exist")
+	if _, err := os.Stat(dir); err == nil {
+		t.Fatal("looking has created the folder")
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	verb(t, "status", flags, "a").want(0, "")
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Errorf("got %v, %v, want an empty folder", files, err)
+	}
+}

@@ -49,7 +49,7 @@ func TestExitCodes(t *testing.T) {
 		"no such verb":          {[]string{"walk"}, 64, `no command "walk"`},
 		"two ways to wait":      {run(at(s), "-n", "-w", "1s", "a", "--", "true"), 64, "choose one"},
 		"a bad name":            {run(at(s), strings.Repeat("a", 2000), "--", "true"), 64, "invalid name of a lock"},
-		"a term too long":       {run(at(s), "--ttl", "1h", "a", "--", "true"), 64, "invalid --ttl: it is 1h0m0s, more than the 30s that the backend allows. The lock is renewed, so a long job needs no long --ttl\n"},
+		"a term too long":       {run(at(s), "--ttl", "1h", "a", "--", "true"), 64, "invalid --ttl: it is 1h0m0s, more than the 30s that the backend allows"},
 		"no backend":            {run(nil, "a", "--", "true"), 64, "nothing says where the locks are: name a lock server with --backend, in DMUTEX_BACKEND, or in /"},
 		"no such store":         {run([]string{"--backend", "ftp://h"}, "a", "--", "true"), 64, "begins with one of redis://"},
 		"a password for all":    {run([]string{"--backend", "redis://u:secret@h"}, "a", "--", "true"), 64, "put the URL into DMUTEX_BACKEND"},

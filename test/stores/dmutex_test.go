@@ -134,12 +134,31 @@ var timedOut = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
 // a quorum has only a second, which a loaded machine can use up.
 func (h host) ask(args ...string) string {
 	h.t.Helper()
+	return h.askSaying("", args...)
+}
+
+// askSaying is ask for a command that has to say something on stderr.
+func (h host) askSaying(said string, args ...string) string {
+	h.t.Helper()
 	var p *process
 	await(h.t, "answer in time", func() bool {
 		p = h.start(args...)
 		return p.code() != 69 || !timedOut.MatchString(p.stderr.String()+p.stdout.String())
 	})
-	return p.want(0, "")
+	return p.want(0, said)
+}
+
+// watch starts dmutex watch, and waits for its first line. Until then a late server ends it.
+func (h host) watch(args ...string) (p *process) {
+	h.t.Helper()
+	await(h.t, "line from watch", func() bool {
+		if p == nil || p.hasEnded() && timedOut.MatchString(p.stderr.String()) {
+			p = h.start(append([]string{"watch"}, args...)...)
+		}
+		return p.stdout.String() != "" || p.hasEnded() && !timedOut.MatchString(p.stderr.String())
+	})
+	p.shows("\n")
+	return p
 }
 
 // locks checks that dmutex run works with these flags.
@@ -188,6 +207,26 @@ type process struct {
 func (p *process) kill() {
 	_ = p.Process.Kill()
 	<-p.ended
+}
+
+func (p *process) hasEnded() bool {
+	select {
+	case <-p.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// shows waits until the output of a process that goes on running matches pattern.
+func (p *process) shows(pattern string) {
+	p.t.Helper()
+	await(p.t, fmt.Sprintf("%q from dmutex %q", pattern, p.Args[1:]), func() bool {
+		if p.hasEnded() {
+			p.t.Fatalf("dmutex %q has ended before it printed %q; it said %q", p.Args[1:], pattern, &p.stderr)
+		}
+		return regexp.MustCompile(pattern).MatchString(p.stdout.String())
+	})
 }
 
 // code waits for the end, and returns the exit code.

@@ -19,7 +19,8 @@ func TestSameProgramOnEveryStore(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			url, env := s.start(t)
-			newHost(t, url, env...).ok("declare-new")
+			newHost(t, url, env...).ask("declare-new")
+			newHost(t, url, env...).locks() // creates the table, whose absence status and watch would report
 			for name, test := range map[string]func(*testing.T, host){
 				"exclusion and tokens": testExclusionAndTokens,
 				"killed holder":        testKilledHolder,
@@ -52,10 +53,8 @@ func (h host) hold(name string, args ...string) (p *process, token, expires int6
 	job := `echo $DMUTEX_TOKEN $DMUTEX_EXPIRES >"$0"; while [ -e "$0" ] && [ ! -e "$0.end" ]; do sleep 0.2; done`
 	p = h.start(slices.Concat([]string{"run"}, args, []string{"--", "sh", "-c", job, name})...)
 	await(h.t, "grant", func() bool {
-		select {
-		case <-p.ended:
+		if p.hasEnded() {
 			h.t.Fatalf("the holder has ended with %d: %s", p.code(), &p.stderr)
-		default:
 		}
 		return len(h.lines(name)) > 0
 	})
@@ -181,14 +180,10 @@ func testAcquireAndRelease(t *testing.T, h host) {
 }
 
 func testWatchAndRevoke(t *testing.T, h host) {
-	watch := h.start("watch", "stuck")
-	shows := func(pattern string) {
-		t.Helper()
-		await(t, fmt.Sprintf("%q from watch", pattern), func() bool { return strings.Contains(watch.stdout.String(), pattern) })
-	}
-	shows("stuck  free")
+	watch := h.watch("stuck")
+	watch.shows("stuck  free")
 	holder, token, _ := h.hold("holder", "--ttl", "9s", "stuck")
-	shows("stuck  held, by sh")
+	watch.shows("stuck  held, by sh")
 	matches(t, h.ask("list", "stuck"), fmt.Sprintf(`\nstuck +held .* %d +sh \(process %d\)`, token, holder.Process.Pid))
 	matches(t, h.ok("revoke", "stuck"), "^stuck  revoked; it was held, by sh")
 	holder.want(76, "sh was stopped")

@@ -137,6 +137,7 @@ func TestMySQLDoctor(t *testing.T) {
 	h.doctor(0, "AT RISK .*innodb_flush_log_at_trx_commit = 1")
 	execute(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 1", "DELETE FROM mysql.user WHERE user = ''", "FLUSH PRIVILEGES",
 		"CREATE USER app", "GRANT SELECT, INSERT ON distmutex_locks TO app")
+	execute(t, db, "SET GLOBAL sql_safe_updates = 1") // it refuses an UPDATE or DELETE that uses no key
 	app := h.at("mysql://app@" + s.Addr + "/app")
 	app.doctor(69, "BROKEN .*GRANT UPDATE, DELETE ON distmutex_locks")
 	execute(t, db, "GRANT UPDATE, DELETE ON distmutex_locks TO app")

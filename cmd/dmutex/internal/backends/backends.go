@@ -48,7 +48,7 @@ var stores = []store{
 // target is the servers or files that a configuration names. Making one sends nothing.
 type target interface {
 	open(ctx context.Context, log *slog.Logger) (Backend, error)
-	examine(ctx context.Context) []doctor.Finding
+	examine(ctx context.Context, lock string) []doctor.Finding // lock is the name that doctor takes
 }
 
 // setting is a value, and where the user wrote it.
@@ -81,12 +81,16 @@ func mistake(origin, format string, args ...any) error {
 
 // Open connects to the backend, which logs the problems that no call returns. A wrong URL is an *Error.
 func (c Config) Open(ctx context.Context, log *slog.Logger) (Backend, error) {
-	return c.target.open(ctx, log)
+	return c.open(ctx, func(t target) (Backend, error) { return t.open(ctx, log) })
 }
 
-// Examine checks each server.
-func (c Config) Examine(ctx context.Context) []doctor.Finding {
-	return c.target.examine(ctx)
+func (c Config) open(_ context.Context, open func(target) (Backend, error)) (Backend, error) {
+	return open(c.target)
+}
+
+// Examine checks each server, for a user who takes the lock of this name.
+func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
+	return c.target.examine(ctx, lock)
 }
 
 // DeclareNew declares that the nodes of a quorum have never held a lock. If the backend is not a

@@ -27,6 +27,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/etcd"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // gRPC would log the errors that it returns. Its logger may be set only before its first use.
@@ -183,15 +184,16 @@ func (e *etcdCluster) open(context.Context, *slog.Logger) (Backend, error) {
 		_ = client.Close()
 		return nil, e.locate(err)
 	}
-	return &etcdBackend{b, client}, nil
+	return &etcdBackend{Backend: b, client: client}, nil
 }
 
-func (e *etcdCluster) examine(ctx context.Context) []doctor.Finding {
-	return doctor.Etcd(ctx, e.connect, e.name)
+func (e *etcdCluster) examine(ctx context.Context, _ string) []doctor.Finding {
+	return doctor.Etcd(ctx, e.connect, cmp.Or(e.path, etcd.DefaultPrefix), e.name)
 }
 
 // etcdBackend is a backend that owns its client.
 type etcdBackend struct {
+	_ bypass.Safe
 	*etcd.Backend
 	client *clientv3.Client
 }

@@ -51,7 +51,7 @@ func examine(t *testing.T, url string) []doctor.Finding {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.Examine(t.Context())
+	return c.Examine(t.Context(), "a")
 }
 
 // wrongClock is the finding for anHourAhead. The header has whole seconds, and a reply may be late.
@@ -230,7 +230,7 @@ func examineSQL(t *testing.T, dialect sqldb.Dialect, delay time.Duration, change
 	maps.Copy(answers, changes)
 	d := &database{dialect: dialect, table: "locks", connector: &fakeSQL{delay: delay, answers: answers}}
 	d.listen = func(context.Context, string, func(string)) error { return doctor.ErrPooler }
-	return d.examine(t.Context())
+	return d.examine(t.Context(), "a")
 }
 
 func TestDoctorOnDatabases(t *testing.T) {

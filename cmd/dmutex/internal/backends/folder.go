@@ -26,14 +26,10 @@ func localPath(path string) string {
 	return path
 }
 
-// folder is the target of file locks.
-type folder Config
+// folder is the target of file locks: a path.
+type folder string
 
-func parseFolder(c Config) (target, error) { return folder(c), nil }
-
-func (folder) examine(context.Context) []doctor.Finding { return nil }
-
-func (c folder) open(context.Context, *slog.Logger) (Backend, error) {
+func parseFolder(c Config) (target, error) {
 	if len(c.urls) > 1 {
 		return nil, mistake(c.urls[1].origin, "there are several folders, and file locks need exactly one")
 	}
@@ -48,9 +44,19 @@ func (c folder) open(context.Context, *slog.Logger) (Backend, error) {
 	if err != nil || u.Host != "" || u.Path == "" {
 		return nil, mistake(raw.origin, "the URL names no folder: write file:///path, with %%25 for a %%")
 	}
-	b, err := filelock.Open(localPath(u.Path))
+	return folder(localPath(u.Path)), nil
+}
+
+func (folder) examine(context.Context, string) []doctor.Finding { return nil }
+
+func (f folder) open(context.Context, *slog.Logger) (Backend, error) {
+	b, err := filelock.Open(string(f))
 	if err != nil {
 		return nil, fmt.Errorf("file locks need a folder: %w (to use another one: --backend file:///path)", err)
 	}
 	return b, nil
+}
+
+func (f folder) openExisting(context.Context, *slog.Logger) (*onlooker, error) {
+	return &onlooker{Backend: filelock.In(string(f)), path: string(f)}, nil
 }

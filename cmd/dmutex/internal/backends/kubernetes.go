@@ -79,6 +79,6 @@ func (n namespace) open(_ context.Context, log *slog.Logger) (Backend, error) {
 	return kubernetes.New(n.config, n.name, &kubernetes.Options{Name: n.String(), Report: reportTo(log, n.String())})
 }
 
-func (n namespace) examine(ctx context.Context) []doctor.Finding {
-	return doctor.Kubernetes(ctx, n.config, n.name, n.String())
+func (n namespace) examine(ctx context.Context, lock string) []doctor.Finding {
+	return doctor.Kubernetes(ctx, n.config, n.name, kubernetes.LeaseName(lock), n.String())
 }

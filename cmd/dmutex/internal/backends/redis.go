@@ -36,7 +36,7 @@ func (c redisServers) open(ctx context.Context, log *slog.Logger) (Backend, erro
 	return b, c.locate(err)
 }
 
-func (c redisServers) examine(ctx context.Context) []doctor.Finding {
+func (c redisServers) examine(ctx context.Context, _ string) []doctor.Finding {
 	o, urls := c.options(slog.New(slog.DiscardHandler))
 	return doctor.Redis(ctx, o, urls)
 }

@@ -130,6 +130,6 @@ func (b bucket) open(_ context.Context, log *slog.Logger) (Backend, error) {
 	return s3.New(b.client, b.name, &s3.Options{Prefix: b.prefix, Name: b.String(), Report: reportTo(log, b.String())})
 }
 
-func (b bucket) examine(ctx context.Context) []doctor.Finding {
+func (b bucket) examine(ctx context.Context, _ string) []doctor.Finding {
 	return doctor.S3(ctx, b.client, b.name, b.prefix, b.String())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // database is the target of a URL of PostgreSQL, MySQL or SQLite.
@@ -44,15 +45,33 @@ func (d *database) pool() *sql.DB {
 }
 
 func (d *database) open(_ context.Context, log *slog.Logger) (Backend, error) {
+	return d.newBackend(log, false)
+}
+
+func (d *database) openExisting(_ context.Context, log *slog.Logger) (_ *onlooker, err error) {
+	o, reader := &onlooker{table: "the table " + d.table + " in " + d.name}, *d
+	if file, ok := d.connector.(sqliteFile); ok {
+		reader.connector = sqliteReader{file}
+		if file.checkFolder() == nil { // no lock creates the folder, so that stays an error
+			o.path = string(file)
+		}
+	}
+	o.Backend, err = reader.newBackend(log, true)
+	return o, err
+}
+
+func (d *database) newBackend(log *slog.Logger, noCreate bool) (Backend, error) {
 	db := d.pool()
-	b, err := sqldb.New(db, d.dialect, &sqldb.Options{Table: d.table, Name: d.name, Listen: d.listen, Report: reportTo(log, d.name)})
+	b, err := sqldb.New(db, d.dialect, &sqldb.Options{
+		Table: d.table, NoCreate: noCreate, Name: d.name, Listen: d.listen, Report: reportTo(log, d.name),
+	})
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return &pooledBackend{b, db}, nil
+	return &pooledBackend{Backend: b, db: db}, nil
 }
 
-func (d *database) examine(ctx context.Context) []doctor.Finding {
+func (d *database) examine(ctx context.Context, _ string) []doctor.Finding {
 	db := d.pool()
 	defer db.Close()
 	return doctor.SQL(ctx, doctor.Database{DB: db, Dialect: d.dialect, Name: d.name, Table: d.table, Listen: d.listen})
@@ -60,6 +79,7 @@ func (d *database) examine(ctx context.Context) []doctor.Finding {
 
 // pooledBackend is a backend that owns its pool.
 type pooledBackend struct {
+	_ bypass.Safe
 	*cas.Backend
 	db *sql.DB
 }

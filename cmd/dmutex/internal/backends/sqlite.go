@@ -57,10 +57,17 @@ type sqliteFile string
 
 func (sqliteFile) Driver() driver.Driver { return new(sqlite.Driver) }
 
-func (f sqliteFile) Connect(context.Context) (driver.Conn, error) {
-	// SQLite's own error does not say why it can't open a file.
+// checkFolder says what SQLite's own error would not: why it can't open the file.
+func (f sqliteFile) checkFolder() error {
 	if _, err := os.Stat(filepath.Dir(string(f))); err != nil {
-		return nil, fmt.Errorf("the folder of the database: %w", err)
+		return fmt.Errorf("the folder of the database: %w", err)
+	}
+	return nil
+}
+
+func (f sqliteFile) Connect(context.Context) (driver.Conn, error) {
+	if err := f.checkFolder(); err != nil {
+		return nil, err
 	}
 	// With WAL, a waiter that is stopped while it reads blocks nobody. With FULL, a parked lock
 	// survives a loss of power.

@@ -54,7 +54,10 @@ func doctorCommand() *cli.Command {
 
 // examine checks the servers, and then whether locks work.
 func examine(ctx context.Context, config backends.Config, name string) (doctor.Report, error) {
-	report := doctor.Report(config.Examine(ctx))
+	report := doctor.Report(config.Examine(ctx, name))
+	if !report.AllowsTrial() {
+		return report, nil
+	}
 	var log doctor.Log
 	b, err := config.Open(ctx, slog.New(&log))
 	if isMistake(err) {

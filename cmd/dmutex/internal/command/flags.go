@@ -34,7 +34,7 @@ func backendFlags(f *backends.Flags) []cli.Flag {
 		&cli.StringSliceFlag{
 			Name: "backend", Category: whereFlags, Destination: &f.URLs,
 			Usage: "the `URL` of the locks: redis://HOST, postgres://HOST/DATABASE, mysql://HOST/DATABASE, sqlite:FILE, " +
-				"kubernetes://NAMESPACE, etcd://HOST or s3://BUCKET/PREFIX; repeat the flag for each node of a Redis quorum (default: $" + backends.BackendVariable + ", or a config file)",
+				"kubernetes://NAMESPACE, etcd://HOST/PREFIX (etcd://HOST//locks for the prefix /locks) or s3://BUCKET/PREFIX; repeat the flag for each node of a Redis quorum (default: $" + backends.BackendVariable + ", or a config file)",
 		},
 		file("config", &f.Config, "a `FILE` with a line \"backend = URL\" for each lock server"),
 		&cli.BoolFlag{

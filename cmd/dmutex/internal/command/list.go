@@ -31,7 +31,7 @@ func listCommand() *cli.Command {
 			if c.Args().Len() > 1 {
 				return failed(codeUsage, "write: %s", usage)
 			}
-			return withSession(ctx, flags, func(s *session) error {
+			return withOnlooker(ctx, flags, func(s *session) error {
 				found, err := s.List(ctx, c.Args().First())
 				if errors.Is(err, errors.ErrUnsupported) {
 					return failed(codeUsage, "this backend can't list its locks: use dmutex status NAME")

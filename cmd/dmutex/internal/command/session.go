@@ -32,6 +32,11 @@ func openSession(ctx context.Context, config backends.Config, o *mutex.Options, 
 	if err != nil {
 		return nil, exitFor(err)
 	}
+	return newSession(ctx, b, o)
+}
+
+// newSession returns a session that owns b. The error is an *exit.
+func newSession(ctx context.Context, b backends.Backend, o *mutex.Options) (*session, error) {
 	s, err := mutex.NewSession(b, o)
 	if err != nil {
 		_ = b.Close(ctx)
@@ -49,11 +54,24 @@ func (s *session) close() {
 
 // withSession calls f with a session that has the default options, and returns an *exit or nil.
 func withSession(ctx context.Context, flags backends.Flags, f func(*session) error) error {
+	return with(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.Open(ctx, slog.New(slog.DiscardHandler)) }, f)
+}
+
+// withOnlooker is withSession for a command that only inspects and lists. It creates nothing.
+func withOnlooker(ctx context.Context, flags backends.Flags, f func(*session) error) error {
+	return with(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.OpenToLook(ctx, say) }, f)
+}
+
+func with(ctx context.Context, flags backends.Flags, open func(backends.Config) (backends.Backend, error), f func(*session) error) error {
 	config, err := resolve(flags)
 	if err != nil {
 		return err
 	}
-	s, err := openSession(ctx, config, nil, slog.New(slog.DiscardHandler))
+	b, err := open(config)
+	if err != nil {
+		return exitFor(err)
+	}
+	s, err := newSession(ctx, b, nil)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ func statusCommand() *cli.Command {
 			if !c.Args().Present() {
 				return failed(codeUsage, "name a lock, or use dmutex list")
 			}
-			return withSession(ctx, flags, func(s *session) error {
+			return withOnlooker(ctx, flags, func(s *session) error {
 				for _, name := range c.Args().Slice() {
 					all, err := inspectAll(ctx, s, keysOf(name, slots))
 					if err != nil {

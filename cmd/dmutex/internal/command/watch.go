@@ -27,7 +27,7 @@ func watchCommand() *cli.Command {
 			if c.Args().Len() != 1 {
 				return failed(codeUsage, "write: %s", usage)
 			}
-			return withSession(ctx, flags, func(s *session) error {
+			return withOnlooker(ctx, flags, func(s *session) error {
 				for last := ""; !readerGone(os.Stdout); time.Sleep(time.Second) {
 					st, err := inspect(ctx, s, c.Args().First())
 					if errors.Is(err, backend.ErrUnavailable) && last != "" {

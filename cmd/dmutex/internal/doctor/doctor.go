@@ -33,6 +33,7 @@ type Finding struct {
 
 	blocking bool // the server can't grant locks for this reason
 	logged   bool // the backend logs this too
+	noTrial  bool // the user may take locks, but not that of doctor
 }
 
 // Report is a list of findings, with one finding for each cause.
@@ -41,6 +42,11 @@ type Report []Finding
 // Broken reports whether a finding is Broken.
 func (r Report) Broken() bool {
 	return slices.ContainsFunc(r, func(f Finding) bool { return f.Verdict == Broken })
+}
+
+// AllowsTrial reports whether the user may take the lock of doctor, as far as the findings tell.
+func (r Report) AllowsTrial() bool {
+	return !slices.ContainsFunc(r, func(f Finding) bool { return f.noTrial })
 }
 
 func (r *Report) add(v Verdict, format string, args ...any) {

@@ -12,8 +12,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Etcd checks each endpoint of the client that connect makes, and their cluster.
-func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), name string) []Finding {
+// Etcd checks each endpoint of the client that connect makes, their cluster, and the keys around
+// the prefix of the locks.
+func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	cluster := &notes{name: name}
@@ -46,12 +47,16 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), name st
 	if first >= 0 && len(cluster.found) == 0 {
 		members[first].checkCluster(ctx, client, cluster)
 	}
+	if slices.ContainsFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 || m.denied }) {
+		checkPrefix(ctx, client, strings.TrimSuffix(prefix, "/")+"/", cluster)
+	}
 	return append(all, cluster.found...)
 }
 
 type etcdMember struct {
 	notes
 	status *pb.StatusResponse // nil if it is not known
+	denied bool               // it answers, but does not tell this user its status
 }
 
 func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
@@ -67,6 +72,7 @@ func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
 	}
 	switch {
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
+		m.denied = true
 		m.add(Unknown, "does not tell this user about its leader, members and alarms: run dmutex doctor as etcd's root to see those")
 	case err != nil:
 		m.unusable(err)

@@ -14,8 +14,9 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// Kubernetes checks the API server, and the user's rights on the Leases of a namespace.
-func Kubernetes(ctx context.Context, config *rest.Config, namespace, name string) []Finding {
+// Kubernetes checks the API server, and the user's rights on the Leases of a namespace. doctor
+// itself takes the Lease of the name lease.
+func Kubernetes(ctx context.Context, config *rest.Config, namespace, lease, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	a := &apiServer{notes: notes{name: name}, config: config}
@@ -30,7 +31,7 @@ func Kubernetes(ctx context.Context, config *rest.Config, namespace, name string
 	}
 	a.compareDate(a.sent, a.date)
 	a.add(Healthy, "is in the cluster at %s, with Kubernetes %s", a.host, version.GitVersion)
-	a.rights(ctx, namespace)
+	a.rights(ctx, namespace, lease)
 	return a.found
 }
 
@@ -69,32 +70,71 @@ func (a *apiServer) call(ctx context.Context, method, path string, body []byte, 
 }
 
 // rights asks which verbs the user has, which every user may do.
-func (a *apiServer) rights(ctx context.Context, namespace string) {
-	var denied []string
-	for _, verb := range []string{"get", "create", "patch", "watch", "list", "delete"} {
-		var review struct{ Status struct{ Allowed bool } }
-		err := a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fmt.Appendf(nil,
-			`{"spec": {"resourceAttributes": {"group": "coordination.k8s.io", "resource": "leases", "namespace": %q, "verb": %q}}}`, namespace, verb), &review)
-		if err != nil {
-			a.add(Unknown, "does not tell this user's rights: %v", err)
-			return
-		}
-		if !review.Status.Allowed {
-			denied = append(denied, verb)
-		}
+func (a *apiServer) rights(ctx context.Context, namespace, lease string) {
+	denied, err := a.denied(ctx, namespace, lease)
+	if err != nil {
+		a.add(Unknown, "does not tell this user's rights: %v", err)
+		return
 	}
+	lost := map[string]string{"watch": "waiters poll", "list": "dmutex list fails", "delete": "unused Leases stay"}
+	blocks := func(verb string) bool { return lost[verb] == "" }
 	const cure = "bind the Role of doc/stores/kubernetes.md to this user"
 	if len(denied) == 0 {
 		a.add(Healthy, "gives this user all rights that locks need")
 		return
 	}
-	lost := map[string]string{"watch": "waiters poll", "list": "dmutex list fails", "delete": "unused Leases stay"}
-	if slices.ContainsFunc(denied, func(verb string) bool { return lost[verb] == "" }) {
-		a.block(AtRisk, "does not let this user %s leases: %s", strings.Join(denied, ", "), cure) // a Role may still name single Leases
+	if !slices.ContainsFunc(denied, blocks) {
+		for _, verb := range denied {
+			a.add(AtRisk, "does not let this user %s leases, so %s: %s", verb, lost[verb], cure)
+			a.found[len(a.found)-1].logged = true
+		}
 		return
 	}
-	for _, verb := range denied {
-		a.add(AtRisk, "does not let this user %s leases, so %s: %s", verb, lost[verb], cure)
-		a.found[len(a.found)-1].logged = true
+	// doctor does not take such a lock unasked: a cron job that found it held would be skipped.
+	if named := a.namedLeases(ctx, namespace); len(named) > 0 {
+		if denied, err := a.denied(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
+			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
+			a.found[len(a.found)-1].noTrial = true
+			return
+		}
 	}
+	a.block(AtRisk, "does not let this user %s leases: %s", strings.Join(denied, ", "), cure)
+}
+
+// denied returns the verbs of the Role that the user lacks for the lock of one Lease.
+func (a *apiServer) denied(ctx context.Context, namespace, lease string) (verbs []string, err error) {
+	for _, verb := range []string{"get", "create", "patch", "watch", "list", "delete"} {
+		name := lease
+		if verb == "create" || verb == "list" { // these requests name no Lease
+			name = ""
+		}
+		var review struct{ Status struct{ Allowed bool } }
+		err := a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fmt.Appendf(nil,
+			`{"spec": {"resourceAttributes": {"group": "coordination.k8s.io", "resource": "leases", "namespace": %q, "verb": %q, "name": %q}}}`,
+			namespace, verb, name), &review)
+		if err != nil {
+			return nil, err
+		}
+		if !review.Status.Allowed {
+			verbs = append(verbs, verb)
+		}
+	}
+	return verbs, nil
+}
+
+// namedLeases returns the Leases that the user's Roles name, as far as the server tells.
+func (a *apiServer) namedLeases(ctx context.Context, namespace string) (names []string) {
+	var review struct {
+		Status struct {
+			ResourceRules []struct{ Resources, ResourceNames []string }
+		}
+	}
+	_ = a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectrulesreviews", fmt.Appendf(nil, `{"spec": {"namespace": %q}}`, namespace), &review)
+	for _, rule := range review.Status.ResourceRules {
+		if slices.Contains(rule.Resources, "leases") {
+			names = append(names, rule.ResourceNames...)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

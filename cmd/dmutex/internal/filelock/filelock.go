@@ -38,8 +38,11 @@ func Open(dir string) (*Backend, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	return &Backend{dir: dir, held: make(map[string]*hold)}, nil
+	return In(dir), nil
 }
+
+// In returns the backend of a folder, and does not create that.
+func In(dir string) *Backend { return &Backend{dir: dir, held: make(map[string]*hold)} }
 
 // path returns the file of a key. The file stays when the lock is free: if it were deleted, two
 // processes could lock different files of the same name.

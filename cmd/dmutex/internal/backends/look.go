@@ -1,0 +1,94 @@
+package backends
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/internal/bypass"
+)
+
+// creator is a target whose first use creates a table, a file or a folder. That would belong to
+// whoever came first, so a command that only looks must not do it. The other targets write nothing
+// for Inspect and List.
+type creator interface {
+	// openExisting returns a backend that creates nothing for Inspect and List.
+	openExisting(ctx context.Context, log *slog.Logger) (*onlooker, error)
+}
+
+// OpenToLook returns a backend that is only for Inspect and List, and creates nothing. Where a
+// table, file or folder is missing, all locks are free, and it calls say once.
+func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, error) {
+	log := slog.New(slog.DiscardHandler)
+	return c.open(ctx, func(t target) (Backend, error) {
+		creates, ok := t.(creator)
+		if !ok {
+			return t.open(ctx, log)
+		}
+		o, err := creates.openExisting(ctx, log)
+		if err != nil {
+			return nil, err
+		}
+		o.say = say
+		return o, nil
+	})
+}
+
+// onlooker is a backend for which a store that does not exist yet has no locks.
+type onlooker struct {
+	_ bypass.Safe
+	Backend
+	path  string // the file or folder of the locks, if they have one
+	table string // describes their table, if they have one
+
+	say  func(string)
+	said sync.Once
+}
+
+func (o *onlooker) Unwrap() backend.Backend { return o.Backend }
+
+func (o *onlooker) Inspect(ctx context.Context, key string) (seen backend.Inspection, err error) {
+	if err := backend.ValidateKey(key); err != nil {
+		return seen, err
+	}
+	err = o.unlessMissing(func() error {
+		seen, err = backend.Inspect(ctx, o.Backend, key)
+		return err
+	})
+	return seen, err
+}
+
+func (o *onlooker) List(ctx context.Context, prefix string) (all []backend.Listing, err error) {
+	if err := backend.ValidatePrefix(prefix); err != nil {
+		return nil, err
+	}
+	err = o.unlessMissing(func() error {
+		all, err = backend.List(ctx, o.Backend, prefix)
+		return err
+	})
+	return all, err
+}
+
+// unlessMissing returns the error of read, or nil if there is nothing to read yet.
+func (o *onlooker) unlessMissing(read func() error) error {
+	missing := o.path
+	if o.path == "" || !isMissing(o.path) {
+		if err := read(); !errors.Is(err, sqldb.ErrNoTable) {
+			return err
+		}
+		missing = o.table
+	}
+	o.said.Do(func() { o.say(fmt.Sprintf("no lock has been taken here yet: %s does not exist", missing)) })
+	return nil
+}
+
+func isMissing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}

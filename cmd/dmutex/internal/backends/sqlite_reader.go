@@ -1,0 +1,85 @@
+package backends
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// sqliteReader is a driver.Connector that reads a file, and creates none beside it.
+//
+// Even a read-only connection to a database in WAL mode creates the files -wal and -shm, and it can't
+// remove them. If they belong to another user, the jobs can't write any more. So the reader uses
+// them only if a writer has made them. Otherwise the file itself has all the data.
+type sqliteReader struct{ sqliteFile }
+
+// SQLite's readers lock these bytes, and a writer that removes -wal and -shm needs them exclusively
+// (sqlite.org/lockingv3.html, sqlite.org/walformat.html).
+const sharedFirst, sharedSize = 1<<30 + 2, 510
+
+func (r sqliteReader) Connect(ctx context.Context) (_ driver.Conn, err error) {
+	if err := r.checkFolder(); err != nil {
+		return nil, err
+	}
+	path, err := filepath.EvalSymlinks(string(r.sqliteFile)) // -wal is beside the target
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			file.Close()
+		}
+	}()
+	if err := awaitReadLock(ctx, file); err != nil {
+		return nil, err
+	}
+	var header [20]byte
+	if _, err := file.ReadAt(header[:], 0); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	query := "?mode=ro"
+	switch wal, err := os.Stat(path + "-wal"); {
+	case header[19] != 2: // not in WAL mode
+	case err != nil || wal.Size() == 0:
+		query += "&immutable=1"
+	case isMissing(path + "-shm"):
+		query += "&readonly_shm=1"
+	}
+	conn, err := r.Driver().Open(folderURL(path) + query)
+	if err != nil {
+		return nil, err
+	}
+	return &readerConn{conn, file}, nil
+}
+
+// awaitReadLock takes the lock of SQLite's readers, which lasts until file is closed.
+func awaitReadLock(ctx context.Context, file *os.File) error {
+	for {
+		if locked, err := tryReadLock(file); locked || err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
+}
+
+// readerConn is a connection for one statement, since writers come and go.
+type readerConn struct {
+	driver.Conn
+	locked *os.File
+}
+
+func (*readerConn) IsValid() bool { return false }
+
+func (c *readerConn) Close() error { return errors.Join(c.Conn.Close(), c.locked.Close()) }

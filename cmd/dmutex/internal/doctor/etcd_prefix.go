@@ -1,0 +1,54 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// checkPrefix looks for keys which suggest that prefix, which ends with a slash, is the wrong one. It
+// says nothing about keys that this user may not read.
+func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *notes) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	twin, hasSlash := strings.CutPrefix(prefix, "/")
+	if !hasSlash {
+		twin = "/" + prefix
+	}
+	if hasLocks(ctx, kv, twin) {
+		cluster.add(AtRisk, "has locks under the prefix %q, which those under this URL's prefix %q do not exclude: "+
+			"to share them write etcd://HOST/%s, or delete their keys if nobody uses them", twin, prefix, strings.TrimSuffix(twin, "/"))
+	}
+	for i, c := range prefix {
+		if c == '/' && i > 0 && hasOldMutex(ctx, kv, prefix[:i]) {
+			cluster.add(AtRisk, "has a concurrency.Mutex or Election named %q, which waits for ever for the keys under %q: "+
+				"choose a prefix outside of it, and delete those keys", prefix[:i], prefix)
+		}
+	}
+}
+
+// hasLocks reports whether package etcd has left its offset or a lock under prefix.
+func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
+	if offset, err := kv.Get(ctx, prefix+"offset"); err == nil && len(offset.Kvs) > 0 {
+		return true
+	}
+	locks, err := kv.Get(ctx, prefix+"locks/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(1))
+	return err == nil && len(locks.Kvs) > 0 && strings.Contains(string(locks.Kvs[0].Key), "/queue/")
+}
+
+// hasOldMutex reports whether a client of package concurrency holds or waits for name. Its key is
+// the name, a slash, and its lease in hexadecimal.
+func hasOldMutex(ctx context.Context, kv clientv3.KV, name string) bool {
+	found, err := kv.Get(ctx, name+"/0", clientv3.WithRange(name+"/g"), clientv3.WithLimit(100))
+	if err != nil {
+		return false
+	}
+	for _, entry := range found.Kvs {
+		if string(entry.Key) == fmt.Sprintf("%s/%x", name, entry.Lease) && entry.Lease != 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,72 @@
+//go:build unix
+
+package main
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// filesIn returns the content of each file in dir, by name. That of -shm is left out, since readers
+// note their position there.
+func filesIn(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := map[string]string{}
+	for _, e := range entries {
+		content, err := os.ReadFile(filepath.Join(dir, e.Name()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all[e.Name()] = string(content); strings.HasSuffix(e.Name(), "-shm") {
+			all[e.Name()] = ""
+		}
+	}
+	return all
+}
+
+func TestLookingLeavesSQLitesFilesAlone(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "locks.db")
+	flags := []string{"--backend", "sqlite:" + file}
+	look := func(flags []string, said, state string) {
+		t.Helper()
+		before, p := filesIn(t, dir), verb(t, "status", flags, "a")
+		if p.want(0, said); !strings.HasPrefix(p.stdout.String(), "a  "+state) {
+			t.Errorf("got %q, want %s", &p.stdout, state)
+		}
+		verb(t, "list", flags).want(0, said)
+		if after := filesIn(t, dir); !maps.Equal(before, after) {
+			t.Errorf("looking has changed the files %v, to %v", slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+		}
+	}
+	look(flags, file+" does not exist", "free")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	look(flags, "the table distmutex_locks in "+file+" does not exist", "free")
+
+	// The lock of a holder that was killed is only in the file -wal.
+	start(t, run(flags, "--ttl", "10m", "a", "--", "sh", "-c", "kill -9 $PPID")...).code()
+	look(flags, "", "held")
+	link := filepath.Join(t.TempDir(), "link.db")
+	if err := os.Symlink(file, link); err != nil {
+		t.Fatal(err)
+	}
+	look([]string{"--backend", "sqlite:" + link}, "", "held")
+
+	start(t, run(flags, "b", "--", "true")...).want(0, "")
+	if files := filesIn(t, dir); len(files) != 1 {
+		t.Fatalf("got %v, want the database alone", slices.Sorted(maps.Keys(files)))
+	}
+	look(flags, "", "held")
+	verb(t, "status", []string{"--backend", "sqlite:" + filepath.Join(dir, "missing", "locks.db")}, "a").want(69, "the folder of the database")
+}
