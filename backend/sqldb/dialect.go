@@ -2,13 +2,9 @@ package sqldb
 
 import (
 	"cmp"
-	"fmt"
-	"regexp"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
@@ -30,6 +26,7 @@ type dialect struct {
 	clock    string        // µs since 1970, rounded down
 	tick     time.Duration // of that clock
 	commits  string        // 1 if the connection commits each statement
+	readOnly string        // the variable that primaryCheck needs, or 0
 	ifAbsent string        // makes the INSERT of a duplicate change no row; without it, that is an error
 	classify func(error) class
 }
@@ -40,7 +37,7 @@ var dialects = map[Dialect]dialect{
 		columns: "(name bytea PRIMARY KEY, version text NOT NULL, record text NOT NULL)",
 		// Before version 14, extract returns a float, which can be a µs off.
 		clock: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
-		commits: "1", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifyPostgreSQL,
+		commits: "1", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifyPostgreSQL,
 	},
 	// INSERT IGNORE would hide other errors, and with the flag clientFoundRows, ON DUPLICATE KEY
 	// would count a duplicate as written.
@@ -48,13 +45,13 @@ var dialects = map[Dialect]dialect{
 		name: "MySQL", quote: "`",
 		columns: "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
 		clock:   "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
-		commits: "@@autocommit", classify: classifyMySQL,
+		commits: "@@autocommit", readOnly: "@@global.read_only", classify: classifyMySQL,
 	},
 	SQLite: {
 		name: "SQLite", quote: `"`,
 		columns: "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
 		clock:   "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
-		commits: "1", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifySQLite,
+		commits: "1", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifySQLite,
 	},
 }
 
@@ -68,27 +65,5 @@ const channel = "distmutex" // for all tables: its payloads are waiters, which a
 // recordColumn reads enough of the record of the row l to see that it is too large.
 var recordColumn = "substr(l.record, 1, " + strconv.Itoa(cas.MaxRecord+1) + ")"
 
-// tableName has no counted repeats, which would slow the start of every program.
-var tableName = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
-
-// quoteTable checks Options.Table, and returns it as SQL.
-func (d Dialect) quoteTable(table string) (string, error) {
-	db, ok := dialects[d]
-	if !ok {
-		return "", &backend.InvalidError{Field: "Dialect", Reason: "is not PostgreSQL, MySQL or SQLite"}
-	}
-	table = cmp.Or(table, DefaultTable)
-	if first, second, _ := strings.Cut(table, "."); !tableName.MatchString(table) || max(len(first), len(second)) > 63 {
-		return "", &backend.InvalidError{Field: "Table", Reason: fmt.Sprintf(
-			"is %.140q, not name or schema.name, each a letter or underscore and up to 62 more of a-z, 0-9 and _", table)}
-	}
-	return db.quote + strings.Replace(table, ".", db.quote+"."+db.quote, 1) + db.quote, nil
-}
-
-// render returns the SQL of a statement's text.
-func (d Dialect) render(text, table string) string {
-	for n := 1; d == PostgreSQL && strings.Contains(text, "?"); n++ {
-		text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
-	}
-	return strings.ReplaceAll(text, "{table}", table)
-}
+// create returns the text of the statement that creates the table.
+func (d dialect) create() string { return "CREATE TABLE IF NOT EXISTS " + tableMark + " " + d.columns }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
@@ -20,6 +21,7 @@ const (
 	unknown      class = iota // not a reply of the database; package cas marks network errors
 	refused                   // somebody has to act
 	unavailable               // it passes by itself
+	demoted                   // the server takes no writes, and a new connection may lead to one that does
 	full                      // out of disk or memory
 	collision                 // rolled back because of another statement, so it can be repeated
 	duplicate                 // the row exists
@@ -28,11 +30,16 @@ const (
 )
 
 func (d Dialect) classify(err error) class {
-	c := dialects[d].classify(err)
-	if c == unknown && isBrokenConnection(err) {
+	switch c := dialects[d].classify(err); {
+	case errors.Is(err, backend.ErrUnavailable):
 		return unavailable
+	case errors.Is(err, errReadOnly):
+		return demoted
+	case c == unknown && (isBrokenConnection(err) || containsAny(err, noPrimary...)):
+		return unavailable
+	default:
+		return c
 	}
-	return c
 }
 
 // mark adds to err what callers of the backend look for.
@@ -40,7 +47,7 @@ func (c class) mark(err error) error {
 	switch c {
 	case refused:
 		return refusal{err}
-	case unavailable, collision:
+	case unavailable, demoted, collision:
 		return backend.Unavailable(err)
 	case full:
 		return fmt.Errorf("%w: %w", backend.ErrFull, refusal{err})
@@ -75,6 +82,18 @@ func isBrokenConnection(err error) bool {
 		errors.As(err, &pgx) && strings.HasSuffix(err.Error(), "conn closed")
 }
 
+// isClosedPool reports whether the program has closed its *sql.DB, for which there is no sentinel.
+func isClosedPool(err error) bool { return err.Error() == "sql: database is closed" }
+
+// noPrimary has the words with which pgx and lib/pq refuse a server because of target_session_attrs.
+var noPrimary = []string{"read only connection", "server is in standby mode", "session is read-only", "server is in hot standby mode"}
+
+// containsAny reports whether the message of err has one of the phrases, which are in lower case.
+func containsAny(err error, phrases ...string) bool {
+	message := strings.ToLower(err.Error())
+	return slices.ContainsFunc(phrases, func(p string) bool { return strings.Contains(message, p) })
+}
+
 func classifyPostgreSQL(err error) class {
 	var reply interface {
 		error
@@ -93,15 +112,19 @@ func classifyPostgreSQL(err error) class {
 	case "53100", "53200": // disk_full, out_of_memory
 		return full
 	case "53300", // too_many_connections
-		"55P03", "57014", // lock_timeout, statement_timeout
-		"57P01", "57P02", "57P03", "57P05", // the server stops or starts, or has ended the session
-		"25006": // read-only, as during a failover
+		"55P03", "57014", "25P03", "25P04", // the time-outs of locks, statements and transactions
+		"57P01", "57P02", "57P03", "57P05": // the server stops or starts, or has ended the session
 		return unavailable
+	case "25006": // read_only_sql_transaction
+		return demoted
+	case "XX000": // internal_error, which the proxies of Supabase and Neon use for their own errors
+		if containsAny(reply, "max client", "couldn't connect to compute node") {
+			return unavailable
+		}
+		return refused
 	case "08P01": // PgBouncer uses this code for nearly everything
-		for _, words := range []string{"authentication failed", "no such ", "SSL required", "unsupported startup parameter", "login rejected", "config error"} {
-			if strings.Contains(reply.Error(), words) {
-				return refused
-			}
+		if containsAny(reply, "authentication failed", "no such ", "ssl required", "unsupported startup parameter", "login rejected", "config error") {
+			return refused
 		}
 		return unavailable
 	default:
@@ -127,19 +150,26 @@ func classifyMySQL(err error) class {
 	case 1021, 1114, 1037, 1038, 1041: // the disk, the table or the memory is full
 		return full
 	case 1040, 1203, 1226, // too many connections
-		1047, 1053, // a node of a cluster is not ready; the server stops
-		1158, 1159, 1160, 1161, 1927, 4031, // the connection failed, or was killed
+		1053, 3032, // the server stops, or is in offline_mode
+		1152, 1158, 1159, 1160, 1161, 1927, 4031, // the connection failed, or was killed
 		1205, 1317, 1969, 3024, // the statement timed out, or was killed
-		1290, 1792, 1836: // read-only, as during a failover
+		2002, 2003, 2006, 2013, 9001, 9002: // a proxy has lost its server, or finds none
 		return unavailable
+	case 1290, 1792, 1836, // read-only
+		1047, 3100: // the node is cut off from its cluster
+		return demoted
+	case 1105: // unknown error, in which Vitess names its own code
+		if containsAny(err, "code = unavailable", "primary is not serving", "no healthy tablet") {
+			return unavailable
+		}
 	}
 	return refused
 }
 
 func classifySQLite(err error) class {
 	result, ok := code(err, func(v reflect.Value) reflect.Value {
-		if m := v.MethodByName("Code"); m.IsValid() && m.Type().NumIn() == 0 && m.Type().NumOut() == 1 {
-			return m.Call(nil)[0]
+		if result, ok := call(v, "Code"); ok {
+			return result
 		}
 		return field(v, "Code")
 	})

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
@@ -30,15 +29,14 @@ var (
 type listeningStore struct {
 	*store
 	listen ListenFunc
-	name   string
-	report func(error)
 
-	mu      sync.Mutex
-	stop    context.CancelFunc // of the listener; nil if none runs
-	ready   bool               // the listener has heard its test notification
-	retryAt time.Time
-	closed  bool
-	waiters map[string]chan struct{}
+	mu         sync.Mutex
+	stop       context.CancelFunc // of the listener; nil if none runs
+	ready      bool               // the listener has heard its test notification
+	generation int                // of the pool, when the listener started
+	retryAt    time.Time
+	closed     bool
+	waiters    map[string]chan struct{}
 
 	// A waiter's turn may come between its read and its Watch. recent has the last payloads that
 	// found no waiter, in a ring.
@@ -48,8 +46,8 @@ type listeningStore struct {
 
 var _ cas.Watcher = (*listeningStore)(nil)
 
-func newListeningStore(s *store, listen ListenFunc, name string, report func(error)) *listeningStore {
-	return &listeningStore{store: s, listen: listen, name: name, report: report, waiters: make(map[string]chan struct{})}
+func newListeningStore(s *store, listen ListenFunc) *listeningStore {
+	return &listeningStore{store: s, listen: listen, waiters: make(map[string]chan struct{})}
 }
 
 func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {
@@ -73,12 +71,18 @@ func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {
 // subscribe returns a channel that is closed when the waiter is notified. It returns nil and no
 // error if that has happened already.
 func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
+	generation, _ := l.pool.current()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stop == nil && !l.closed && !time.Now().Before(l.retryAt) {
 		ctx, stop := context.WithCancel(context.Background())
 		l.stop = stop
-		l.start(func() { l.run(ctx, stop) })
+		l.generation = generation
+		l.pool.start(func() { l.run(ctx, stop) })
+	}
+	if l.stop != nil && generation > l.generation { // its connection is as old as the stale ones
+		l.stop()
+		l.ready = false
 	}
 	if !l.ready {
 		return nil, errNotListening
@@ -110,8 +114,13 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 			l.wake(payload)
 		}
 	})
+	stopped := ctx.Err() != nil
 	stop()
-	err = cmp.Or(<-verdict, err, errListenEnded)
+	if unverified := <-verdict; unverified != nil || stopped {
+		err = unverified
+	} else {
+		err = cmp.Or(err, errListenEnded)
+	}
 
 	l.mu.Lock()
 	l.stop, l.ready, l.retryAt = nil, false, time.Now().Add(retryAfter)
@@ -124,8 +133,8 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	clear(l.waiters)
 	closed := l.closed
 	l.mu.Unlock()
-	if !closed && l.report != nil {
-		l.report(&backend.Error{Op: "listen", Key: channel, Node: l.name, Err: err})
+	if !closed && err != nil {
+		l.report("listen", err)
 	}
 }
 
@@ -134,9 +143,10 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan struct{}) error {
 	limited, cancel := context.WithTimeout(ctx, muteAfter)
 	defer cancel()
+	text, args := l.binding.render("SELECT pg_notify('"+channel+"', ?)", "", []any{test})
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
-		_, err := detach(limited, l.store, func(ctx context.Context) (sql.Result, error) {
-			return l.db.ExecContext(ctx, "SELECT pg_notify('"+channel+"', $1)", test)
+		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn) (sql.Result, error) {
+			return conn.ExecContext(ctx, text, args...)
 		})
 		if err != nil && ctx.Err() == nil {
 			return err

@@ -8,6 +8,12 @@
 // waits for a connection, and the lock can be lost meanwhile. On SQLite, give them a file of their
 // own too, since any transaction that writes blocks the whole file.
 //
+// The backend changes no setting of the pool. After a time-out or a read-only answer it closes the
+// idle connections, at most once a second, since they may all be dead or lead to a former primary.
+// Once it has had a connection, every failure to get another is backend.ErrUnavailable, even a
+// refused login: a token may have expired. Before that, a hook that fetches credentials can mark its
+// error with [backend.Unavailable].
+//
 // The database must not lose a committed write, and all statements must go to the primary.
 // Package cas has the rules of the locks.
 package sqldb
@@ -26,13 +32,24 @@ import (
 // DefaultTable is the table that holds the locks unless Options.Table names another.
 const DefaultTable = "distmutex_locks"
 
-// ErrNoTable reports that the table does not exist, and Options.NoCreate is set.
-var ErrNoTable = errors.New("the table of locks does not exist")
+var (
+	// ErrNoTable reports that the table does not exist, and that Options.NoCreate is set or the
+	// database has refused to create it.
+	ErrNoTable = errors.New("no table")
+
+	// ErrSearchPath reports that a connection to PostgreSQL would lead to the table but for a SET of
+	// its search_path. That may be another client's, which a pooler has passed on, so the backend
+	// creates no second table. Name the schema in Options.Table.
+	ErrSearchPath = errors.New("a SET search_path on the connection hides the table of locks")
+)
 
 // Options configure the backend. Nil and zero values mean the defaults.
 type Options struct {
 	// Table is "name" or "schema.name". Each part has at most 63 lower-case letters, digits and
 	// underscores, and does not begin with a digit. The default is DefaultTable.
+	//
+	// Without a schema, PostgreSQL's search_path decides at first use, and the backend stays with
+	// that table. Behind a pooler, name the schema: the path may be another client's.
 	Table string
 
 	// NoCreate makes a missing table an error, [ErrNoTable]. By default the first lock or Check
@@ -57,7 +74,7 @@ type Options struct {
 	// minutes. If it is negative, rows are never deleted.
 	Retain time.Duration
 
-	// Report receives the errors that no caller sees: those of Listen, and of deleting unused
+	// Report receives the errors that no caller sees: those of notifications, and of deleting unused
 	// rows. Locks work in spite of them. It must not block. If it is nil, they are dropped.
 	Report func(error)
 }
@@ -77,7 +94,22 @@ type ListenFunc func(ctx context.Context, channel string, notify func(payload st
 // Close the backend after its sessions. That does not close db.
 func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	opts := *cmp.Or(o, &Options{})
-	table, err := d.quoteTable(opts.Table)
+	opts.Name, opts.Timeout = cmp.Or(opts.Name, d.String()), cmp.Or(opts.Timeout, 5*time.Second)
+	s, err := newStore(db, d, opts)
+	if err != nil {
+		return nil, err
+	}
+	var records cas.Store = s
+	if opts.Listen != nil {
+		records = newListeningStore(s, opts.Listen)
+	}
+	return cas.New(records, &cas.Options{
+		Name: opts.Name, Timeout: opts.Timeout, Poll: cmp.Or(opts.Poll, 2*time.Millisecond), Retain: opts.Retain, Report: opts.Report,
+	})
+}
+
+func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
+	table, err := newTable(d, opts.Table)
 	switch {
 	case err != nil:
 		return nil, err
@@ -86,23 +118,28 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	case opts.Listen != nil && d != PostgreSQL:
 		return nil, &backend.InvalidError{Field: "Listen", Reason: "is only for PostgreSQL"}
 	}
-	s := &store{db: db, dialect: d, table: table, noCreate: opts.NoCreate, timeout: cmp.Or(opts.Timeout, 5*time.Second)}
-	name := cmp.Or(opts.Name, d.String())
-	var records cas.Store = s
-	if opts.Listen != nil {
-		records = newListeningStore(s, opts.Listen, name, opts.Report)
+	s := &store{
+		pool: newPool(db, d), dialect: d, binding: bindingFor(d, hasDriver(db.Driver(), pgxPackage)), table: table,
+		noCreate: opts.NoCreate, timeout: opts.Timeout,
+		report: func(op string, err error) {
+			if opts.Report != nil {
+				opts.Report(&backend.Error{Op: op, Key: channel, Node: opts.Name, Err: err})
+			}
+		},
 	}
-	return cas.New(records, &cas.Options{
-		Name: name, Timeout: s.timeout, Poll: cmp.Or(opts.Poll, 2*time.Millisecond), Retain: opts.Retain, Report: opts.Report,
-	})
+	if d == MySQL {
+		s.primary = new(primaryCheck)
+	}
+	return s, nil
 }
 
 // Schema returns the statement that creates the table, for a program's own migrations. The empty
 // name means DefaultTable. A bad dialect or name is a *backend.InvalidError.
 func Schema(d Dialect, table string) (string, error) {
-	table, err := d.quoteTable(table)
+	t, err := newTable(d, table)
 	if err != nil {
 		return "", err
 	}
-	return "CREATE TABLE IF NOT EXISTS " + table + " " + dialects[d].columns, nil
+	create, _ := positional.render(dialects[d].create(), t.quoted, nil)
+	return create, nil
 }

@@ -103,10 +103,13 @@ type (
 		Code int
 	}
 	codeMethod uint8
+	pgxError   string
 )
 
 func (s sqlState) Error() string    { return string(s) }
 func (s sqlState) SQLState() string { return string(s[:5]) }
+func (e pgxError) Error() string    { return string(e) }
+func (pgxError) SafeToRetry() bool  { return true }
 func (codeMethod) Error() string    { return "sqlite" }
 func (c codeMethod) Code() uint8    { return uint8(c) }
 
@@ -124,11 +127,28 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 		{sqldb.PostgreSQL, sqlState("28P01"), nil, false},
 		{sqldb.PostgreSQL, sqlState("08P01 server conn crashed?"), backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, sqlState("08P01 SASL authentication failed"), nil, false},
+		{sqldb.PostgreSQL, sqlState("08006"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlState("25006"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlState("25P04"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlState("XX000 Max client connections reached"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlState("XX000 Tenant or user not found"), nil, false},
+		{sqldb.PostgreSQL, errors.New("ValidateConnect failed: read only connection"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlState(`3D000 database "read only connection" does not exist`), nil, false},
+		{sqldb.PostgreSQL, driver.ErrBadConn, backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sql.ErrConnDone, backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, pgxError("conn closed"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, pgxError("conn busy"), nil, false},
 		{sqldb.PostgreSQL, io.ErrUnexpectedEOF, backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, cause, nil, false},
 		{sqldb.MySQL, &withNumber{cause, 1213}, backend.ErrUnavailable, true},
 		{sqldb.MySQL, &withNumber{cause, 1040}, backend.ErrUnavailable, false},
 		{sqldb.MySQL, &withNumber{cause, 1045}, nil, false},
+		{sqldb.MySQL, &withNumber{cause, 1290}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &withNumber{cause, 3032}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &withNumber{cause, 9001}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &withNumber{errors.New("primary is not serving"), 1105}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &withNumber{cause, 1105}, nil, false},
+		{sqldb.MySQL, errors.New("invalid connection"), backend.ErrUnavailable, false},
 		{sqldb.SQLite, codeField{cause, 517}, backend.ErrUnavailable, true},
 		{sqldb.SQLite, codeMethod(13), backend.ErrFull, false},
 		{sqldb.SQLite, codeMethod(11), nil, false},

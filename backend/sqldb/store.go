@@ -2,33 +2,30 @@ package sqldb
 
 import (
 	"context"
-	crand "crypto/rand"
+	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
-	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // store is a table as a cas.Store.
 type store struct {
-	db       *sql.DB
+	pool     *pool
 	dialect  Dialect
-	table    string // quoted
+	binding  binding
+	table    *table
+	primary  *primaryCheck
 	noCreate bool
 	timeout  time.Duration // of each page of a Scan; package cas limits the other statements
+	report   func(op string, err error)
 
-	hasFile atomic.Bool // SQLite has reported a file
-
-	mu      sync.Mutex
-	closed  bool
-	running sync.WaitGroup
+	hasFile      atomic.Bool               // SQLite has reported a file
+	notifyFailed atomic.Pointer[time.Time] // the last failure of pg_notify
 }
 
 var (
@@ -38,9 +35,7 @@ var (
 )
 
 var (
-	errClosed       = errors.New("the backend is closed")
 	errNoAutocommit = errors.New("the connection does not commit its statements; add autocommit=1 to the DSN of the locks")
-	errInMemory     = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
 	errNoVersion    = fmt.Errorf("%w: its row has an empty version; delete the row when nobody uses the lock", cas.ErrBadRecord)
 )
 
@@ -49,37 +44,57 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 	return cas.Entry{Data: record, Version: version, Earliest: now, Latest: now.Add(dialects[s.dialect].tick)}
 }
 
-// Get takes a missing table for an empty one, so only a write creates it.
+// Get takes a missing table for an empty one, so only a write creates it. The answer of a read-only
+// server counts only if new connections lead to one too.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
-	read := func(rows *sql.Rows) (cas.Entry, error) {
-		var (
-			now     int64
-			commits bool
-			version sql.NullString
-			record  []byte
-		)
-		err := rows.Scan(&now, &commits, &version, &record)
-		switch {
-		case err != nil:
-		case !commits:
-			err = errNoAutocommit
-		case version.Valid && version.String == "":
-			err = errNoVersion
+	generation, _ := s.pool.current()
+	r, err := s.read(ctx, key)
+	if err == nil && !r.writable {
+		s.pool.refresh(generation)
+		if now, _ := s.pool.current(); now != generation {
+			r, err = s.read(ctx, key)
 		}
-		return s.entry(now, version.String, record), err
+	}
+	return r.Entry, err
+}
+
+// reading is a key's row, and the state of the server that has returned it.
+type reading struct {
+	cas.Entry
+	writable bool
+}
+
+func (s *store) read(ctx context.Context, key string) (reading, error) {
+	scan := func(rows *sql.Rows) (reading, error) {
+		var (
+			now      int64
+			commits  bool
+			readOnly string
+			version  sql.NullString
+			record   []byte
+		)
+		switch err := rows.Scan(&now, &commits, &readOnly, &version, &record); {
+		case err != nil:
+			return reading{}, err
+		case !commits:
+			return reading{}, errNoAutocommit
+		case version.Valid && version.String == "":
+			return reading{}, errNoVersion
+		}
+		return reading{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
 	}
 	db := dialects[s.dialect]
+	server := "SELECT " + db.clock + ", " + db.commits + ", " + db.readOnly
 	// The join returns the clock even if there is no row.
-	all, err := query(ctx, s, read, "SELECT "+db.clock+", "+db.commits+", l.version, "+recordColumn+
-		" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
+	all, err := query(ctx, s, scan, server+", l.version, "+recordColumn+" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
 	if s.notCreatedYet(err) {
-		all, err = query(ctx, s, read, "SELECT "+db.clock+", "+db.commits+", NULL, NULL")
-	}
-	if err == nil && len(all) != 1 {
-		err = fmt.Errorf("the database returned %d rows for one key", len(all))
+		all, err = querySQL(ctx, s, scan, server+", NULL, NULL")
 	}
 	if err != nil {
-		return cas.Entry{}, err
+		return reading{}, err
+	}
+	if len(all) != 1 {
+		return reading{}, fmt.Errorf("%w: the table has %d rows for the key; make name its primary key", cas.ErrBadRecord, len(all))
 	}
 	return all[0], nil
 }
@@ -88,29 +103,61 @@ func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(err, ErrNoTable) }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	next := crand.Text() // a counter would start again after a deletion
+	next := rand.Text() // a counter would start again after a deletion
 	var record any = string(data)
 	if s.dialect == MySQL {
 		record = data // whatever the connection's character set is
 	}
-	db := dialects[s.dialect]
-	text, args := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)"+db.ifAbsent, []any{record, next, []byte(key)}
-	if version != "" {
-		text, args = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?", append(args, version)
-		// A notification makes commits wait for each other, so it is sent only for a waiter.
-		if waiter := cas.Turn(data); s.dialect == PostgreSQL && waiter != "" {
-			text, args = text+" RETURNING pg_notify('"+channel+"', ?)", append(args, waiter)
-		}
+	if version == "" {
+		return next, s.insert(ctx, record, next, []byte(key))
 	}
-	err := s.changeRow(ctx, text, args...)
-	if s.notCreatedYet(err) {
-		// PostgreSQL may refuse a CREATE that races with another. The table exists then.
-		_, createErr := s.exec(ctx, "CREATE TABLE IF NOT EXISTS {table} "+db.columns)
-		if err = s.changeRow(ctx, text, args...); errors.Is(err, ErrNoTable) && createErr != nil {
-			err = fmt.Errorf("creating the table of locks (see sqldb.Schema): %w", createErr)
-		}
+	var waiter string
+	if s.dialect == PostgreSQL {
+		waiter = cas.Turn(data)
+	}
+	err := s.update(ctx, waiter, record, next, []byte(key), version)
+	if s.notCreatedYet(err) { // the row was dropped with the table
+		return "", cas.ErrConflict
 	}
 	return next, err
+}
+
+// insert creates a row, and the table if that is missing.
+func (s *store) insert(ctx context.Context, args ...any) error {
+	text := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)" + dialects[s.dialect].ifAbsent
+	err := s.changeRow(ctx, text, args...)
+	if !s.notCreatedYet(err) {
+		return err
+	}
+	// PostgreSQL may refuse a CREATE that races with another. The table exists then.
+	createErr := s.createTable(ctx)
+	if err = s.changeRow(ctx, text, args...); createErr != nil && (errors.Is(err, ErrNoTable) || ctx.Err() != nil) {
+		return fmt.Errorf("%w: creating the table of locks (see sqldb.Schema): %w", ErrNoTable, createErr)
+	}
+	return err
+}
+
+// notifyPause is the time for which no notification is sent after one has failed.
+const notifyPause = time.Minute
+
+// update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
+// commits wait for each other, so none is sent without a waiter.
+func (s *store) update(ctx context.Context, waiter string, args ...any) error {
+	const text = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
+	if failed := s.notifyFailed.Load(); waiter == "" || failed != nil && time.Since(*failed) < notifyPause {
+		return s.changeRow(ctx, text, args...)
+	}
+	notifyErr := s.changeRow(ctx, text+" RETURNING pg_notify('"+channel+"', ?)", append(args, waiter)...)
+	if _, refused := errors.AsType[refusal](notifyErr); !refused {
+		return notifyErr
+	}
+	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by reading.
+	err := s.changeRow(ctx, text, args...)
+	if err == nil {
+		s.notifyFailed.Store(new(time.Now()))
+		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
+	}
+	return err
 }
 
 // changeRow executes a statement, and returns cas.ErrConflict if it has changed no row.
@@ -122,134 +169,5 @@ func (s *store) changeRow(ctx context.Context, text string, args ...any) error {
 	return err
 }
 
-// exec sends a statement that writes, and returns the number of rows that it changed. text has
-// {table} for the table, and ? for each argument: a []byte, a string or an int64.
-func (s *store) exec(ctx context.Context, text string, args ...any) (int64, error) {
-	return run(ctx, s, func(ctx context.Context) (int64, error) {
-		result, err := s.db.ExecContext(ctx, s.dialect.render(text, s.table), args...)
-		if err != nil {
-			return 0, err
-		}
-		return result.RowsAffected()
-	})
-}
-
-// query sends a statement that reads, and returns what read makes of each row. text and args are
-// as for exec. read may still be running when query returns an error.
-func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
-	return run(ctx, s, func(ctx context.Context) (all []T, _ error) {
-		rows, err := s.db.QueryContext(ctx, s.dialect.render(text, s.table), args...)
-		if err != nil {
-			return nil, err
-		}
-		defer rows.Close()
-		for rows.Next() {
-			row, err := read(rows)
-			if err != nil {
-				return nil, err
-			}
-			all = append(all, row)
-		}
-		return all, rows.Err()
-	})
-}
-
-// run executes a statement, and marks its error. It repeats the statement after the database has
-// rolled it back because of another.
-func run[T any](ctx context.Context, s *store, statement func(context.Context) (T, error)) (T, error) {
-	var collided error
-	for attempt := 0; ; attempt++ {
-		result, err := detach(ctx, s, statement)
-		if err == nil {
-			return result, nil
-		}
-		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
-			return result, backend.Unavailable(collided)
-		}
-		if c := s.dialect.classify(err); c != collision {
-			return result, c.mark(err)
-		}
-		collided = err
-		if !sleep.For(ctx, rand.N(200*time.Microsecond<<min(attempt, 6))) {
-			return result, backend.Unavailable(err)
-		}
-	}
-}
-
-// requireFile refuses an SQLite database in memory. It asks until it has seen a file.
-func (s *store) requireFile(ctx context.Context) error {
-	if s.dialect != SQLite || s.hasFile.Load() {
-		return nil
-	}
-	var file sql.NullString
-	if err := s.db.QueryRowContext(ctx, "SELECT file FROM pragma_database_list WHERE name = 'main'").Scan(&file); err != nil {
-		return err
-	}
-	if file.String == "" {
-		return errInMemory
-	}
-	s.hasFile.Store(true)
-	return nil
-}
-
-// grace is how long a statement may go on after its caller has given up.
-const grace = time.Second
-
-// detach runs a statement in a goroutine, and returns when ctx ends, which not every driver does.
-// The statement is cancelled only after a grace. To cancel it costs the connection, and the cancel
-// request that drivers send then can crash old versions of PgBouncer.
-func detach[T any](ctx context.Context, s *store, statement func(context.Context) (T, error)) (T, error) {
-	var none, result T
-	var err error
-	if err := ctx.Err(); err != nil {
-		return none, err
-	}
-	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	done := make(chan struct{})
-	started := s.start(func() {
-		defer close(done)
-		defer cancel()
-		if err = s.requireFile(own); err == nil {
-			result, err = statement(own)
-		}
-	})
-	if !started {
-		cancel()
-		return none, errClosed
-	}
-	select {
-	case <-done:
-		return result, err
-	case <-ctx.Done():
-		time.AfterFunc(grace, cancel)
-		return none, ctx.Err()
-	}
-}
-
-// start runs f in a goroutine that Close waits for, unless the store is closed.
-func (s *store) start(f func()) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.closed {
-		s.running.Go(f)
-	}
-	return !s.closed
-}
-
 // Close refuses further statements, and waits for those that are running.
-func (s *store) Close(ctx context.Context) error {
-	s.mu.Lock()
-	s.closed = true
-	s.mu.Unlock()
-	done := make(chan struct{})
-	go func() {
-		s.running.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+func (s *store) Close(ctx context.Context) error { return s.pool.close(ctx) }

@@ -1,0 +1,103 @@
+package sqldb
+
+import (
+	"database/sql/driver"
+	"errors"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+func TestRender(t *testing.T) {
+	const text, table = "UPDATE {table} SET a = ? WHERE b = ? AND c > -?", `"a?$1".t`
+	args := []any{"'; --?{table}", []byte("\\\xff"), int64(-7)}
+	for _, test := range []struct {
+		dialect Dialect
+		isPgx   bool
+		want    string
+		params  []any
+	}{
+		{MySQL, false, `UPDATE "a?$1".t SET a = ? WHERE b = ? AND c > -?`, args},
+		{PostgreSQL, true, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, args},
+		{PostgreSQL, false, `UPDATE "a?$1".t SET a = convert_from(decode('273b202d2d3f7b7461626c657d', 'hex'), pg_client_encoding())` +
+			` WHERE b = decode('5cff', 'hex') AND c > -(-7)`, nil},
+	} {
+		got, params := bindingFor(test.dialect, test.isPgx).render(text, table, args)
+		if got != test.want || !reflect.DeepEqual(params, test.params) {
+			t.Errorf("got %s with %q, want %s with %q", got, params, test.want, test.params)
+		}
+	}
+}
+
+// wrapper is a driver around another.
+type wrapper struct {
+	name string
+	driver.Driver
+}
+
+func TestHasDriver(t *testing.T) {
+	type funcDriver struct{ driver.Driver }
+	loop := new(wrapper)
+	loop.Driver = loop
+	here := reflect.TypeFor[wrapper]().PkgPath()
+	if !hasDriver(loop, here) || !hasDriver(struct{ driver.Driver }{&struct{ driver.Driver }{funcDriver{}}}, here) {
+		t.Error("a driver was not found")
+	}
+	for _, d := range []driver.Driver{nil, (*wrapper)(nil), wrapper{name: "empty"}, loop} {
+		if hasDriver(d, pgxPackage) {
+			t.Errorf("%T counts as pgx", d)
+		}
+	}
+}
+
+func TestParseSearchPath(t *testing.T) {
+	for path, want := range map[string][]string{
+		``:                       nil,
+		`""`:                     {""},
+		`"$user", public`:        {"me", "public"},
+		` $user ,AZ_Ä,"AZ, ""b"`: {"me", "az_Ä", `AZ, "b`},
+	} {
+		if got := parseSearchPath(path, "me"); !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
+}
+
+func TestChooseSchema(t *testing.T) {
+	for _, test := range []struct {
+		name, known string
+		path        []string // the present one; without a SET it is me, public
+		tables      []string // the schemas that have the table
+		want        string
+		exists      bool
+		err         error
+	}{
+		{name: "first use", path: []string{"public"}, want: "public"},
+		{name: "first use by a tenant", path: []string{"a"}, tables: []string{"b"}, want: "a"},
+		{name: "an empty path", tables: []string{"b"}},
+		{name: "later in the path", path: []string{"me", "public"}, tables: []string{"a", "public"}, want: "public", exists: true},
+		{name: "a tenant's table", path: []string{"a"}, tables: []string{"a", "public"}, want: "a", exists: true},
+		{name: "hidden by a SET", path: []string{"a"}, tables: []string{"public"}, err: ErrSearchPath},
+		{name: "the user's, hidden by an empty path", tables: []string{"me"}, err: ErrSearchPath},
+		{name: "known, and a SET", known: "public", path: []string{"a"}, tables: []string{"a", "public"}, want: "public", exists: true},
+		{name: "dropped", known: "public", path: []string{"a"}, want: "public"},
+		{name: "dropped, and a SET", known: "public", path: []string{"a"}, tables: []string{"a"}, want: "public"},
+		{name: "a tenant's was dropped", known: "a", path: []string{"a"}, tables: []string{"public"}, want: "a"},
+		{name: "moved within the path", known: "public", path: []string{"me", "public"}, tables: []string{"me"}, want: "me", exists: true},
+	} {
+		row := catalogRow{user: "me", defaultPath: `"$user", public`}
+		if len(test.path) > 0 {
+			row.current = test.path[0]
+		}
+		first := slices.IndexFunc(test.path, func(s string) bool { return slices.Contains(test.tables, s) })
+		rows := []catalogRow{row}
+		for i, schema := range test.tables {
+			row.schema, row.visible = schema, first >= 0 && test.path[first] == schema
+			rows = append(rows[:i], row)
+		}
+		got, exists, err := chooseSchema(test.known, rows)
+		if got != test.want || exists != test.exists || !errors.Is(err, test.err) {
+			t.Errorf("%s: got %q, %v, %v; want %q, %v, %v", test.name, got, exists, err, test.want, test.exists, test.err)
+		}
+	}
+}

@@ -1,0 +1,210 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/inflight"
+)
+
+const (
+	// cancelAfter is the time that a statement may go on after its caller has given up. To cancel it
+	// costs the connection, and the cancel request can crash old versions of PgBouncer.
+	cancelAfter = time.Second
+
+	// A statement that times out sooner than silenceLimit says nothing about its connection.
+	silenceLimit = 250 * time.Millisecond
+
+	// refreshEvery bounds the logins that a database gets while it is slow or read-only.
+	refreshEvery = time.Second
+
+	// pingLimit is the time that a refresh waits for an idle connection, which a driver may ping first.
+	pingLimit = 100 * time.Millisecond
+
+	// maxStatements limits the statements in flight if the pool has no limit of its own.
+	maxStatements = 16
+)
+
+var errClosed = errors.New("the backend is closed")
+
+// pool lends the connections of the program's *sql.DB, whose settings it never changes.
+//
+// Connections go stale together: a firewall forgets them, or they stay on a former primary. So at
+// the first sign of that, a refresh ends their generation. It closes the idle ones at once, and each
+// of the others when its statement ends.
+type pool struct {
+	db      *sql.DB
+	dialect Dialect
+	slots   chan struct{}
+	reached atomic.Bool // the pool has given a connection
+	running inflight.Counter
+
+	mu         sync.Mutex
+	generation int
+	refreshed  time.Time     // when the generation began
+	drained    chan struct{} // closed when no idle connection of an earlier generation is left
+}
+
+func newPool(db *sql.DB, d Dialect) *pool {
+	p := &pool{db: db, dialect: d, slots: make(chan struct{}, maxStatements), drained: make(chan struct{})}
+	close(p.drained)
+	return p
+}
+
+// withConn calls work with a connection. It does so in a goroutine, and returns when ctx ends, which
+// not every driver does. work must be safe to repeat.
+func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn) (T, error)) (T, error) {
+	var none, result T
+	generation, leave, err := p.admit(ctx)
+	if err != nil {
+		return none, err
+	}
+	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	end := sync.OnceFunc(func() { cancel(); leave() })
+	began, done := time.Now(), make(chan error, 1)
+	started := p.start(func() {
+		defer end()
+		done <- p.lend(own, generation, func(conn *sql.Conn) (err error) {
+			if err = ctx.Err(); err == nil {
+				result, err = work(own, conn)
+			}
+			return err
+		})
+	})
+	if !started {
+		end()
+		return none, errClosed
+	}
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
+		p.refresh(generation)
+	}
+	time.AfterFunc(cancelAfter, func() {
+		if own.Err() == nil {
+			p.refresh(generation)
+			end()
+		}
+	})
+	return none, ctx.Err()
+}
+
+// admit waits until a statement may ask for a connection. The statement calls leave when it ends.
+func (p *pool) admit(ctx context.Context) (generation int, leave func(), _ error) {
+	if err := ctx.Err(); err != nil {
+		return 0, nil, err
+	}
+	leave = func() {}
+	if p.db.Stats().MaxOpenConnections == 0 {
+		select {
+		case p.slots <- struct{}{}:
+			leave = func() { <-p.slots }
+		case <-ctx.Done():
+			return 0, nil, ctx.Err()
+		}
+	}
+	generation, drained := p.current()
+	select {
+	case <-drained:
+		return generation, leave, nil
+	case <-ctx.Done():
+		leave()
+		return 0, nil, ctx.Err()
+	}
+}
+
+func (p *pool) current() (generation int, drained <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.generation, p.drained
+}
+
+// lend calls work with a connection. Like sql.DB.Exec, it passes over those that the driver finds
+// broken, until it has tried a new one.
+func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) error) error {
+	for spare := p.db.Stats().Idle; ; spare-- {
+		conn, err := p.db.Conn(ctx)
+		if err != nil {
+			if p.reached.Load() && p.dialect != SQLite && !isClosedPool(err) {
+				// The address and the credentials were right, so a token has expired, its source
+				// is down, or a failover has left no server that the driver accepts.
+				return backend.Unavailable(err)
+			}
+			return err
+		}
+		p.reached.Store(true)
+		intact := closeWhenCancelled(ctx, conn)
+		err = work(conn)
+		if err != nil && p.dialect.classify(err) == demoted {
+			p.refresh(generation)
+		}
+		if now, _ := p.current(); !intact() || now != generation {
+			discard(conn)
+		}
+		_ = conn.Close() // it fails only if the connection was discarded
+		if spare <= 0 || !errors.Is(err, driver.ErrBadConn) {
+			return err
+		}
+	}
+}
+
+// refresh ends a generation of connections, unless it has ended already or has just begun.
+func (p *pool) refresh(generation int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	// The connections of SQLite can't go stale, and may have settings that the program has made.
+	if p.dialect == SQLite || generation != p.generation || time.Since(p.refreshed) < refreshEvery {
+		return
+	}
+	drained := make(chan struct{})
+	if p.start(func() { p.drain(drained) }) {
+		p.generation, p.refreshed, p.drained = generation+1, time.Now(), drained
+	}
+}
+
+// drain closes the idle connections, and then the channel.
+func (p *pool) drain(drained chan<- struct{}) {
+	resume := sync.OnceFunc(func() { close(drained) })
+	defer resume()
+	defer time.AfterFunc(cancelAfter, resume).Stop() // in case a driver ignores its context
+	var wg sync.WaitGroup
+	for range p.db.Stats().Idle {
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), pingLimit)
+			defer cancel()
+			if conn, err := p.db.Conn(ctx); err == nil { // database/sql closes one whose ping fails
+				discard(conn)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// start runs f in a goroutine that close waits for, unless the pool is closed.
+func (p *pool) start(f func()) bool {
+	if !p.running.Begin() {
+		return false
+	}
+	go func() {
+		defer p.running.End()
+		f()
+	}()
+	return true
+}
+
+// close refuses further statements, and waits for those that are running.
+func (p *pool) close(ctx context.Context) error {
+	if p.running.Close(); p.running.Wait(ctx) > 0 {
+		return ctx.Err()
+	}
+	return nil
+}

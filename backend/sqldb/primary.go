@@ -1,0 +1,68 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync/atomic"
+	"time"
+)
+
+var errReadOnly = errors.New("the server is read-only")
+
+// writableFor is the time for which one answer that the server is writable spares a question
+// before a write.
+const writableFor = time.Second
+
+// primaryCheck keeps locks off a MySQL server with read_only, which does not bind an administrator.
+// A nil primaryCheck checks nothing: the other databases refuse such writes themselves.
+//
+// The variable can't be a condition of the write. With binlog_format=STATEMENT a replica would
+// evaluate it again, and skip the write.
+type primaryCheck struct {
+	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
+}
+
+// observe notes a value of @@read_only, and reports whether it means that the server is writable.
+func (c *primaryCheck) observe(value string) bool {
+	if c == nil {
+		return true
+	}
+	if value != "0" && value != "OFF" { // MariaDB 12 has words
+		c.writableAt.Store(nil)
+		return false
+	}
+	c.writableAt.Store(new(time.Now()))
+	return true
+}
+
+// guard calls write, which uses conn, and fails if it has changed rows of a read-only server.
+//
+// Exclusion rests on the question after the write: if the server is still writable then, the write
+// came before any switchover. The question before it only keeps stray writes off a replica.
+func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (int64, error)) (int64, error) {
+	if c == nil {
+		return write()
+	}
+	if at := c.writableAt.Load(); at == nil || time.Since(*at) > writableFor {
+		if err := c.ask(ctx, conn); err != nil {
+			return 0, err
+		}
+	}
+	rows, err := write()
+	if err == nil && rows > 0 {
+		err = c.ask(ctx, conn)
+	}
+	return rows, err
+}
+
+func (c *primaryCheck) ask(ctx context.Context, conn *sql.Conn) error {
+	var value string
+	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnly).Scan(&value); err != nil {
+		return err
+	}
+	if !c.observe(value) {
+		return errReadOnly
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// binding is a way to send the arguments of a statement.
+type binding int
+
+const (
+	positional binding = iota // as parameters ?
+	numbered                  // as parameters $1, $2 and so on
+	inline                    // in the text, in hex, for PostgreSQL
+)
+
+// bindingFor chooses the binding. lib/pq sends a statement and its parameters in two round trips,
+// between which a pooler may change the server's connection: the parameters then go to another
+// client's statement. Only pgx is known not to do that, so no other driver gets parameters.
+func bindingFor(d Dialect, isPgx bool) binding {
+	switch {
+	case d != PostgreSQL:
+		return positional
+	case isPgx:
+		return numbered
+	}
+	return inline
+}
+
+// tableMark stands for the table in the text of a statement.
+const tableMark = "{table}"
+
+// render returns the SQL and the parameters of a statement. text has tableMark for the table, and ?
+// for each argument: a []byte, a string or an int64.
+func (b binding) render(text, table string, args []any) (string, []any) {
+	var out strings.Builder
+	for i, arg := range args {
+		before, after, _ := strings.Cut(text, "?")
+		out.WriteString(before)
+		switch text = after; b {
+		case positional:
+			out.WriteByte('?')
+		case numbered:
+			out.WriteString("$" + strconv.Itoa(i+1))
+		case inline:
+			out.WriteString(literal(arg))
+		}
+	}
+	if b == inline {
+		args = nil
+	}
+	// The table comes last, since the name of its schema may contain anything.
+	return strings.ReplaceAll(out.String()+text, tableMark, table), args
+}
+
+// literal returns an expression of PostgreSQL that means the same as arg in a parameter. Hex needs
+// no escapes, so no setting or encoding can turn a value into SQL.
+func literal(arg any) string {
+	switch arg := arg.(type) {
+	case []byte:
+		return fmt.Sprintf("decode('%x', 'hex')", arg)
+	case string:
+		return fmt.Sprintf("convert_from(decode('%x', 'hex'), pg_client_encoding())", arg)
+	}
+	return fmt.Sprintf("(%d)", arg.(int64))
+}
+
+// exec sends a statement that writes, and returns the number of rows that it changed. text and args
+// are as for render.
+func (s *store) exec(ctx context.Context, text string, args ...any) (int64, error) {
+	return onTable(ctx, s, func(table string) (int64, error) { return s.execOn(ctx, table, text, args) })
+}
+
+func (s *store) execOn(ctx context.Context, table, text string, args []any) (int64, error) {
+	text, args = s.binding.render(text, table, args)
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn) (int64, error) {
+		return s.primary.guard(ctx, conn, func() (int64, error) {
+			result, err := conn.ExecContext(ctx, text, args...)
+			if err != nil {
+				return 0, err
+			}
+			return result.RowsAffected()
+		})
+	})
+}
+
+// query sends a statement that reads, and returns what read makes of each row. text and args are
+// as for render. read may still be running when query returns an error.
+func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
+	return onTable(ctx, s, func(table string) ([]T, error) {
+		text, args := s.binding.render(text, table, args)
+		return querySQL(ctx, s, read, text, args...)
+	})
+}
+
+// querySQL is query for SQL that is sent as it is.
+func querySQL[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn) (all []T, _ error) {
+		rows, err := conn.QueryContext(ctx, text, args...)
+		if err != nil {
+			return nil, err
+		}
+		defer rows.Close()
+		for rows.Next() {
+			row, err := read(rows)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, row)
+		}
+		return all, rows.Err()
+	})
+}
+
+// run executes a statement, and marks its error. It repeats the statement after the database has
+// rolled it back because of another.
+func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn) (T, error)) (T, error) {
+	var collided error
+	for attempt := 0; ; attempt++ {
+		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn) (none T, _ error) {
+			if err := s.requireFile(ctx, conn); err != nil {
+				return none, err
+			}
+			return statement(ctx, conn)
+		})
+		if err == nil {
+			return result, nil
+		}
+		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
+			return result, backend.Unavailable(collided)
+		}
+		if c := s.dialect.classify(err); c != collision {
+			return result, c.mark(err)
+		}
+		collided = err
+		if !sleep.For(ctx, rand.N(200*time.Microsecond<<min(attempt, 6))) {
+			return result, backend.Unavailable(err)
+		}
+	}
+}
+
+var errInMemory = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
+
+// requireFile refuses an SQLite database in memory. It asks until it has seen a file.
+func (s *store) requireFile(ctx context.Context, conn *sql.Conn) error {
+	if s.dialect != SQLite || s.hasFile.Load() {
+		return nil
+	}
+	var file sql.NullString
+	if err := conn.QueryRowContext(ctx, "SELECT file FROM pragma_database_list WHERE name = 'main'").Scan(&file); err != nil {
+		return err
+	}
+	if file.String == "" {
+		return errInMemory
+	}
+	s.hasFile.Store(true)
+	return nil
+}

@@ -1,0 +1,179 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// table is the table of locks.
+//
+// On PostgreSQL a name without a schema means what search_path says, and behind a pooler another
+// client's SET changes that from one statement to the next. So the schema is looked up once, and
+// every statement names it.
+type table struct {
+	name   string // Options.Table
+	quoted string
+	search bool                   // the schema has to be looked up
+	schema atomic.Pointer[string] // nil until the table was found or created
+}
+
+// tableName has no counted repeats, which would slow the start of every program.
+var tableName = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
+
+func newTable(d Dialect, name string) (*table, error) {
+	db, ok := dialects[d]
+	if !ok {
+		return nil, &backend.InvalidError{Field: "Dialect", Reason: "is not PostgreSQL, MySQL or SQLite"}
+	}
+	name = cmp.Or(name, DefaultTable)
+	first, second, hasSchema := strings.Cut(name, ".")
+	if !tableName.MatchString(name) || max(len(first), len(second)) > 63 {
+		return nil, &backend.InvalidError{Field: "Table", Reason: fmt.Sprintf(
+			"is %.140q, not name or schema.name, each a letter or underscore and up to 62 more of a-z, 0-9 and _", name)}
+	}
+	quoted := db.quote + strings.Replace(name, ".", db.quote+"."+db.quote, 1) + db.quote
+	return &table{name: name, quoted: quoted, search: d == PostgreSQL && !hasSchema}, nil
+}
+
+// in returns the table's name in a schema of PostgreSQL, as SQL.
+func (t *table) in(schema string) string {
+	return `"` + strings.ReplaceAll(schema, `"`, `""`) + `".` + t.quoted
+}
+
+// onTable calls send with the table's name as SQL. Without a table, the error is ErrNoTable.
+func onTable[T any](ctx context.Context, s *store, send func(table string) (T, error)) (none T, _ error) {
+	t := s.table
+	if !t.search {
+		return send(t.quoted)
+	}
+	if schema := t.schema.Load(); schema != nil {
+		if result, err := send(t.in(*schema)); !errors.Is(err, ErrNoTable) {
+			return result, err
+		}
+	}
+	schema, exists, err := s.locate(ctx)
+	if err != nil {
+		return none, err
+	}
+	if !exists {
+		return none, missingTable.mark(fmt.Errorf("no schema of the search path has %s", t.name))
+	}
+	return send(t.in(schema))
+}
+
+// createTable creates the table unless it exists.
+func (s *store) createTable(ctx context.Context) error {
+	t, create := s.table, dialects[s.dialect].create()
+	if !t.search {
+		_, err := s.execOn(ctx, t.quoted, create, nil)
+		return err
+	}
+	schema, exists, err := s.locate(ctx)
+	switch {
+	case err != nil || exists:
+		return err
+	case schema == "":
+		return errors.New("search_path names no schema that this user may use; set Options.Table to schema.name")
+	}
+	if _, err = s.execOn(ctx, t.in(schema), create, nil); err == nil {
+		t.schema.CompareAndSwap(nil, &schema)
+	}
+	return err
+}
+
+// locate returns the schema that has the table, and remembers it. If there is no table, it returns
+// the schema in which to create it.
+func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error) {
+	// One statement, since the next one may get a connection with another path.
+	rows, err := querySQL(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
+		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.schema, &r.visible)
+		return r, err
+	}, `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false)`+
+		` FROM pg_catalog.pg_settings s LEFT JOIN (pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)`+
+		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.pg_table_is_visible(c.oid) OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
+		` WHERE s.name = 'search_path'`)
+	if err != nil {
+		return "", false, err
+	}
+	for {
+		known := s.table.schema.Load()
+		schema, exists, err = chooseSchema(*cmp.Or(known, new("")), rows)
+		if !exists || s.table.schema.CompareAndSwap(known, &schema) {
+			return schema, exists, err
+		}
+	}
+}
+
+// catalogRow describes a connection, and one schema that has a table of the right name.
+type catalogRow struct {
+	current     string // the first schema of the present path; empty if it has none
+	user        string
+	defaultPath string // search_path without any SET
+	schema      string // empty if no schema has such a table
+	visible     bool   // the present path leads to this table
+}
+
+// chooseSchema decides where the table is, or else where to create it. known is the schema in
+// which it was found before, if any.
+func chooseSchema(known string, rows []catalogRow) (schema string, exists bool, _ error) {
+	var current, present, byDefault string
+	has := func(schema string) bool {
+		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
+	}
+	if i := slices.IndexFunc(rows, func(r catalogRow) bool { return r.visible }); i >= 0 {
+		present = rows[i].schema
+	}
+	if len(rows) > 0 {
+		current = rows[0].current
+		path := parseSearchPath(rows[0].defaultPath, rows[0].user)
+		if i := slices.IndexFunc(path, has); i >= 0 {
+			byDefault = path[i]
+		}
+	}
+	switch {
+	case has(known):
+		return known, true, nil
+	case present != "" && (known == "" || present == byDefault): // follow a table that was moved, but no SET
+		return present, true, nil
+	case known != "":
+		return known, false, nil
+	case byDefault != "": // a tenant's own SET looks just like one that a pooler has passed on
+		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, byDefault)
+	}
+	return current, false, nil
+}
+
+var pathElement = regexp.MustCompile(`"(?:[^"]|"")*"|[^,\s]+`)
+
+// parseSearchPath returns the schemas that a value of search_path names.
+func parseSearchPath(path, user string) []string {
+	schemas := pathElement.FindAllString(path, -1)
+	for i, name := range schemas {
+		if len(name) > 1 && name[0] == '"' {
+			name = strings.ReplaceAll(name[1:len(name)-1], `""`, `"`)
+		} else {
+			name = strings.Map(lowerASCII, name)
+		}
+		if name == "$user" {
+			name = user
+		}
+		schemas[i] = name
+	}
+	return schemas
+}
+
+func lowerASCII(r rune) rune {
+	if 'A' <= r && r <= 'Z' {
+		return r - 'A' + 'a'
+	}
+	return r
+}
