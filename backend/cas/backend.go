@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -22,8 +23,8 @@ type Options struct {
 	Timeout time.Duration
 
 	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows with the
-	// age of the hold to 50 times as much, and with the waiter's place in the queue, but never
-	// exceeds a second. The default is 5 ms.
+	// age of the hold to 50 times as much, or more if over 50 calls wait. It also grows with the
+	// waiter's place in the line, but never exceeds a second. The default is 5 ms.
 	Poll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
@@ -52,6 +53,9 @@ type Backend struct {
 	store Store
 	opts  Options
 	seen  tracker
+
+	optional optional
+	waiters  atomic.Int64 // the calls of Wait in progress
 
 	prober  // see probe.go
 	sweeper // see sweep.go
@@ -98,13 +102,12 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	if want.Start.IsZero() {
 		want.Start = time.Now()
 	}
-	me := digest(want.Owner)
-	err = b.call("acquire", want.Key).update(ctx, func(s *state) (err error) {
-		if s.admit(me, false) {
+	me, c := digest(want.Owner), b.call("acquire", want.Key)
+	err = c.update(ctx, func(s *state) (err error) {
+		if c.admit(ctx, s, me, ticketOf(want).number, false) {
 			got, err = s.grant(me, want)
 			return err
 		}
-		s.leave(me)
 		seen := s.inspection()
 		got = backend.Lease{Token: seen.Token, TTL: seen.Left}
 		return backend.ErrHeld
@@ -121,7 +124,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	me, c := digest(held.Owner), b.call("renew", held.Key)
-	c.urgency = urgent
+	c.urgent = true
 	return c.update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
 			return s.lost(held.TTL)
@@ -137,9 +140,12 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	me, c := digest(held.Owner), b.call("release", held.Key)
-	c.urgency = urgent
-	if held.Token == 0 { // most likely a waiter that gives up
-		c.urgency = yielding
+	c.urgent = true
+	m := member{call: c, ticket: ticketOf(held)}
+	free := func(s *state) {
+		if s.free(); s.marked() {
+			c.callNext(ctx, s, m.id)
+		}
 	}
 
 	// A release begins no term, so it needs no fresh reading of the store's clock. An estimate
@@ -149,34 +155,34 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			s.latest = s.latest.Add(time.Since(s.asked))
 		}
 		s.keep(held.TTL)
-		s.free()
+		free(&s)
 		if err := c.write(ctx, &s); !errors.Is(err, ErrConflict) {
 			return c.fail(ctx, err)
 		}
 	}
-	var first *state
-	return c.update(ctx, func(s *state) error {
-		// A write makes every Swap of this owner that is still on its way fail. Another client's
-		// write since the first read does so too, if the record then outlasts the TTL. Without
-		// this exception, waiters could give up faster than their releases can be written.
-		// A write gets in the way of an overdue holder, so then it needs a Swap to cancel.
-		first = cmp.Or(first, s)
-		cancels := s.version == first.version && (!s.overdue() || b.seen.hasUnanswered(held.Key))
-		s.dirty = cancels || !s.held() || held.TTL > minRetain
-		s.keep(held.TTL)
-		s.leave(me)
-		wasHeld, taken := s.heldBy(me), s.held()
-		if s.Owner == me && !s.isRetired(me) {
-			s.free()
+	for {
+		var last *state
+		err := c.update(ctx, func(s *state) error {
+			// A write cancels every Swap of this owner that is still on its way. It would get in the
+			// way of a holder or a waiter whose turn it is, so then read says whether there is one.
+			last, s.dirty = s, s.dirty || !s.held() && !s.reserved()
+			s.keep(held.TTL)
+			wasHeld, taken := s.heldBy(me), s.held()
+			if s.Owner == me && !s.isRetired(me) {
+				free(s)
+			}
+			if wasHeld {
+				return nil
+			}
+			return backend.ReleaseAnswer(held, taken)
+		})
+		if err != nil || held.Token != 0 || !m.leave(ctx, last) {
+			return err
 		}
-		if wasHeld {
-			return nil
-		}
-		return backend.ReleaseAnswer(held, taken)
-	})
+	}
 }
 
-// Transfer implements [backend.Transferrer]. A key remembers the last 16 owners that have
+// Transfer implements [backend.Transferrer]. A key remembers the last 15 or 16 owners that have
 // transferred or were revoked, until its record is removed. An earlier one can acquire the free
 // key again, as a new lease with a new token.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got backend.Lease, err error) {
@@ -187,7 +193,9 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 		to.Start = time.Now()
 	}
 	giver, taker := digest(from.Owner), digest(to.Owner)
-	err = b.call("transfer", to.Key).update(ctx, func(s *state) (err error) {
+	c := b.call("transfer", to.Key)
+	c.urgent = true
+	err = c.update(ctx, func(s *state) (err error) {
 		switch {
 		case s.heldBy(giver) && !s.isRetired(taker):
 			s.Token = max(s.Token, from.Token)
@@ -210,7 +218,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	me, c := digest(held.Owner), b.call("park", held.Key)
-	c.urgency = urgent
+	c.urgent = true
 	return c.update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
 			return s.lost(held.TTL)
@@ -266,7 +274,8 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 }
 
 // Inspect implements [backend.Inspector]. It writes no record. It counts at most 128 waiters, and
-// counts one that has died until it misses its turn.
+// one that has died for up to 30 s. Where the store refuses the line, it counts one waiter if any
+// has come during the present hold.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
@@ -276,5 +285,9 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if err != nil {
 		return backend.Inspection{}, c.fail(ctx, err)
 	}
-	return s.inspection(), nil
+	seen, err := c.inspect(ctx, s)
+	if err != nil {
+		return backend.Inspection{}, c.fail(ctx, err)
+	}
+	return seen, nil
 }

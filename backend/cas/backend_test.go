@@ -211,15 +211,12 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	}
 }
 
-func TestDeadWaitersCostOneTurn(t *testing.T) {
+func TestDeadWaitersCostATryOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := checked(t, newServer(exact))
 		held := acquire(t, c, lease("k", "holder", time.Hour))
 		for i := range 200 { // more than a queue takes
-			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			_, err := c.Wait(ctx, lease("k", fmt.Sprint(i), time.Minute))
-			cancel()
-			is(t, "Wait", err, context.DeadlineExceeded)
+			die(t, c, fmt.Sprint(i))
 		}
 		is(t, "Release", c.Release(t.Context(), held), nil)
 		refused(t, checked(t, c.server), "k")

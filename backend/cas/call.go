@@ -19,31 +19,12 @@ import (
 type call struct {
 	*Backend
 	op, key string
-	urgency urgency
-	sent    bool // a Swap may have taken effect
-}
+	urgent  bool  // it keeps, passes on or frees a held lock, and never pauses after contention
+	sent    bool  // a Swap may have taken effect
+	line    *call // see lineCall
 
-// urgency decides how long a call pauses after a conflict. Waiters write the same record as the
-// holder, which loses its lock unless its writes succeed.
-type urgency int
-
-const (
-	ordinary urgency = iota // pauses after many conflicts
-	urgent                  // keeps or frees a held lock, and never pauses
-	yielding                // joins or leaves the queue, and pauses after every conflict
-)
-
-// backOff returns the pause after a conflict, from the number of earlier conflicts and the time
-// that the attempt took.
-func (u urgency) backOff(conflicts int, took time.Duration) time.Duration {
-	took = max(took, 100*time.Microsecond)
-	switch {
-	case u == yielding:
-		return rand.N(min(took<<min(2*conflicts+1, 7), maxPause))
-	case u == ordinary && conflicts >= 8:
-		return rand.N(min(took<<4, maxPause/4))
-	}
-	return 0
+	refused  string // the version of the last Swap that ended in a conflict
+	refusals int    // the number of such Swaps with that version
 }
 
 func (b *Backend) call(op, key string) *call { return &call{Backend: b, op: op, key: key} }
@@ -64,15 +45,47 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 		if _, invalid := errors.AsType[*backend.InvalidError](answer); invalid || !s.dirty {
 			return c.fail(ctx, answer)
 		}
-		if err := c.write(ctx, s); !errors.Is(err, ErrConflict) {
+		if err := c.swap(ctx, s); !errors.Is(err, ErrConflict) {
 			return c.fail(ctx, cmp.Or(err, answer))
 		}
-		if pause := c.urgency.backOff(conflicts, time.Since(s.asked)); pause > 0 {
-			sleep.For(ctx, pause)
+		if !c.urgent && conflicts >= 8 {
+			sleep.For(ctx, backOff(s.took, 5))
 		}
 	}
 }
 
+// backOff returns a random pause of up to 2^n round trips, and at most half a second.
+func backOff(roundTrip time.Duration, n int) time.Duration {
+	return rand.N(min(max(roundTrip, 100*time.Microsecond)<<min(n, 13), maxPause/2))
+}
+
+// maxRefusals limits the Swaps of one call with one version.
+const maxRefusals = 7
+
+var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write with the version that it returns for the record"))
+
+// swap is write for a caller that reads again after a conflict. A conflict that leaves the version
+// unchanged is no contention. It may pass, as when another write is under way, so it is repeated
+// a few times, with pauses.
+func (c *call) swap(ctx context.Context, s *state) error {
+	err := c.write(ctx, s)
+	if !errors.Is(err, ErrConflict) {
+		c.refusals = 0
+		return err
+	}
+	if s.version != c.refused {
+		c.refused, c.refusals = s.version, 0
+	}
+	if c.refusals++; c.refusals >= maxRefusals {
+		return errStuck
+	}
+	if c.refusals > 1 {
+		sleep.For(ctx, 5*time.Millisecond<<c.refusals)
+	}
+	return err
+}
+
+// read returns the state of the key. It is dirty if only a write can cancel an earlier Swap.
 func (c *call) read(ctx context.Context) (*state, error) {
 	asked := time.Now()
 	var e Entry
@@ -87,7 +100,11 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.asked = asked
+	s.asked, s.took = asked, time.Since(asked)
+	if term, ok := c.seen.unanswered(c.key, s); ok {
+		s.keep(term)
+		s.dirty = true
+	}
 	return s, nil
 }
 
@@ -106,12 +123,14 @@ func (b *Backend) stateOf(key string, e Entry) (_ *state, err error) {
 		now = min(max(now, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
 		s.clock = tokenAt(now)
 	}
+	s.now = time.UnixMicro(now)
 	if e.Version == "" || e.Foreign != nil && len(e.Data) == 0 {
 		s.Token = tokenAt(now)
 	} else if s.record, err = parse(e.Data); err != nil {
 		b.seen.forget(key) // or a Release without a read could overwrite it
 		return nil, err
 	}
+	s.unpack()
 	if e.Foreign != nil {
 		s.adopt(*e.Foreign)
 	}
@@ -126,7 +145,7 @@ func tokenAt(micros int64) backend.Token {
 
 // write stores s if the record is unchanged.
 func (c *call) write(ctx context.Context, s *state) error {
-	data, err := s.encode()
+	data, err := s.packed(c.key).encode()
 	if err != nil {
 		return err
 	}
@@ -134,8 +153,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 	err = c.request(ctx, func(ctx context.Context) (err error) {
 		c.sent = true
 		next, err = c.store.Swap(ctx, c.key, s.version, data)
-		if err != nil && !errors.Is(err, ErrConflict) {
-			c.seen.noAnswer(c.key)
+		if err != nil && !errors.Is(err, ErrConflict) && s.claims {
+			c.seen.noAnswer(c.key, s)
 		}
 		if c.late.note(s, err == nil || errors.Is(err, ErrConflict)) && err == nil {
 			return ErrConflict // as with a copy of its own, so the caller reads again
@@ -148,7 +167,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if c.key != controlKey {
 		c.startSweep()
 	}
-	s.version, s.dirty = next, false
+	s.version, s.dirty, s.claims = next, false, false
 	c.seen.wrote(c.key, s)
 	return nil
 }

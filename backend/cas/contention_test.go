@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -43,23 +44,7 @@ func TestHolderDoesNotPauseAfterConflicts(t *testing.T) {
 	})
 }
 
-func TestLeavingWaiterYields(t *testing.T) {
-	// With a long TTL it has to write, so that the record is kept.
-	for ttl, want := range map[time.Duration]int{time.Minute: 3, time.Hour: 8} {
-		bubble(t, ttl.String(), func(t *testing.T) {
-			c, began := checked(t, newServer(exact)), time.Now()
-			acquire(t, c, lease("k", "holder", time.Minute))
-			conflict(c, 3)
-			got := c.count(func() { is(t, "Release", c.Release(t.Context(), lease("k", "waiter", ttl)), nil) })
-			if paused := time.Since(began); got != want || ttl == time.Hour && paused == 0 {
-				t.Errorf("sent %d requests and paused for %v, want %d and a pause", got, paused, want)
-			}
-		})
-	}
-}
-
-// Each waiter that joins or leaves the queue writes the holder's record. These are nearer to the
-// store than the holder, and one of them writes between each of its reads and its write.
+// Waiters are nearer to the store than the holder, and one comes and goes before each of its writes.
 func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
 	for _, tick := range []time.Duration{exact, time.Second} {
 		bubble(t, "a clock of "+tick.String(), func(t *testing.T) {
@@ -93,32 +78,13 @@ func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
 	}
 }
 
-func TestWaiterJoinsWhenAnOverdueHolderRenews(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		held := acquire(t, c, lease("k", "holder", time.Minute))
-		time.Sleep(40 * time.Second)
-		go c.Wait(t.Context(), lease("k", "waiter", time.Minute))
-		waiting := func(want int) {
-			t.Helper()
-			time.Sleep(time.Second)
-			if seen, err := c.Inspect(t.Context(), "k"); err != nil || seen.Waiting != want {
-				t.Errorf("%d are waiting (%v), want %d", seen.Waiting, err, want)
-			}
-		}
-		waiting(0)
-		is(t, "Renew", c.Renew(t.Context(), held), nil)
-		waiting(1)
-	})
-}
-
 func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
 	for _, tick := range []time.Duration{exact, time.Second} {
 		bubble(t, "a clock of "+tick.String(), func(t *testing.T) {
-			const n = 3
+			const n = 12
 			s, served := newServer(tick), make(chan int, n)
-			acquire(t, checked(t, s), lease("k", "holder", 20*time.Second))
-			time.Sleep(11 * time.Second)
+			acquire(t, checked(t, s), lease("k", "holder", 10*time.Second))
+			time.Sleep(4500 * time.Millisecond)
 			for i := range n {
 				c := checked(t, s)
 				go func() {
@@ -127,8 +93,9 @@ func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
 					served <- i
 					is(t, "Release", c.Release(context.Background(), held), nil)
 				}()
-				time.Sleep(2200 * time.Millisecond)
+				time.Sleep(300 * time.Millisecond)
 			}
+			time.Sleep(time.Second)
 			if seen, err := checked(t, s).Inspect(t.Context(), "k"); err != nil || seen.Waiting != n {
 				t.Errorf("%d are waiting (%v), want %d", seen.Waiting, err, n)
 			}
@@ -172,9 +139,7 @@ func TestLateHolderRenewsInAStreamOfWaiters(t *testing.T) {
 
 // The waiters are as far from the store as the holder, and wait again as soon as they have given up.
 func TestHolderKeepsItsLockAmongManyImpatientWaiters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not checked with -short: it simulates three minutes of 40 clients")
-	}
+	effort.Long(t, "three minutes of 40 impatient clients")
 	for _, patience := range []time.Duration{time.Second, 1500 * time.Millisecond, 2 * time.Second} {
 		bubble(t, patience.String(), func(t *testing.T) {
 			const ttl = 10 * time.Second
@@ -235,38 +200,39 @@ func TestWaiterPausesInTheLastTickOfACoarseClock(t *testing.T) {
 	})
 }
 
-// A Release spares an overdue holder its write, but not while a Swap of its client may be on its way.
-func TestReleaseCancelsALateSwapBehindAnOverdueHolder(t *testing.T) {
-	for _, verb := range []string{"Transfer", "Wait"} {
+// A Release spares a holder or a called waiter its write, but not while a Swap of its client may
+// still take the key.
+func TestReleaseCancelsALateSwap(t *testing.T) {
+	for _, verb := range []string{"Transfer", "Acquire with a ticket"} {
 		bubble(t, verb, func(t *testing.T) {
 			s := newServer(exact)
-			held := acquire(t, checked(t, s), lease("k", "holder", 10*time.Second))
+			holder := checked(t, s)
+			held := acquire(t, holder, lease("k", "holder", time.Minute))
 			c, want := checked(t, s), lease("k", "late", time.Minute)
 			var late request
-			c.setRoute(func(_ context.Context, r request) error {
-				if r.op == "swap" {
-					late = r
-					return backend.Unavailable(errDown)
-				}
-				r.apply()
-				return nil
-			})
+			keep := func(_ context.Context, r request) error { late = r; return errReset }
 			var err error
 			if verb == "Transfer" {
+				c.intercept("k", "swap", 0, keep)
 				_, err = c.Transfer(t.Context(), held, want)
 			} else {
-				_, err = c.Wait(t.Context(), want)
+				want.Ticket = ticketAfterAFailure(t, c, "late")
+				is(t, "Release", holder.Release(t.Context(), held), nil)
+				c.intercept("k", "swap", 0, keep)
+				_, err = c.Acquire(t.Context(), want)
+				c.intercept(cas.LineKey("k"), "get", 0, fails) // so it can't pass its turn on
+				held.Token = 0
 			}
 			is(t, verb, err, backend.ErrUnavailable)
-			c.setRoute(nil)
-			time.Sleep(6 * time.Second)
 			is(t, "Release", c.Release(t.Context(), want), nil)
 			late.apply()
-			if seen, err := c.Inspect(t.Context(), "k"); err != nil || seen.Token != held.Token || seen.Waiting != 0 {
-				t.Errorf("Inspect: %+v, %v; want the token %d and no waiter", seen, err, held.Token)
+			if seen, err := c.Inspect(t.Context(), "k"); err != nil || seen.Token != held.Token {
+				t.Errorf("Inspect: %+v, %v; want the token %d", seen, err, held.Token)
 			}
-			if sent := c.count(func() { is(t, "Release", c.Release(t.Context(), lease("k", "next", time.Minute)), nil) }); sent != 1 {
-				t.Errorf("the next Release sent %d requests, want only a read", sent)
+			before := s.data("k")
+			is(t, "Release", c.Release(t.Context(), lease("k", "next", time.Hour)), nil)
+			if s.data("k") != before {
+				t.Error("the next Release wrote the lock's record, with nothing to cancel")
 			}
 		})
 	}
@@ -281,7 +247,6 @@ func (s skewed) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return e, err
 }
 
-// By this waiter's bound of the store's clock, every term of the holder is more than half over.
 func TestWaiterWithALargerSkewJoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(time.Second)

@@ -8,3 +8,6 @@ func (b *Backend) Tracked() int {
 	defer b.seen.mu.Unlock()
 	return len(b.seen.keys)
 }
+
+func LineKey(key string) string { return linePrefix + digest(key) }
+func GateKey(key string) string { return gatePrefix + digest(key) }

@@ -1,7 +1,6 @@
 package cas_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -52,14 +51,11 @@ func TestForeignHolder(t *testing.T) {
 		s := newServer(time.Second)
 		c := checked(t, s)
 		s.setForeign("pod-1", "a")
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		waiter := lease("k", "waiter", time.Minute)
-		_, err := c.Wait(ctx, waiter) // it stays in the queue
-		is(t, "Wait", err, context.DeadlineExceeded)
+		w := wait(t.Context(), c, "waiter")
+		time.Sleep(5500 * time.Millisecond)
 		s.setForeign("", "")
 		refused(t, c, "k")
-		acquire(t, c, waiter)
+		served(t, w, time.Second)
 	})
 	bubble(t, "its release does not free our holder's key", func(t *testing.T) {
 		s := newServer(time.Second)

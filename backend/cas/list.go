@@ -29,10 +29,12 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 		if err != nil {
 			return inRecord(key, err)
 		}
-		if s.held() {
-			all = append(all, backend.Listing{Key: key, Inspection: s.inspection()})
+		if !s.held() {
+			return nil
 		}
-		return nil
+		seen, err := b.call(c.op, key).inspect(ctx, s)
+		all = append(all, backend.Listing{Key: key, Inspection: seen})
+		return err
 	})
 	if err != nil {
 		return nil, c.fail(ctx, err)

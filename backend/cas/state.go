@@ -10,6 +10,10 @@ import (
 // turnLength is how long a free key is reserved for the first waiter.
 const turnLength = 2 * time.Second
 
+// mark is the entry of the queue that stands for the whole line. Any other entry is a waiter of a
+// client that knows no line.
+const mark = "~"
+
 // state is a record as one call has read it, with the changes that the call makes. Its methods
 // are the rules of a lock. They do no I/O, and replace slices instead of changing them, so a
 // state can be copied.
@@ -21,11 +25,17 @@ const turnLength = 2 * time.Second
 //	free      otherwise; the record may still name an owner or a turn that has run out
 type state struct {
 	record
+	next    int64  // the places of the line below this number were served or passed over
+	note    string // see pack.go
 	version string
 	dirty   bool // the record has to be written
+	claims  bool // the write takes the key or a place, so it has to be cancelled if it gets no answer
+	newTurn bool // this call has begun the turn
 
 	asked            time.Time     // the local time before the read
+	took             time.Duration // the read
 	earliest, latest time.Time     // as in Entry
+	now              time.Time     // the local clock, within those bounds
 	clock            backend.Token // the store's clock as a token; zero if it has none
 	left             remaining
 	outdated         bool // others may have had larger tokens than this lease: see lateCreates
@@ -37,17 +47,6 @@ type remaining struct{ term, park, shown, turn, sweep time.Duration }
 func (s *state) held() bool               { return s.Owner != "" && max(s.left.term, s.left.park) > 0 }
 func (s *state) heldBy(me string) bool    { return s.held() && s.Owner == me && !s.isRetired(me) }
 func (s *state) isRetired(me string) bool { return slices.Contains(s.Retired, me) }
-
-// overdue reports whether the holder should have renewed by now. Waiters may be the cause, since
-// their writes make its writes fail.
-func (s *state) overdue() bool {
-	left := s.left.term
-	if s.Term.Ends != 0 && !s.latest.IsZero() {
-		// Ends was made from an upper bound too, so the margins of a coarse clock cancel out.
-		left = min(left, time.UnixMicro(s.Term.Ends).Sub(s.latest))
-	}
-	return s.held() && s.left.park == 0 && !s.isRetired(s.Owner) && left < s.Term.length()/2
-}
 
 // holdToken is the token by which others know the hold.
 func (s *state) holdToken() backend.Token {
@@ -79,28 +78,23 @@ func (s *state) extend(old period, left, d time.Duration) period {
 	return p
 }
 
-// admit reports whether me may have the key now. When a lease or a turn has run out, a caller that
-// waits starts the turn of the next waiter, and one that only tries goes first: otherwise dead
-// waiters could keep a cron job from running.
-func (s *state) admit(me string, waits bool) bool {
-	isFirst := func() bool { return len(s.Queue) == 0 || s.Queue[0] == me }
-	switch {
-	case s.isRetired(me):
-		return false
-	case s.held():
-		return s.Owner == me
-	case isFirst():
-		return true
-	case s.left.turn > 0:
-		return false
-	case s.Turn.isSet():
-		s.Queue = s.Queue[1:] // it has missed its turn
+func (s *state) marked() bool   { return slices.Contains(s.Queue, mark) }
+func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
+
+// isFirst reports whether the waiter with this number is the first of all.
+func (s *state) isFirst(number int64) bool {
+	return len(s.Queue) > 0 && s.Queue[0] == mark && s.next == number
+}
+
+// lookIsDue reports whether the taker of a free key reads the line although there is no mark. A far
+// waiter can't set one while the key is taken in quick succession, so then one grant in each second
+// looks. If tokens don't follow the clock, one in 32 does.
+func (s *state) lookIsDue() bool {
+	const second = 1e6
+	if s.clock <= s.Token { // a hash, since a holder may use up tokens in steps of any size
+		return s.version != "" && uint64(s.Token)*0x9e3779b97f4a7c15>>59 == 0
 	}
-	if isFirst() || !waits {
-		return true
-	}
-	s.free()
-	return false
+	return s.clock-s.Token < second/2 && s.clock/second != s.Token/second
 }
 
 // grant makes me the owner, or starts its term anew.
@@ -111,14 +105,13 @@ func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 		if s.Token >= backend.MaxToken {
 			return backend.Lease{}, &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
 		}
-		s.leave(me)
 		s.free()
 		// A late write can bring a deleted record back with an old counter. So each token is at
 		// least the clock, and not only the first.
 		s.Token = max(s.Token+1, s.clock)
 		s.Owner, s.First, s.Term, s.Turn = me, s.Token, s.begin(want.TTL), period{}
 	}
-	s.Token = max(s.Token, want.Token)
+	s.Token, s.claims = max(s.Token, want.Token), true
 	want.Token, want.First = s.Token, s.First
 	return want, nil
 }
@@ -128,27 +121,33 @@ func (s *state) free() {
 	s.Owner, s.First, s.Holder, s.dirty = "", 0, nil, true
 	s.Term, s.Park, s.Turn = period{}, period{}, period{}
 	s.left.term, s.left.park, s.left.turn = 0, 0, 0
-	if len(s.Queue) > 0 {
+	if s.newTurn = len(s.Queue) > 0; s.newTurn {
 		s.Turn, s.left.turn = s.begin(turnLength), turnLength
 	}
 }
 
-// join puts me at the end of the queue. If that is full, the waiter polls until there is room.
-func (s *state) join(me string) {
-	if len(s.Queue) < maxQueue && !slices.Contains(s.Queue, me) {
-		s.Queue, s.dirty = append(slices.Clip(s.Queue), me), true
+// setMark makes sure that the queue has the mark, and that it stands for this number.
+func (s *state) setMark(number int64) {
+	if !s.marked() {
+		s.Queue = append(slices.Clip(s.Queue), mark)
+	}
+	s.next, s.dirty = number, true
+}
+
+// unmark removes the mark of a key that is not held.
+func (s *state) unmark() {
+	if i := slices.Index(s.Queue, mark); i >= 0 {
+		s.Queue = slices.Concat(s.Queue[:i], s.Queue[i+1:])
+		s.free()
 	}
 }
 
-// leave takes me out of the queue, and passes its turn on.
-func (s *state) leave(me string) {
-	i := slices.Index(s.Queue, me)
-	if i < 0 {
-		return
-	}
-	s.Queue, s.dirty = slices.Concat(s.Queue[:i], s.Queue[i+1:]), true
-	if i == 0 && s.Owner == "" {
-		s.free()
+// pop removes the first waiter. The mark goes to the end with the next number, so the line takes
+// turns with the other entries.
+func (s *state) pop() {
+	first := s.Queue[0]
+	if s.Queue = s.Queue[1:]; first == mark && s.next > 0 {
+		s.setMark(s.next + 1)
 	}
 }
 

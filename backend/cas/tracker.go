@@ -2,6 +2,7 @@ package cas
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,8 +28,14 @@ type tracked struct {
 	used                           time.Time
 	term, park, shown, turn, sweep sighting
 	written                        *state // nil unless the last write left a lease
+	claims                         []claim
+}
 
-	unanswered time.Time // when a Swap last failed that may still arrive; zero once it is cancelled
+// claim is a Swap without an answer, which takes the key or a place if it still arrives.
+type claim struct {
+	version string        // its condition
+	term    time.Duration // of the lease that it writes
+	failed  time.Time
 }
 
 // sighting is what this client knows of one period.
@@ -68,17 +75,13 @@ func (t *tracker) observe(key string, r *record, earliest time.Time) remaining {
 
 func (t *tracker) observeLocked(key string, r *record, earliest time.Time) remaining {
 	if !r.Term.isSet() && !r.Turn.isSet() && !r.Sweep.isSet() {
-		delete(t.keys, key)
-		return remaining{}
+		if k := t.keys[key]; k == nil || len(k.claims) == 0 {
+			delete(t.keys, key)
+			return remaining{}
+		}
 	}
 	now := time.Now()
-	k := t.keys[key]
-	if k == nil {
-		t.prune(now)
-		k = new(tracked)
-		t.keys[key] = k
-	}
-	k.used = now
+	k := t.use(key, now)
 	left := remaining{
 		term:  k.term.left(r.Term, exactly, now, earliest),
 		park:  k.park.left(r.Park, lessDrift, now, earliest),
@@ -89,6 +92,17 @@ func (t *tracker) observeLocked(key string, r *record, earliest time.Time) remai
 		left.shown = k.shown.left(r.Holder.Shown, exactly, now, earliest)
 	}
 	return left
+}
+
+func (t *tracker) use(key string, now time.Time) *tracked {
+	k := t.keys[key]
+	if k == nil {
+		t.prune(now)
+		k = new(tracked)
+		t.keys[key] = k
+	}
+	k.used = now
+	return k
 }
 
 func (t *tracker) forget(key string) {
@@ -112,33 +126,47 @@ func (t *tracker) prune(now time.Time) {
 func (t *tracker) wrote(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if k := t.keys[key]; k != nil {
+		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool { return !c.failed.After(s.asked) })
+	}
 	s.left = t.observeLocked(key, &s.record, s.earliest)
 	if k := t.keys[key]; k != nil {
 		k.written = nil
 		if s.held() {
 			k.written = new(*s)
 		}
-		if s.asked.After(k.unanswered) {
-			k.unanswered = time.Time{}
-		}
 	}
 }
 
-// noAnswer notes that a Swap may still arrive. An untracked key is free, and Release writes it anyway.
-func (t *tracker) noAnswer(key string) {
+// noAnswer notes that the Swap of s may still arrive.
+func (t *tracker) noAnswer(key string, s *state) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	k := t.use(key, now)
+	if i := slices.IndexFunc(k.claims, func(c claim) bool { return c.version == s.version }); i >= 0 {
+		k.claims[i] = claim{s.version, max(k.claims[i].term, s.Term.length()), now}
+	} else {
+		k.claims = append(k.claims, claim{s.version, s.Term.length(), now})
+	}
+}
+
+// unanswered reports whether a Swap of this client can still succeed after s was read, and returns
+// the longest term of such Swaps. One that creates the record can succeed again after a sweep, which
+// matters if its term outlasts Retain.
+func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if k := t.keys[key]; k != nil {
-		k.unanswered = time.Now()
+		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool {
+			if c.version == s.version || c.version == "" && c.term > minRetain {
+				term, found = max(term, c.term), true
+				return false
+			}
+			return !c.failed.After(s.asked) // otherwise s may be the older of the two
+		})
 	}
-}
-
-// hasUnanswered reports whether a Swap has failed since this client last read and wrote the key.
-func (t *tracker) hasUnanswered(key string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	k := t.keys[key]
-	return k != nil && !k.unanswered.IsZero()
+	return term, found
 }
 
 // lastWritten returns the state in which this client left the key, if its lease still lasts.

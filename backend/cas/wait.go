@@ -2,6 +2,7 @@ package cas
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -13,93 +14,203 @@ import (
 // maxPause is the longest time between two reads of a waiter, so that it does not miss its turn.
 const maxPause = turnLength / 2
 
-// calmFor is how long a record must be unchanged before a waiter joins behind an overdue holder. So
-// one waiter joins in that time at most, and the holder's write finds a gap whenever it comes.
-const calmFor = 2 * time.Second
-
-// Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
-// 128 waiters are served in order. One that has died delays the others by two seconds.
+// admit reports whether me, with the given number in the line or zero, may have the key now. When a
+// lease or a turn has run out, a caller that waits starts the turn of the next waiter, and one that
+// only tries goes first: otherwise dead waiters could keep a cron job from running.
 //
-// In the second half of a term, a waiter joins only when the holder has renewed, or after two
-// seconds without any write. Until then it has no place in the order.
+// A refusal that changes nothing never depends on the line. So no Swap that was based on the same
+// version can grant the key after it.
+func (c *call) admit(ctx context.Context, s *state, me string, number int64, waits bool) bool {
+	switch {
+	case s.isRetired(me):
+		return false
+	case s.held():
+		return s.Owner == me
+	case s.isFirst(number):
+	case len(s.Queue) == 0:
+		if number > 0 || s.lookIsDue() {
+			c.callNext(ctx, s, "")
+		}
+	case !s.reserved():
+		lineMissed := s.Turn.isSet() && s.Queue[0] == mark
+		if s.Turn.isSet() {
+			s.pop()
+		}
+		if !waits {
+			return true
+		}
+		if s.free(); lineMissed {
+			s.unmark() // or a client that can't read the line would call numbers for ever
+		}
+		c.callNext(ctx, s, "")
+	case s.newTurn && s.marked(): // a foreign holder has left
+		c.callNext(ctx, s, "")
+	}
+	if s.isFirst(number) {
+		s.pop()
+		return true
+	}
+	return len(s.Queue) == 0
+}
+
+// waiter is one call of Wait.
+type waiter struct {
+	member
+	want backend.Lease
+	me   string
+
+	began     time.Time
+	contended bool      // another owner was seen
+	last      *state    // the result of the last step
+	since     time.Time // when the present hold or turn was first seen
+	woken     bool      // the last Watch returned nil
+	lostRace  bool      // the last step tried to take the key, and ended in a conflict
+}
+
+// Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
+// 128 waiters are served in the order in which they joined. One that has died in the last 30 s delays
+// the others by two seconds. If the store refuses the line's record, Wait polls.
+//
+// If a request fails while the caller has a place, Wait returns a hint whose Ticket keeps it.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	me, c := digest(want.Owner), b.call("wait", want.Key)
-	c.urgency = yielding
-	var (
-		contended backend.Lease // has the key once another owner was seen
-		last      *state
-		heldSince time.Time // when the present owner was first seen
-		calmSince time.Time // when the present version was first seen
-	)
-	for {
-		var got backend.Lease
-		var now *state
-		err := c.update(ctx, func(s *state) (err error) {
-			now, got = s, backend.Lease{}
-			switch {
-			case s.admit(me, true):
-				want.Start = s.asked
-				got, err = s.grant(me, want)
-			case !s.isRetired(me):
-				contended.Key = want.Key
-				if last == nil || s.version != last.version {
-					calmSince = time.Now()
-				}
-				// A term that has begun since the last read is young, whatever overdue says: it
-				// errs if this client bounds the store's clock more widely than the holder.
-				if !s.overdue() || last != nil && last.Term.Stamp != s.Term.Stamp || time.Since(calmSince) >= calmFor {
-					s.join(me)
-				}
-			}
-			return err
-		})
-		if err != nil {
-			return contended, err
+	w := &waiter{member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)}, want: want, me: digest(want.Owner), began: time.Now()}
+	b.waiters.Add(1)
+	defer b.waiters.Add(-1)
+	err := w.ensureTrusted(ctx)
+	for err == nil {
+		var got *backend.Lease
+		if got, err = w.step(ctx); got != nil {
+			return *got, nil
 		}
-		if got.TTL > 0 || now.isRetired(me) {
-			return got, nil
-		}
-		if last == nil || last.First != now.First {
-			heldSince = time.Now()
-		}
-		most := maxPause
-		if left := calmFor - time.Since(calmSince); left > 0 && !slices.Contains(now.Queue, me) {
-			most = min(most, left) // so that waiters join in the order of their arrival
-		}
-		c.pause(ctx, me, now, most, time.Since(heldSince), last != nil && last.version == now.version)
-		last = now
 	}
+	if _, invalid := errors.AsType[*backend.InvalidError](err); !invalid && ctx.Err() == nil && w.last != nil && w.number > 0 {
+		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
+	}
+	if w.contended {
+		return backend.Lease{Key: want.Key}, w.fail(ctx, err)
+	}
+	return backend.Lease{}, w.fail(ctx, err)
 }
 
-// pause returns when the waiter should read the record again, after most at the latest. age is how
-// long it has seen the present hold, and unchanged says that the last read found nothing new.
-func (c *call) pause(ctx context.Context, me string, s *state, most, age time.Duration, unchanged bool) {
+// step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
+func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
+	s, err := w.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	last := w.last
+	if w.last = s; last == nil && w.number == 0 {
+		w.arrived = s.now
+	}
+	if s.isRetired(w.me) {
+		return &backend.Lease{}, nil
+	}
+	if w.admit(ctx, s, w.me, w.number, true) {
+		return w.take(ctx, s)
+	}
+	w.contended, w.lostRace = true, false
+	if last == nil || last.First != s.First || last.Turn != s.Turn {
+		w.since = time.Now()
+	}
+	unchanged := last != nil && last.version == s.version
+
+	err = w.announce(ctx, s)
+	conflict := errors.Is(err, ErrConflict)
+	if err != nil && !conflict && s.newTurn { // only the mark is optional
+		return nil, err
+	}
+	joined := w.keepPlace(ctx, s)
+	if !conflict && (!joined || s.marked()) {
+		w.pause(ctx, s, joined, unchanged)
+	}
+	return nil, nil
+}
+
+// take writes the grant. After a conflict it returns neither a lease nor an error.
+func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
+	w.want.Start = s.asked
+	got, err := s.grant(w.me, w.want)
+	if err == nil {
+		err = w.swap(ctx, s)
+	}
+	if err == nil {
+		return &got, nil
+	}
+	if !errors.Is(err, ErrConflict) {
+		return nil, err
+	}
+	// A far waiter may never see the key held. The first conflict may be with a copy of its own Swap.
+	if w.lostRace && w.number == 0 {
+		w.keepPlace(ctx, s)
+	}
+	w.lostRace = true
+	return nil, nil
+}
+
+// announce writes what admit has changed, and the mark if it is missing. The mark is the only write
+// of waiters to a held key, and succeeds once in a hold for all of them. A waiter that is refused the
+// line sets it too, for Inspect.
+func (w *waiter) announce(ctx context.Context, s *state) error {
+	changed := *s
+	placed, refused := w.first > 0 && w.number >= max(s.next, 1), w.failures > 0 && s.next == 0
+	if !s.marked() && len(s.Queue) < maxQueue && (placed || refused) {
+		changed.setMark(max(s.next, w.first))
+	}
+	if !changed.dirty {
+		return nil
+	}
+	err := w.swap(ctx, &changed)
+	if err == nil {
+		*s = changed
+	}
+	return err
+}
+
+// pause returns when the waiter should read the lock again. joined says that it has just written the
+// line, and unchanged that the last read found nothing new.
+func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	began := time.Now()
 	// Nobody announces that a lease or a turn has run out.
 	// A coarse clock shows the same rest until its next tick, which is no reason to read without pause.
-	rest := max(s.left.term, s.left.park, s.left.turn, min(c.opts.Poll, s.latest.Sub(s.earliest)))
-	limit := min(rest+time.Millisecond, most)
+	rest := max(s.left.term, s.left.park, s.left.turn, min(w.opts.Poll, s.latest.Sub(s.earliest)))
+	limit := min(rest+time.Millisecond, maxPause)
+	if joined && w.ahead == 0 { // the holder may have found the line empty just before, and remove the mark
+		limit = min(limit, max(w.opts.Poll, 2*s.took))
+	}
+	if w.due.After(s.asked) {
+		limit = min(limit, w.due.Sub(began))
+	}
 
-	place := slices.Index(s.Queue, me)
-	if w, ok := c.store.(Watcher); ok && place >= 0 {
+	if watcher, ok := w.store.(Watcher); ok && w.number > 0 && s.marked() {
 		watch, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		err := w.Watch(watch, c.key, s.version, me)
-		if watch.Err() != nil || err == nil && !unchanged {
+		err := watcher.Watch(watch, w.key, s.version, waiterName(w.key, w.number))
+		inVain := w.woken && unchanged
+		if w.woken = err == nil; watch.Err() != nil || w.woken && !inVain {
 			return
 		}
-		if err == nil { // a Watch that never blocks must not cause a busy loop
-			sleep.For(ctx, c.opts.Poll-time.Since(began))
+		if w.woken { // a Watch that never blocks must not cause a busy loop
+			sleep.For(ctx, w.opts.Poll-time.Since(began))
 			return
 		}
 	}
-	if place < 0 {
-		place = len(s.Queue)
+	age, ahead := began.Sub(w.since), 0
+	switch {
+	case w.number > 0:
+		ahead = max(slices.Index(s.Queue, mark), 0) + int(min(int64(w.ahead), w.number-s.next))
+	case s.next > 0 && len(s.Queue) > 0:
+		ahead = maxPlaces
+	default: // all poll, and they may be many
+		age = began.Sub(w.began)
+	}
+	if deadline, ok := ctx.Deadline(); ok { // those ahead may all give up
+		limit = min(limit, max(deadline.Sub(began)/4, w.opts.Poll, s.took))
 	}
 	// A hold that has lasted long is likely to last longer, and each waiter ahead takes its time.
-	poll := min(min(c.opts.Poll+age/8, 50*c.opts.Poll)*time.Duration(place+1), maxPause)
+	slowest := time.Duration(max(50, w.waiters.Load())) * w.opts.Poll
+	poll := min(min(w.opts.Poll+age/8, slowest)*time.Duration(ahead+1), maxPause)
 	sleep.For(ctx, min(poll-rand.N(poll/4+1), limit)-time.Since(began))
 }

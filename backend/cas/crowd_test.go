@@ -1,0 +1,242 @@
+package cas_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// crowd is processes that want the key "k" of a healthy store, with default options.
+type crowd struct {
+	t       *testing.T
+	server  *server
+	watch   bool
+	ctx     context.Context
+	running sync.WaitGroup
+
+	holds, requests, inside atomic.Int64
+}
+
+// eachCrowd runs f for a store with Watch, and for one with only two methods.
+func eachCrowd(t *testing.T, name string, f func(*testing.T, *crowd)) {
+	for _, watch := range []bool{true, false} {
+		bubble(t, fmt.Sprint(name, ",watch=", watch), func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			c := &crowd{t: t, server: newServer(exact), watch: watch, ctx: ctx}
+			defer c.running.Wait()
+			defer cancel()
+			f(t, c)
+		})
+	}
+}
+
+// client returns a client whose round trip varies by a fifth.
+func (c *crowd) client(roundTrip time.Duration) *client {
+	cl := connect(c.t, c.server, c.watch, nil)
+	is(c.t, "Check", cl.Check(c.ctx), nil)
+	cl.setRoute(func(ctx context.Context, r request) error {
+		c.requests.Add(1)
+		time.Sleep(roundTrip*4/10 + rand.N(roundTrip/5+1))
+		r.apply()
+		time.Sleep(roundTrip*4/10 + rand.N(roundTrip/5+1))
+		return ctx.Err()
+	})
+	return cl
+}
+
+func (c *crowd) session(cl *client) *mutex.Session {
+	s, err := mutex.NewSession(cl.Backend, nil)
+	is(c.t, "NewSession", err, nil)
+	c.t.Cleanup(func() { s.Close(context.Background()) })
+	return s
+}
+
+// use holds the key for a while.
+func (c *crowd) use(ctx context.Context, s *mutex.Session, work time.Duration) error {
+	h, err := s.Mutex("k").Hold(ctx)
+	if err != nil {
+		return err
+	}
+	if c.holds.Add(1); c.inside.Add(1) > 1 {
+		c.t.Error("two holders")
+	}
+	time.Sleep(work)
+	c.inside.Add(-1)
+	return h.Unlock(c.ctx)
+}
+
+// patience makes the context of one Lock.
+type patience func(context.Context) (context.Context, context.CancelFunc)
+
+func deadline(d time.Duration) patience {
+	return func(ctx context.Context) (context.Context, context.CancelFunc) { return context.WithTimeout(ctx, d) }
+}
+
+func cancelledAfter(d time.Duration) patience {
+	return func(ctx context.Context) (context.Context, context.CancelFunc) {
+		ctx, cancel := context.WithCancel(ctx)
+		time.AfterFunc(d, cancel)
+		return ctx, cancel
+	}
+}
+
+// busy starts n processes that lock the key again and again.
+func (c *crowd) busy(n int, roundTrip, work time.Duration, limit patience) {
+	for range n {
+		s := c.session(c.client(roundTrip))
+		c.running.Go(func() {
+			time.Sleep(rand.N(time.Duration(n) * roundTrip))
+			for c.ctx.Err() == nil {
+				ctx, cancel := limit(c.ctx)
+				_ = c.use(ctx, s, work)
+				cancel()
+			}
+		})
+	}
+}
+
+// during returns the holds and the requests of the next d.
+func (c *crowd) during(d time.Duration) (holds, requests int64) {
+	holds, requests = c.holds.Load(), c.requests.Load()
+	time.Sleep(d)
+	return c.holds.Load() - holds, c.requests.Load() - requests
+}
+
+// serves fails unless one more process gets the key within limit.
+func (c *crowd) serves(roundTrip, limit time.Duration) {
+	c.t.Helper()
+	s, began := c.session(c.client(roundTrip)), time.Now()
+	ctx, cancel := cancelledAfter(limit)(c.ctx)
+	defer cancel()
+	if err := c.use(ctx, s, 0); err != nil {
+		c.t.Errorf("a process with a round trip of %v, after %v: %v", roundTrip, limit, err)
+	}
+	c.t.Logf("served after %v", time.Since(began))
+}
+
+// The far waiter can't set the mark. Beside one busy process, it needs the look. Beside several,
+// which write the line for each hold, it needs the gate.
+func TestFarWaiterIsServed(t *testing.T) {
+	for _, near := range []int{1, 3} {
+		for _, far := range []time.Duration{50 * ms, 200 * ms} {
+			eachCrowd(t, fmt.Sprint(near, " near,", far), func(t *testing.T, c *crowd) {
+				c.busy(near, 2*ms, 5*ms, context.WithCancel)
+				time.Sleep(200 * ms)
+				c.serves(far, 2*time.Second+30*far)
+			})
+		}
+	}
+}
+
+func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
+	eachCrowd(t, "no clock", func(t *testing.T, c *crowd) {
+		c.server.tick = 0
+		c.busy(1, 2*ms, 5*ms, context.WithCancel)
+		time.Sleep(200 * ms)
+		c.serves(50*ms, 3*time.Second)
+	})
+}
+
+// Its reads find the key free, and its writes come too late.
+func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
+	eachCrowd(t, "short holds", func(t *testing.T, c *crowd) {
+		near, far := c.client(0), c.client(0)
+		far.setRoute(func(ctx context.Context, r request) error {
+			if r.op == "swap" && r.key == "k" {
+				if held, err := near.Acquire(ctx, lease("k", fmt.Sprint(time.Now()), time.Minute)); err == nil {
+					near.Release(ctx, held)
+				}
+			}
+			time.Sleep(50 * ms)
+			r.apply()
+			return nil
+		})
+		served(t, wait(c.ctx, far, "far"), 3*time.Second)
+	})
+}
+
+func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
+	effort.Full(t, "half a minute of 20 impatient processes")
+	for name, limit := range map[string]patience{"deadline": deadline(time.Second), "cancel": cancelledAfter(time.Second)} {
+		eachCrowd(t, name, func(t *testing.T, c *crowd) {
+			c.busy(20, 50*ms, 10*ms, limit)
+			time.Sleep(3 * time.Second)
+			holds, requests := c.during(20 * time.Second)
+			t.Logf("%d holds a minute, %d requests a second", 3*holds, requests/20)
+			if holds < 30 {
+				t.Errorf("%d holds in 20 s, where there is room for 75", holds)
+			}
+			c.serves(50*ms, 20*time.Second)
+		})
+	}
+}
+
+func TestHandOversDoNotSlowDownWithManyWaiters(t *testing.T) {
+	for _, n := range []int{2, max(30, effort.Rounds(100))} {
+		eachCrowd(t, fmt.Sprint(n), func(t *testing.T, c *crowd) {
+			c.busy(n, 2*ms, 5*ms, context.WithCancel)
+			time.Sleep(2 * time.Second)
+			holds, requests := c.during(3 * time.Second)
+			t.Logf("%d holds a second, %d requests each", holds/3, requests/max(holds, 1))
+			if holds < 3*40 || requests > 30*holds {
+				t.Errorf("%d holds and %d requests in 3 s", holds, requests)
+			}
+		})
+	}
+}
+
+func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
+	eachCrowd(t, "a tight loop", func(t *testing.T, c *crowd) {
+		c.busy(1, 2*ms, 5*ms, context.WithCancel)
+		if holds, requests := c.during(3 * time.Second); requests > 3*holds+3+2 {
+			t.Errorf("%d holds took %d requests, want three each and a look in each second", holds, requests)
+		}
+		if c.server.data(cas.LineKey("k")) != "" {
+			t.Error("it has a line")
+		}
+	})
+}
+
+func TestManyWaitersOfOneProcess(t *testing.T) {
+	effort.Long(t, "300 waiters of one process")
+	const n = 300
+	for _, keys := range []int{1, n} {
+		eachCrowd(t, fmt.Sprint(keys, " keys"), func(t *testing.T, c *crowd) {
+			holder, process := c.client(0), c.client(2*ms)
+			var release []func()
+			for k := range keys {
+				held := acquire(t, holder, lease(fmt.Sprint(k), "holder", time.Hour))
+				release = append(release, func() { is(t, "Release", holder.Release(c.ctx, held), nil) })
+			}
+			var waiters sync.WaitGroup
+			for i := range n {
+				waiters.Go(func() {
+					got, err := process.Wait(c.ctx, lease(fmt.Sprint(i%keys), fmt.Sprint(i), time.Minute))
+					if err != nil || process.Release(c.ctx, got) != nil {
+						t.Errorf("Wait: %+v, %v", got, err)
+					}
+				})
+			}
+			_, joining := c.during(4 * time.Second)
+			_, idle := c.during(4 * time.Second)
+			began, before := time.Now(), c.requests.Load()
+			for _, f := range release {
+				f()
+			}
+			waiters.Wait()
+			serving := c.requests.Load() - before
+			t.Logf("requests of each: %d in the first 4 s, %d in the next, %d in the %v of serving", joining/n, idle/n, serving/n, time.Since(began))
+			if joining > 50*n || idle > 10*n || serving > 40*n {
+				t.Errorf("sent %d requests to join, %d in 4 s of waiting, and %d to be served", joining, idle, serving)
+			}
+		})
+	}
+}

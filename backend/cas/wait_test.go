@@ -1,0 +1,555 @@
+package cas_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+const ms = time.Millisecond
+
+type outcome struct {
+	backend.Lease
+	err error
+}
+
+// wait calls Wait for the key "k", and returns when that call blocks.
+func wait(ctx context.Context, c *client, owner string) <-chan outcome {
+	return waitFor(ctx, c, lease("k", owner, time.Minute))
+}
+
+func waitFor(ctx context.Context, c *client, want backend.Lease) <-chan outcome {
+	done := make(chan outcome, 1)
+	go func() {
+		got, err := c.Wait(ctx, want)
+		done <- outcome{got, err}
+	}()
+	synctest.Wait()
+	return done
+}
+
+// served returns the grant that a waiter gets within limit.
+func served(t *testing.T, w <-chan outcome, limit time.Duration) backend.Lease {
+	t.Helper()
+	select {
+	case got := <-w:
+		if got.err != nil || got.TTL == 0 {
+			t.Fatalf("Wait: %+v, want a grant", got)
+		}
+		return got.Lease
+	case <-time.After(limit + 1):
+		t.Fatalf("the waiter has no grant after %v", limit)
+		panic("unreachable")
+	}
+}
+
+// die leaves a place in the line, as a process does that is killed.
+func die(t *testing.T, c *client, owner string) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	w := wait(ctx, c, owner)
+	cancel()
+	is(t, "Wait", (<-w).err, context.Canceled)
+}
+
+func fails(context.Context, request) error { return errReset }
+
+// ticketAfterAFailure joins the line, and lets a read fail.
+func ticketAfterAFailure(t *testing.T, c *client, owner string) string {
+	t.Helper()
+	w := wait(t.Context(), c, owner)
+	c.intercept("k", "get", 0, fails)
+	hint := <-w
+	if hint.err != nil || hint.TTL > 0 || hint.Ticket == "" {
+		t.Fatalf("Wait: %+v, want a hint with a ticket", hint)
+	}
+	return hint.Ticket
+}
+
+// scene is a store on which one client holds the key "k" for an hour.
+type scene struct {
+	*testing.T
+	*server
+	holder *client
+	held   backend.Lease
+}
+
+func inScene(t *testing.T, name string, f func(scene)) {
+	bubble(t, name, func(t *testing.T) {
+		s := newServer(exact)
+		c := checked(t, s)
+		f(scene{t, s, c, acquire(t, c, lease("k", "holder", time.Hour))})
+	})
+}
+
+func (s scene) client() *client { return checked(s.T, s.server) }
+
+// waiter returns the outcome of a Wait by a new client.
+func (s scene) waiter(owner string) <-chan outcome { return wait(s.Context(), s.client(), owner) }
+
+func (s scene) release() { s.Helper(); s.unlock(s.held) }
+
+func (s scene) unlock(l backend.Lease) {
+	s.Helper()
+	is(s.T, "Release", s.holder.Release(s.Context(), l), nil)
+}
+
+func (s scene) waiting(want int) {
+	s.Helper()
+	if seen, err := s.client().Inspect(s.Context(), "k"); err != nil || seen.Waiting != want {
+		s.Fatalf("%d are waiting (%v), want %d", seen.Waiting, err, want)
+	}
+}
+
+// counting counts the requests of c that match.
+func counting(c *client, op, key string) *atomic.Int64 {
+	var n atomic.Int64
+	c.setRoute(func(_ context.Context, r request) error {
+		if r.op == op && r.key == key {
+			n.Add(1)
+		}
+		r.apply()
+		return nil
+	})
+	return &n
+}
+
+func TestWaitersWriteAHeldKeyOnce(t *testing.T) {
+	inScene(t, "however they end", func(s scene) {
+		c := s.client()
+		writes := counting(c, "swap", "k")
+		for i := range 20 {
+			want := lease("k", fmt.Sprint(i), time.Hour)
+			ctx, cancel := []patience{deadline(time.Second), cancelledAfter(time.Second)}[i%2](s.Context())
+			c.Wait(ctx, want)
+			cancel()
+			is(s.T, "Release", c.Release(s.Context(), want), nil)
+		}
+		if writes.Load() != 1 {
+			s.Errorf("20 waiters wrote the lock's record %d times", writes.Load())
+		}
+		s.waiting(0)
+		if n := s.holder.count(s.release); n != 4 {
+			s.Errorf("Release took %d requests, want a write that meets the mark, two reads and a write", n)
+		}
+		acquire(s.T, c, lease("k", "next", time.Second))
+	})
+}
+
+func TestPlaceEndsByItself(t *testing.T) {
+	inScene(t, "at the deadline, without a write", func(s scene) {
+		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		c := s.client()
+		w := wait(ctx, c, "impatient")
+		s.waiting(1)
+		is(s.T, "Wait", (<-w).err, context.DeadlineExceeded)
+		s.waiting(0)
+		before := s.writes
+		is(s.T, "Release", c.Release(s.Context(), lease("k", "impatient", time.Minute)), nil)
+		if s.writes != before {
+			s.Error("its Release wrote a record")
+		}
+		next := s.waiter("next")
+		s.release()
+		served(s.T, next, 0)
+	})
+	inScene(t, "after 30 s, unless it is renewed", func(s scene) {
+		die(s.T, s.client(), "dead")
+		first := s.waiter("first")
+		time.Sleep(29 * time.Second)
+		s.waiting(2)
+		time.Sleep(time.Second)
+		s.waiting(1)
+		second := s.waiter("second")
+		for range 100 {
+			time.Sleep(time.Second)
+			s.waiting(2)
+		}
+		s.release()
+		s.unlock(served(s.T, first, 0))
+		served(s.T, second, 0)
+	})
+}
+
+func TestDeadWaiterCostsOneTurn(t *testing.T) {
+	inScene(t, "and the order stays", func(s scene) {
+		die(s.T, s.client(), "dead")
+		first, second := s.waiter("first"), s.waiter("second")
+		s.release()
+		time.Sleep(2*time.Second - ms)
+		s.waiting(3)
+		s.unlock(served(s.T, first, 5*ms))
+		served(s.T, second, 0)
+	})
+}
+
+func TestWaiterThatWasPassedOverJoinsAgain(t *testing.T) {
+	inScene(t, "after a pause", func(s scene) {
+		c := s.client()
+		paused, second := wait(s.Context(), c, "paused"), s.waiter("second")
+		resume := c.hold()
+		s.release()
+		got := served(s.T, second, 3*time.Second)
+		resume()
+		time.Sleep(time.Second)
+		s.waiting(1)
+		s.unlock(got)
+		served(s.T, paused, 0)
+	})
+}
+
+func TestWaiterThatGivesUp(t *testing.T) {
+	leave := func(s scene, c *client) {
+		is(s.T, "Release", c.Release(s.Context(), lease("k", "gone", time.Minute)), nil)
+	}
+	inScene(t, "is not called", func(s scene) {
+		c := s.client()
+		die(s.T, c, "gone")
+		next := s.waiter("next")
+		conflict(c, 3)
+		leave(s, c)
+		s.waiting(1)
+		s.release()
+		served(s.T, next, 0)
+	})
+	inScene(t, "passes its turn on", func(s scene) {
+		c := s.client()
+		die(s.T, c, "gone")
+		next := s.waiter("next")
+		s.release()
+		conflict(c, 1)
+		leave(s, c)
+		served(s.T, next, 0)
+	})
+	inScene(t, "passes on a turn that came while it left", func(s scene) {
+		c := s.client()
+		die(s.T, c, "gone")
+		next := s.waiter("next")
+		c.intercept(cas.LineKey("k"), "swap", 0, func(_ context.Context, r request) error { s.release(); r.apply(); return nil })
+		leave(s, c)
+		served(s.T, next, 0)
+	})
+	inScene(t, "passes on a turn that came in its last moment", func(s scene) {
+		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		c := s.client()
+		w, next := wait(ctx, c, "gone"), s.waiter("next")
+		time.Sleep(900 * ms)
+		resume := c.hold()
+		s.release()
+		is(s.T, "Wait", (<-w).err, context.DeadlineExceeded)
+		resume()
+		leave(s, c)
+		served(s.T, next, 0)
+	})
+	inScene(t, "cancels a write of the line that got no answer", func(s scene) {
+		next, c := s.waiter("next"), s.client()
+		deliver := c.delay(cas.LineKey("k"), "swap")
+		die(s.T, c, "gone")
+		leave(s, c)
+		if !deliver() {
+			s.Fatal("no Swap was delayed")
+		}
+		s.waiting(1)
+		s.release()
+		served(s.T, next, 0)
+	})
+	inScene(t, "closes the gate if it is stuck", func(s scene) {
+		c := s.client()
+		die(s.T, c, "gone")
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" && s.data(cas.GateKey("k")) == "" && r.key == cas.LineKey("k") {
+				s.with(func() { s.put(r.key, s.rows[r.key].Data) })
+			}
+			r.apply()
+			return nil
+		})
+		began := time.Now()
+		if leave(s, c); time.Since(began) > 2*time.Second {
+			s.Errorf("it took %v to leave", time.Since(began))
+		}
+		s.waiting(0)
+	})
+}
+
+func TestPlaceSurvivesAFailedRequest(t *testing.T) {
+	inScene(t, "of the lock, under a new owner", func(s scene) {
+		c, want := s.client(), lease("k", "second attempt", time.Minute)
+		want.Ticket = ticketAfterAFailure(s.T, c, "first attempt")
+		later := s.waiter("later")
+		w := waitFor(s.Context(), c, want)
+		s.waiting(2)
+		s.release()
+		s.unlock(served(s.T, w, 0))
+		served(s.T, later, 0)
+	})
+	for _, op := range []string{"get", "swap"} {
+		inScene(t, "of the line: "+op, func(s scene) {
+			c := s.client()
+			w, later := wait(s.Context(), c, "first"), s.waiter("later")
+			failed := c.intercept(cas.LineKey("k"), op, 0, fails)
+			if time.Sleep(40 * time.Second); !failed() {
+				s.Fatal("no request has failed")
+			}
+			s.release()
+			s.unlock(served(s.T, w, 0))
+			served(s.T, later, 0)
+		})
+	}
+	inScene(t, "of the holder, which calls the next number", func(s scene) {
+		w := s.waiter("first")
+		s.holder.setRoute(func(_ context.Context, r request) error {
+			if r.key != "k" {
+				return errReset
+			}
+			r.apply()
+			return nil
+		})
+		s.release()
+		served(s.T, w, 0)
+	})
+	inScene(t, "but an outage is reported", func(s scene) {
+		c, want := s.client(), lease("k", "a", time.Minute)
+		want.Ticket = ticketAfterAFailure(s.T, c, "a")
+		c.setRoute(fails)
+		_, err := c.Wait(s.Context(), want)
+		is(s.T, "Wait", err, backend.ErrUnavailable)
+	})
+}
+
+func TestServedWaiterIsNotCalledAgain(t *testing.T) {
+	inScene(t, "after the mark has gone", func(s scene) {
+		first := s.waiter("first")
+		s.release()
+		s.unlock(served(s.T, first, 0))
+		s.held = acquire(s.T, s.holder, lease("k", "again", time.Hour))
+		second := s.waiter("second")
+		s.waiting(1)
+		s.release()
+		served(s.T, second, 0)
+	})
+}
+
+func TestWaiterThatJoinsDuringAReleaseIsNotLeftAsleep(t *testing.T) {
+	inScene(t, "the holder has read an empty line", func(s scene) {
+		die(s.T, s.client(), "sets the mark")
+		time.Sleep(time.Minute)
+		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+		var w <-chan outcome
+		s.holder.intercept("k", "swap", 0, func(_ context.Context, r request) error { w = s.waiter("late"); r.apply(); return nil })
+		s.release()
+		served(s.T, w, 10*ms)
+	})
+}
+
+func TestReleaseDoesNotWaitForASilentLine(t *testing.T) {
+	inScene(t, "until its time is up", func(s scene) {
+		w := s.waiter("first")
+		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+		s.holder.delay(cas.LineKey("k"), "get")
+		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
+		defer cancel()
+		is(s.T, "Release", s.holder.Release(ctx, s.held), nil)
+		served(s.T, w, 0)
+	})
+}
+
+func TestWaiterBeyondAFullLineGetsAPlace(t *testing.T) {
+	inScene(t, "when one is free", func(s scene) {
+		c := s.client()
+		first := wait(s.Context(), c, "first")
+		for i := range 127 {
+			die(s.T, c, fmt.Sprint(i))
+		}
+		s.waiter("beyond")
+		s.waiting(128)
+		s.release()
+		served(s.T, first, 0)
+		time.Sleep(time.Second + ms)
+		s.waiting(128)
+	})
+}
+
+// closeGate has a waiter lose its writes of the line until it has closed the gate.
+func (s scene) closeGate() <-chan outcome {
+	c := s.client()
+	c.setRoute(func(_ context.Context, r request) error {
+		if r.op == "swap" && r.key == cas.LineKey("k") && s.data(cas.GateKey("k")) == "" {
+			s.with(func() { s.put(r.key, []byte(freeRecord)) })
+		}
+		r.apply()
+		return nil
+	})
+	w := wait(s.Context(), c, "stuck")
+	for s.data(cas.GateKey("k")) == "" {
+		time.Sleep(ms)
+		synctest.Wait()
+	}
+	return w
+}
+
+func TestGate(t *testing.T) {
+	inScene(t, "opens by itself, and keeps the order", func(s scene) {
+		all := []<-chan outcome{s.closeGate()}
+		for i := range 5 {
+			time.Sleep(100 * ms)
+			all = append(all, s.waiter(fmt.Sprint(i)))
+		}
+		s.waiting(1)
+		time.Sleep(time.Second)
+		s.waiting(6)
+		s.release()
+		for _, w := range all {
+			s.unlock(served(s.T, w, 0))
+		}
+	})
+	inScene(t, "is open after the clock was set back", func(s scene) {
+		s.closeGate()
+		c := s.client()
+		s.with(func() { s.offset = -time.Hour })
+		wait(s.Context(), c, "later")
+		s.waiting(2)
+	})
+}
+
+func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
+	forbidden := errors.New("forbidden")
+	for name, test := range map[string]struct {
+		op   string // the request that fails for any other key than the lock's
+		err  error
+		most int64
+	}{
+		"forbidden":          {"get", forbidden, 1},
+		"seems to be down":   {"get", errReset, 7},
+		"over a quota":       {"swap", backend.ErrFull, 1},
+		"conflicts for ever": {"swap", cas.ErrConflict, 100},
+	} {
+		inScene(t, name, func(s scene) {
+			var refusals atomic.Int64
+			c := s.holder
+			c.setRoute(func(_ context.Context, r request) error {
+				if r.key != "k" && r.op == test.op {
+					refusals.Add(1)
+					return test.err
+				}
+				r.apply()
+				return nil
+			})
+			for i := range 10 {
+				s.waiting(0)
+				w := wait(s.Context(), c, fmt.Sprint(i))
+				time.Sleep(2 * time.Second)
+				s.waiting(1)
+				s.release()
+				s.held = served(s.T, w, 300*ms)
+			}
+			s.release()
+			acquire(s.T, c, lease("k", "last", time.Second))
+			if n := refusals.Load(); n == 0 || n > test.most || len(s.rows) != 2 {
+				s.Errorf("%d requests were refused, want at most %d; the store has %d records, want 2", n, test.most, len(s.rows))
+			}
+			c.setRoute(nil)
+			time.Sleep(time.Minute)
+			acquire(s.T, c, lease("k", "again", time.Hour))
+			if wait(s.Context(), c, "joins"); s.data(cas.LineKey("k")) == "" {
+				s.Error("the client does not try the line again")
+			}
+		})
+	}
+	inScene(t, "behind the mark of a dead waiter", func(s scene) {
+		die(s.T, s.client(), "dead")
+		c := s.client()
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.key != "k" {
+				return forbidden
+			}
+			r.apply()
+			return nil
+		})
+		w := wait(s.Context(), c, "restricted")
+		s.release()
+		served(s.T, w, 3*time.Second)
+	})
+}
+
+func TestLineIsInvisible(t *testing.T) {
+	inScene(t, "to List, which writes nothing, and it is swept", func(s scene) {
+		first := s.closeGate()
+		time.Sleep(2 * time.Second)
+		second, c := s.waiter("second"), s.client()
+		before := s.writes
+		all, err := c.List(s.Context(), "")
+		if s.waiting(2); err != nil || len(all) != 1 || all[0].Key != "k" || all[0].Waiting != 2 || s.writes != before+1 {
+			s.Errorf("List: %+v, %v; and %d writes beside a self-test", all, err, s.writes-before-1)
+		}
+		s.release()
+		s.unlock(served(s.T, first, 0))
+		s.unlock(served(s.T, second, 0))
+		time.Sleep(time.Hour)
+		s.unlock(acquire(s.T, s.holder, lease("other", "a", time.Second)))
+		time.Sleep(time.Minute)
+		if s.data(cas.GateKey("k")) != "" {
+			s.Error("the gate was not swept")
+		}
+	})
+}
+
+func TestConflictWithAnUnchangedVersionEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, refusals := checked(t, newServer(exact)), 0
+		refuse := func(n int) {
+			refusals = 0
+			c.setRoute(func(_ context.Context, r request) error {
+				if r.op == "swap" && refusals < n {
+					refusals++
+					return cas.ErrConflict
+				}
+				r.apply()
+				return nil
+			})
+		}
+		for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){c.Acquire, c.Wait} {
+			refuse(1000)
+			_, err := verb(t.Context(), lease("k", "a", time.Minute))
+			if !errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), "keeps refusing") || refusals > 15 {
+				t.Errorf("after %d refusals: %v", refusals, err)
+			}
+		}
+		refuse(5) // as while another write is under way
+		acquire(t, c, lease("k", "a", time.Minute))
+	})
+}
+
+// What clients without a line do to a record is written out here, as they would store it.
+func TestLineTakesTurnsWithOtherEntries(t *testing.T) {
+	inScene(t, "of the queue", func(s scene) {
+		edit := func(old, new string) {
+			data := s.data("k")
+			if !strings.Contains(data, old) {
+				s.Fatalf("no %s in %s", old, data)
+			}
+			s.with(func() { s.put("k", []byte(strings.Replace(data, old, new, 1))) })
+		}
+		first, second := s.waiter("first"), s.waiter("second")
+		edit(`"],"retired"`, `","old1","old2"],"retired"`)
+		s.waiting(4)
+		s.release()
+		s.unlock(served(s.T, first, 0))
+		for _, want := range []string{"old1", "old2"} {
+			if got := cas.Turn([]byte(s.data("k"))); got != want {
+				s.Fatalf("the turn is %q, want %q", got, want)
+			}
+			time.Sleep(2*time.Second + 10*ms)
+		}
+		served(s.T, second, 0)
+	})
+}
