@@ -99,9 +99,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	if want.Start.IsZero() {
-		want.Start = time.Now()
-	}
+	want = want.Started()
 	me, c := digest(want.Owner), b.call("acquire", want.Key)
 	err = c.update(ctx, func(s *state) (err error) {
 		if c.admit(ctx, s, me, ticketOf(want).number, false) {
@@ -189,9 +187,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
 	}
-	if to.Start.IsZero() {
-		to.Start = time.Now()
-	}
+	to = to.Started()
 	giver, taker := digest(from.Owner), digest(to.Owner)
 	c := b.call("transfer", to.Key)
 	c.urgent = true
