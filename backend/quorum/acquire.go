@@ -17,10 +17,10 @@ import (
 //	  chooseFirst      picks a majority of prompt nodes, beginning at a hash of the key
 //	  ask              asks those at once, and the others after hedgeDelay (hedge.go)
 //	    askNode        skips a node that is set aside (health.go), and keeps requests in order (order.go)
-//	finish
-//	  run              counts votes until a majority has the same token (ballot.go), or can't (verdict.go, leftover.go)
-//	    chooseToken    once a majority has granted, takes the largest of their tokens
-//	      raise        asks the nodes that granted a smaller one again, with that token as the floor
+//	finish             (ballot.go)
+//	  advance          runs after each vote, until a majority has the same token or can't (verdict.go)
+//	    raise          asks the nodes that granted less than the largest token again, with that as the floor
+//	  end              returns the grant, or releases what was granted and says why (leftover.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
 // refusal (quarantine.go). A Redis node finds that out in backend/redis/guarded.go.
@@ -35,13 +35,10 @@ import (
 // A majority of the configured nodes has stored the token. Any later majority shares a node with
 // that one, and this node grants a larger token.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := want.Validate(); err != nil {
+	if err := q.begin(ctx, "acquire", want.Key, want.Validate()); err != nil {
 		return backend.Lease{}, err
 	}
-	if err := q.begin(ctx, "acquire", want.Key); err != nil {
-		return backend.Lease{}, err
-	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	if want.Start.IsZero() {
 		want.Start = time.Now()
 	}
@@ -63,12 +60,13 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	// A term that has ended means that this call is a retry.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
-	b := newBallot(ctx, q, c, want, ticket)
+	b := &ballot{q: q, ctx: ctx, call: c, want: want, ticket: ticket, votes: newVotes[backend.Lease](q, "acquire", want.Key)}
+	b.tally = &b.votes.tally
 	if shared != nil {
-		b.votes.wakeThrough(shared.votes)
+		b.votes.wakeUp, b.votes.missing = shared.wakeUp, 0 // one goroutine collects for the whole batch
 	}
-	if again && before.granted {
-		b.repeat(before.token)
+	if b.grantedBefore = again && before.granted; b.grantedBefore && before.token >= want.Token {
+		b.choice, b.token = fixed, before.token // a repeated call returns the same token
 	}
 	first, later := q.allNodes(), []int(nil)
 	switch {
@@ -81,20 +79,6 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	}
 	b.ask(first, later, shared)
 	return b
-}
-
-// finish counts the votes, and returns the result of Acquire.
-func (b *ballot) finish() (backend.Lease, error) { return b.end(b.run()) }
-
-// end ends the vote with its outcome, and returns the result of Acquire.
-func (b *ballot) end(got backend.Lease, err error) (backend.Lease, error) {
-	defer b.call.end()
-	b.votes.close(err == nil)
-	if err == nil {
-		b.call.noteGrant(got)
-		got.Ticket = b.ticket
-	}
-	return got, err
 }
 
 // chooseFirst returns the nodes to ask first: a majority of prompt ones, and slow ones that are
@@ -132,12 +116,9 @@ func (q *Backend) isUsableMajority(nodes []int) bool {
 // ask asks the first nodes at once. It asks the others after hedgeDelay, unless the lease was
 // refused or released by then.
 func (b *ballot) ask(first, later []int, shared *batch) {
-	for i := range b.results {
-		b.results[i].pending, b.results[i].askLater = true, slices.Contains(later, i)
-	}
-	if len(later) > 0 {
-		b.q.inFlight.fork()
-		b.hedge = &hedge{ask: func() { b.askOthers(later) }}
+	if b.later = later; len(later) > 0 {
+		b.q.inFlight.Join()
+		b.hedge = &hedge{ask: b.askOthers}
 		b.call.startHedge(b.hedge)
 	}
 	b.call.key.attempt.Lock()
@@ -147,16 +128,16 @@ func (b *ballot) ask(first, later []int, shared *batch) {
 	}
 }
 
-// askOthers asks the nodes that ask has left out. It also wakes the goroutine that counts, which
+// askOthers asks the nodes that ask has left out. It also wakes the collecting goroutine, which
 // watches the context from now on.
-func (b *ballot) askOthers(others []int) {
-	defer b.q.inFlight.end()
+func (b *ballot) askOthers() {
+	defer b.q.inFlight.End()
 	defer b.call.endHedge(b.hedge)
 	defer b.votes.markLate()
 	if !b.votes.won.Load() && b.ctx.Err() != nil {
 		return
 	}
-	for _, i := range others {
+	for _, i := range b.later {
 		if b.votes.failed() || b.call.isReleased(i) {
 			b.refuse(i)
 		} else {
@@ -170,58 +151,52 @@ func (b *ballot) askOthers(others []int) {
 // request does not wait for those of other owners. The request joins the batch, if there is one,
 // unless it has to wait for earlier ones.
 func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
-	p, err := b.q.nodes[i].admit("acquire", l.Key, b.votes)
+	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
-		b.votes.cast(vote{node: i, err: err})
+		b.votes.cast(i, backend.Lease{}, err)
 		return
 	}
 	request := b.call.queue(i, holds)
 	if shared != nil && request.isFirst() {
-		shared.parts[i] = append(shared.parts[i], part{b, p, request})
+		shared.parts[i] = append(shared.parts[i], part{b, nr, request})
 		return
 	}
-	b.q.send(request, func() {
-		if b.trySend(p) {
-			b.askAlone(p, l)
+	b.q.sendInOrder(request, func() {
+		if b.trySend(nr) {
+			b.askAlone(nr, l)
 		}
 	})
 }
 
 // trySend reports whether the node is still to be asked. If not, it casts the node's vote.
-func (b *ballot) trySend(p permit) bool {
-	if b.votes.failed() || !b.call.trySend(p.index) {
-		p.done()
-		b.refuse(p.index)
+func (b *ballot) trySend(nr nodeRequest) bool {
+	if b.votes.failed() || !b.call.trySend(nr.index) {
+		nr.done()
+		b.refuse(nr.index)
 		return false
 	}
 	return true
 }
 
 // askAlone sends a request for one lease, and casts the node's vote.
-func (b *ballot) askAlone(p permit, l backend.Lease) {
-	got, err := p.acquire(b.ctx, l, b.call)
-	p.done()
-	b.votes.cast(vote{p.index, got, err})
+func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
+	got, err := nr.acquire(b.ctx, l, b.call)
+	nr.done()
+	b.votes.cast(nr.index, got, err)
 }
 
 // refuse casts a refusal for a node that is not asked because the owner was released.
 func (b *ballot) refuse(i int) {
-	if b.votes.won.Load() {
-		return // the vote is over, which is usual after a short hold
+	if !b.votes.won.Load() { // usually the vote is over, after a short hold
+		b.votes.skip(b.q.nodes[i], backend.ErrHeld)
 	}
-	b.votes.cast(vote{node: i, err: b.q.nodes[i].wrap("acquire", b.want.Key, backend.ErrHeld)})
 }
 
-// sendInOrder runs f in a goroutine, when the node has answered the key's earlier requests.
-func (q *Backend) sendInOrder(c *call, node int, holds bool, f func()) {
-	q.send(c.queue(node, holds), f)
-}
-
-// send is sendInOrder for a request that has its place already.
-func (q *Backend) send(request *queued, f func()) {
-	q.inFlight.fork()
+// sendInOrder runs f in a goroutine, when the node has answered the requests ahead of this one.
+func (q *Backend) sendInOrder(request *queued, f func()) {
+	q.inFlight.Join()
 	go func() {
-		defer q.inFlight.end()
+		defer q.inFlight.End()
 		defer request.done()
 		stack.Grow()
 		request.wait()
@@ -233,28 +208,28 @@ func (q *Backend) send(request *queued, f func()) {
 }
 
 // acquire verifies which server the node reaches, and then asks it for the lease.
-func (p permit) acquire(ctx context.Context, want backend.Lease, c *call) (got backend.Lease, err error) {
-	if err := p.verify(ctx); err != nil {
-		c.undoSend(p.index)
+func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) (got backend.Lease, err error) {
+	if err := nr.verify(ctx); err != nil {
+		c.undoSend(nr.index)
 		return got, err
 	}
-	err = p.send(ctx, c, func(ctx context.Context) (err error) {
-		got, err = p.backend.Acquire(ctx, p.withOwnerSuffix(want))
+	err = nr.runCounted(ctx, c, func(ctx context.Context) (err error) {
+		got, err = nr.backend.Acquire(ctx, nr.withOwnerSuffix(want))
 		return err
 	})
-	return got, p.judge(want, got, err)
+	return got, nr.judge(want, got, err)
 }
 
 // judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not.
-func (p permit) judge(want, got backend.Lease, err error) error {
+func (nr nodeRequest) judge(want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err
 	}
-	if why := p.checkCounts(err); err == nil {
-		err = p.wrap(why)
+	if why := nr.checkCounts(err); err == nil {
+		err = nr.wrap(why)
 	}
 	if err == nil && got.Token < want.Token {
-		err = p.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
+		err = nr.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
 	}
 	return err
 }

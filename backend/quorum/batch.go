@@ -10,8 +10,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var _ backend.Batcher = (*Backend)(nil)
-
 // Batches reports whether self is q, and all nodes offer batches.
 func (q *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, func(n *node) bool { return !backend.CanBatch(n.backend) })
@@ -25,16 +23,16 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		return nil, err
 	}
 	began := time.Now()
-	err := q.inFlight.begin()
-	if err == nil {
-		defer q.inFlight.end()
+	err := ErrClosed
+	if q.inFlight.Begin() {
+		defer q.inFlight.End()
 		if err = ctx.Err(); err == nil && slices.ContainsFunc(wants, func(l backend.Lease) bool { return l.Validate() == nil }) {
 			err = q.checkServers(ctx)
 		}
 	}
 	results := make([]backend.Result, len(wants))
-	shared := &batch{ballots: make([]*ballot, len(wants)), parts: make([][]part, len(q.nodes)), votes: newVotes(0, 0)}
-	defer shared.votes.close(true)
+	shared := &batch{ballots: make([]*ballot, len(wants)), parts: make([][]part, len(q.nodes)), round: newRound(0)}
+	defer shared.close(true)
 	for i, want := range wants {
 		if want.Start.IsZero() {
 			want.Start = began
@@ -50,14 +48,10 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	}
 	for _, parts := range shared.parts {
 		if len(parts) > 0 {
-			q.inFlight.fork()
-			go func() {
-				defer q.inFlight.end()
-				shared.send(ctx, parts)
-			}()
+			q.spawn(func() { shared.send(ctx, parts) })
 		}
 	}
-	shared.count(ctx, results)
+	shared.collect(ctx, results)
 	return results, nil
 }
 
@@ -65,39 +59,34 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 type batch struct {
 	ballots []*ballot // by lease; nil if it has its result
 	parts   [][]part  // the first requests of the ballots, by node
-	votes   *votes    // has none of its own: it wakes the counting goroutine, and closes with the call
+	round             // is woken by the votes of all ballots
 }
 
-// count counts the votes until each lease has its result. One goroutine does that for all ballots,
+// collect counts the votes until each lease has its result. One goroutine does that for all ballots,
 // in their order, so that a simulation can be repeated exactly.
-func (s *batch) count(ctx context.Context, results []backend.Result) {
-	s.votes.markLate() // so wait watches ctx, and returns at once the first time
-	for slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil }) {
-		_, ended := s.votes.wait(ctx)
+func (s *batch) collect(ctx context.Context, results []backend.Result) {
+	s.markLate()
+	ended := s.await(ctx, func() bool {
 		for i, b := range s.ballots {
-			var got backend.Lease
-			var decided bool
-			var err error
-			switch {
-			case b == nil:
-			case ended != nil:
-				decided, err = true, b.q.wrap("acquire", b.want.Key, ended)
-			case b.votes.hasUnread():
-				got, decided, err = b.countUnread()
-			}
-			if decided {
-				results[i].Lease, results[i].Err = b.end(got, err)
+			if b != nil && b.votes.hasUnread() && b.votes.drain(b.advance) {
+				results[i].Lease, results[i].Err = b.end(nil)
 				s.ballots[i] = nil
 			}
+		}
+		return !slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil })
+	})
+	for i, b := range s.ballots {
+		if b != nil {
+			_, results[i].Err = b.end(b.q.wrap("acquire", b.want.Key, ended))
 		}
 	}
 }
 
-// part is what one ballot asks of a node. It has its place in the order of the key's requests, and
+// part is one ballot's request to a node. It has its place in the order of the key's requests, and
 // none is ahead of it.
 type part struct {
 	ballot  *ballot
-	permit  permit
+	to      nodeRequest
 	request *queued
 }
 
@@ -106,37 +95,37 @@ func (s *batch) send(ctx context.Context, all []part) {
 	var parts []part
 	var wants []backend.Lease
 	for _, x := range all {
-		if !x.ballot.trySend(x.permit) {
+		if !x.ballot.trySend(x.to) {
 			x.request.done()
 			continue
 		}
-		parts, wants = append(parts, x), append(wants, x.permit.withOwnerSuffix(x.ballot.want))
+		parts, wants = append(parts, x), append(wants, x.to.withOwnerSuffix(x.ballot.want))
 	}
 	if len(parts) == 0 {
 		return
 	}
-	p := parts[0].permit
-	p.votes = s.votes
-	results, err := p.acquireBatch(ctx, wants)
+	nr := parts[0].to
+	nr.round = &s.round
+	results, err := nr.acquireBatch(ctx, wants)
 	if err == errDeclined {
 		for _, x := range parts {
-			p.q.send(x.request, func() { x.ballot.askAlone(x.permit, x.ballot.want) })
+			nr.q.sendInOrder(x.request, func() { x.ballot.askAlone(x.to, x.ballot.want) })
 		}
 		return
 	}
 	for i, x := range parts {
 		r, sent := results[i], err == nil
-		x.permit.noteOutcome(x.ballot.call, sent, r.Err)
+		x.to.noteOutcome(x.ballot.call, sent, r.Err)
 		if sent {
-			r.Err = x.permit.judge(x.ballot.want, r.Lease, x.permit.wrap(r.Err))
+			r.Err = x.to.judge(x.ballot.want, r.Lease, x.to.wrap(r.Err))
 		} else {
 			r.Err = forKey(wants[i].Key, err)
 		}
-		x.permit.done()
-		x.ballot.votes.castQuietly(vote{p.index, r.Lease, r.Err})
+		x.to.done()
+		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)
 		x.request.done()
 	}
-	s.votes.wake()
+	s.wake()
 }
 
 // errDeclined says that a node has refused a batch as such, without any effect.
@@ -145,13 +134,13 @@ var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported
 // acquireBatch is acquire for several leases. It returns an error only if nothing was sent, and
 // then empty results. For the node's health it is one request, which has failed if no lease got an
 // answer.
-func (p permit) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results, sent := make([]backend.Result, len(wants)), false
-	if err := p.verify(ctx); err != nil {
+	if err := nr.verify(ctx); err != nil {
 		return results, err
 	}
-	err := p.request(ctx, func(ctx context.Context) error {
-		got, err := backend.AcquireBatch(ctx, p.backend, wants)
+	err := nr.run(ctx, func(ctx context.Context) error {
+		got, err := backend.AcquireBatch(ctx, nr.backend, wants)
 		if errors.Is(err, errors.ErrUnsupported) {
 			return errDeclined
 		}
@@ -169,9 +158,9 @@ func (p permit) acquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 				answered = true
 				continue
 			}
-			p.server.invalidate()
+			nr.server.invalidate()
 			if ctx.Err() != nil {
-				r.Err = &timeoutError{p.q.opts.NodeTimeout}
+				r.Err = &timeoutError{nr.q.opts.NodeTimeout}
 			}
 		}
 		if answered {

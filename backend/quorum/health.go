@@ -8,32 +8,32 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxFailures is how many requests in a row may fail before a node is set aside.
+// maxFailures is the number of failures in a row after which a node is set aside.
 const maxFailures = 3
 
 // health tracks whether a node answers, and whether it is quarantined.
 //
-// A node that does not answer is set aside. It gets one request per interval, the probe, and all
+// A node that does not answer is set aside. It gets one request per interval, the ping, and all
 // other requests fail without being sent. So a frozen node costs no time, goroutines or
 // connections.
 type health struct {
 	name     string
-	interval time.Duration // how long it may be silent before it is set aside, and between probes
+	interval time.Duration // the silence after which it is set aside, and the time between pings
 	onNode   func(backend.NodeState)
 
 	mu            sync.Mutex
 	inFlight      int
 	failures      int       // since the last answer
-	silentSince   time.Time // since when requests have waited without any answer; zero if none waits
+	silentSince   time.Time // the start of the current wait for any answer; zero if no request waits
 	answeredAt    time.Time // when the last answer came
 	slow          bool      // the last answer took longer than hedgeDelay
-	probing       bool      // a probe is running
-	probedAt      time.Time // when the last one was sent
+	pinging       bool      // a ping is running
+	pingedAt      time.Time // when the last one was sent
 	lastErr       error     // the last failure
 	reportedAside bool      // OnNode was last told that the node is not used
 
 	quarantine       error // why the node is quarantined; nil if it is not
-	identityFailures int   // how often in a row Identity failed
+	identityFailures int   // failures of Identity in a row
 	identityErr      error // the last such failure
 }
 
@@ -75,9 +75,9 @@ func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 	if h.failures == 0 && !h.slow && h.usableLocked(now) && (h.silentSince.IsZero() || now.Sub(h.silentSince) < hedgeDelay) {
 		return true, false
 	}
-	due = now.Sub(h.probedAt) >= h.interval
-	if due && !h.asideLocked(now) { // else startProbe notes it
-		h.probedAt = now
+	due = now.Sub(h.pingedAt) >= h.interval
+	if due && !h.asideLocked(now) { // else startPing notes it
+		h.pingedAt = now
 	}
 	return false, due
 }
@@ -117,22 +117,22 @@ func (h *health) mayAsk(now time.Time) bool {
 	return !aside
 }
 
-// startProbe reports whether a request may be the probe of a node that is set aside. If so, endProbe
+// startPing reports whether a request may be the ping of a node that is set aside. If so, endPing
 // must follow.
-func (h *health) startProbe(now time.Time) bool {
+func (h *health) startPing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.probing || now.Sub(h.probedAt) < h.interval {
+	if h.pinging || now.Sub(h.pingedAt) < h.interval {
 		return false
 	}
-	h.probing, h.probedAt = true, now
+	h.pinging, h.pingedAt = true, now
 	return true
 }
 
-func (h *health) endProbe() {
+func (h *health) endPing() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.probing = false
+	h.pinging = false
 }
 
 // begin counts a request. noteAnswer, noteFailure or cancel must follow.
@@ -165,7 +165,7 @@ func (h *health) noteAnswer(begun time.Time) {
 }
 
 // noteFailure records that a request failed. After a time-out the node is still silent, so the next
-// request is a probe.
+// request is a ping.
 func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

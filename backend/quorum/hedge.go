@@ -2,7 +2,7 @@ package quorum
 
 import "time"
 
-// hedgeDelay is how long a majority may take to grant or release a lease before the
+// hedgeDelay is the time that a majority may take to grant or release a lease before the
 // other nodes are asked as well. So a short lease touches only a majority, and a longer one
 // spreads to all nodes, of which a minority can then fail.
 const hedgeDelay = 2 * time.Millisecond

@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
@@ -46,20 +45,20 @@ func (i *identity) isAt(server string) bool {
 }
 
 // verify asks the node for its server's identity, at first and after every failure.
-func (p permit) verify(ctx context.Context) error {
-	if _, verified := p.server.last(); verified || p.server.identifier == nil {
+func (nr nodeRequest) verify(ctx context.Context) error {
+	if _, verified := nr.server.last(); verified || nr.server.identifier == nil {
 		return nil
 	}
 	var server string
-	err := p.request(ctx, func(ctx context.Context) (err error) {
-		server, err = p.server.identifier.Identity(ctx)
-		p.health.noteIdentity(err)
+	err := nr.run(ctx, func(ctx context.Context) (err error) {
+		server, err = nr.server.identifier.Identity(ctx)
+		nr.health.noteIdentity(err)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return p.wrap(p.q.identify(p.node, server))
+	return nr.wrap(nr.q.identify(nr.node, server))
 }
 
 // identify records which server the node reaches. If two nodes reach the same one, the node with
@@ -98,16 +97,11 @@ func duplicateError(a, b *node) error {
 // dropDuplicates discards refusals that this attempt caused itself, through another node that
 // reaches the same server. They say nothing about other clients.
 func (b *ballot) dropDuplicates() {
-	for i := range b.results {
-		r, n := &b.results[i], b.q.nodes[i]
-		if n.server.identifier == nil || !errors.Is(r.err, backend.ErrHeld) {
-			continue
-		}
-		server, _ := n.server.last()
-		for j, other := range b.results {
-			if same := b.q.nodes[j]; other.granted && server != "" {
-				if at, _ := same.server.last(); at == server {
-					r.err = n.wrap("acquire", b.want.Key, duplicateError(same, n))
+	for i, n := range b.q.nodes {
+		if server, _ := n.server.last(); server != "" && b.replies[i].held() {
+			for j, other := range b.q.nodes {
+				if at, _ := other.server.last(); at == server && b.replies[j].ok() {
+					b.replies[i].err = n.wrap("acquire", b.want.Key, duplicateError(other, n))
 				}
 			}
 		}
@@ -121,12 +115,10 @@ func (q *Backend) checkServers(ctx context.Context) error {
 		return nil
 	}
 	result := make(chan error, 1)
-	q.inFlight.fork() // Close waits for the check, which can outlast ctx
-	go func() {
-		defer q.inFlight.end()
+	q.spawn(func() { // the check can outlast ctx
 		_, err, _ := q.check.Do("", func() (any, error) { return nil, q.verifyAll(context.WithoutCancel(ctx)) })
 		result <- err
-	}()
+	})
 	select {
 	case err := <-result:
 		return err
@@ -139,7 +131,7 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.forcePermit("acquire", "").verify(ctx) // one that does not answer is verified when it does
+			_ = n.force("acquire", "").verify(ctx) // one that does not answer is verified when it does
 		})
 	}
 	all.Wait()

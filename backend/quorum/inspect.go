@@ -9,11 +9,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var (
-	_ backend.Inspector = (*Backend)(nil)
-	_ backend.Describer = (*Backend)(nil)
-)
-
 // Inspect returns the state of a key on a majority of the nodes. If a majority is locked with
 // different tokens, the token is zero: several clients are asking for the key at this moment, or
 // its holder is a client that takes no tokens.
@@ -21,46 +16,43 @@ var (
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
 func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if err := backend.ValidateKey(key); err != nil {
-		return backend.Inspection{}, err
-	}
 	s, err := q.inspect(ctx, key)
 	if err != nil {
 		return backend.Inspection{}, err
 	}
-	if seen, known := viewOf(s).verdict(); known {
+	if seen, known := viewOf(s).decide(); known {
 		return seen, nil
 	}
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.ok() && r.value.Parked {
-			failure.Nodes[i] = q.nodes[i].wrap("inspect", key, &leftoverError{r.value})
+			failure.Nodes[i] = q.nodes[i].wrap("inspect", key, newLeftoverError(r.value))
 		}
 	}
 	return backend.Inspection{}, failure
 }
 
 // inspect asks the nodes about a key until further replies can't change the result.
-func (q *Backend) inspect(ctx context.Context, key string) (*survey[backend.Inspection], error) {
-	if err := q.begin(ctx, "inspect", key); err != nil {
+func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspection], error) {
+	if err := q.begin(ctx, "inspect", key, backend.ValidateKey(key)); err != nil {
 		return nil, err
 	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	s := newSurvey[backend.Inspection](q, "inspect", key)
-	s.askInUse(context.WithoutCancel(ctx), func(ctx context.Context, n *node) (backend.Inspection, error) {
+	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 		return backend.Inspect(ctx, n.backend, key)
 	})
 	err := s.collect(ctx, func() bool {
-		_, known := viewOf(s).verdict()
+		_, known := viewOf(s).decide()
 		return known
 	})
 	if err == nil && !viewOf(s).isUnanimous() {
-		s.collectRest(ctx, q.grace())
+		s.collectRest(ctx, q.silenceLimit(), never)
 	}
 	return s, err
 }
 
-// view is what the nodes say of one key.
+// view has the nodes' replies about one key.
 type view struct {
 	need   int
 	nodes  []backend.Inspection // of those that have answered
@@ -68,13 +60,11 @@ type view struct {
 	failed int                  // how many will not
 }
 
-func viewOf(s *survey[backend.Inspection]) view {
-	v := view{need: s.q.majority, open: s.open}
+func viewOf(s *votes[backend.Inspection]) view {
+	v := view{need: s.need, open: s.count(reply[backend.Inspection].open), failed: s.count(reply[backend.Inspection].failed)}
 	for _, r := range s.replies {
 		if r.ok() {
 			v.nodes = append(v.nodes, r.value)
-		} else if r.arrived {
-			v.failed++
 		}
 	}
 	return v
@@ -93,8 +83,8 @@ func (v view) where(is func(backend.Inspection) bool) []backend.Inspection {
 	return slices.DeleteFunc(slices.Clone(v.nodes), func(n backend.Inspection) bool { return !is(n) })
 }
 
-// verdict returns the state of the key on a majority, if the answers so far determine it.
-func (v view) verdict() (seen backend.Inspection, known bool) {
+// decide returns the state of the key on a majority, if the answers so far determine it.
+func (v view) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
 	undecided := 0 // parks that the nodes without an answer could make a majority
 	for _, n := range v.nodes {
@@ -159,8 +149,7 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 			seen.Holder = n.Holder
 		}
 	}
-	slices.Sort(left)
-	if seen.Left = left[len(left)-v.need]; seen.Left == math.MaxInt64 {
+	if seen.Left = onMajority(left, v.need); seen.Left == math.MaxInt64 {
 		seen.Left, seen.Endless = 0, true
 	}
 	seen.Parked = parked >= v.need
@@ -172,18 +161,15 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 
 // Describe succeeds when a majority of the nodes has stored who has the lease.
 func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if err := held.Validate(); err != nil {
+	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
 		return err
 	}
-	if err := q.begin(ctx, "describe", held.Key); err != nil {
-		return err
-	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	s := newSurvey[struct{}](q, "describe", held.Key)
-	s.askInUse(context.WithoutCancel(ctx), func(ctx context.Context, n *node) (struct{}, error) {
+	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, backend.Describe(ctx, n.backend, n.withOwnerSuffix(held), by)
 	})
-	if err := s.collect(ctx, s.decided); err != nil || s.agreed() {
+	if err := s.collect(ctx, s.definite); err != nil || s.agreed() {
 		return err
 	}
 	return s.failure()

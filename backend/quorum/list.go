@@ -12,8 +12,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var _ backend.Lister = (*Backend)(nil)
-
 const (
 	listTimeouts   = 60 // a node may have to scan all of its keys, so it gets this many NodeTimeouts
 	maxInspections = 32 // of one List at the same time
@@ -23,9 +21,6 @@ const (
 // that have leftovers (see Inspect). A key that some nodes have, and whose state depends on nodes
 // that don't answer, is listed as those that have it describe it.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	if err := backend.ValidatePrefix(prefix); err != nil {
-		return nil, err
-	}
 	views, err := q.listNodes(ctx, prefix)
 	if err != nil {
 		return nil, err
@@ -37,7 +32,7 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	for i, key := range keys {
 		all[i].Key = key
 		if v := views[key]; v.isUnanimous() {
-			all[i].Inspection, _ = v.verdict()
+			all[i].Inspection, _ = v.decide()
 			continue
 		}
 		// A node may have left out a hold that was not described there.
@@ -52,18 +47,17 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held && l.Leftovers == 0 }), nil
 }
 
-// listNodes returns what the nodes list, by key.
+// listNodes returns the nodes' listings, by key.
 func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view, error) {
-	if err := q.begin(ctx, "list", prefix); err != nil {
+	if err := q.begin(ctx, "list", prefix, backend.ValidatePrefix(prefix)); err != nil {
 		return nil, err
 	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	scans, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	begun := time.Now()
 	s := newSurvey[[]backend.Listing](q, "list", prefix)
-	s.timeout *= listTimeouts
-	s.askInUse(scans, func(ctx context.Context, n *node) ([]backend.Listing, error) {
+	s.askInUse(scans, listTimeouts*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
 		return backend.List(ctx, n.backend, prefix)
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
@@ -72,7 +66,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	s.collectRest(ctx, q.grace()+time.Since(begun)) // for their leftovers
+	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // for their leftovers
 	views := make(map[string]view)
 	for _, r := range s.replies {
 		if !r.ok() {
@@ -92,7 +86,7 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 		return backend.Inspection{}, err
 	}
 	v := viewOf(s)
-	if seen, known := v.verdict(); known {
+	if seen, known := v.decide(); known {
 		return seen, nil
 	}
 	if len(v.nodes) < q.majority {

@@ -27,7 +27,7 @@ type node struct {
 	server  identity
 	pending pendingReleases
 
-	straggles atomic.Bool // it missed the end of the last survey that waited for it
+	straggles atomic.Bool // it was too slow for the last collectRest
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
@@ -35,7 +35,7 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	if named, ok := backend.As[backend.Namer](b); ok {
 		n.name = named.Name()
 	}
-	n.health = health{name: n.name, interval: q.grace(), onNode: q.opts.OnNode}
+	n.health = health{name: n.name, interval: q.silenceLimit(), onNode: q.opts.OnNode}
 	n.slots = make(chan struct{}, q.opts.MaxInFlight)
 	n.server.identifier, _ = backend.As[Identifier](b)
 	n.clock, _ = backend.As[Clock](b)
@@ -56,130 +56,130 @@ func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	return l
 }
 
-// permit lets one call send its requests to a node. done must follow.
-type permit struct {
+// nodeRequest is one call's request to one node, which may take several messages. done must follow.
+type nodeRequest struct {
 	*node
 	op, key string
 	forced  bool   // the requests are sent even if the node is set aside
-	probe   bool   // the call is the node's probe
-	votes   *votes // of the call that counts the answer; nil if there is none
+	ping    bool   // the call is the node's ping
+	round   *round // of the call that counts the answer; nil if there is none
 }
 
-// admit decides whether the node is asked. A node that is set aside is asked only as a probe, or if
+// admit decides whether the node is asked. A node that is set aside is asked only as a ping, or if
 // too few others are left.
-func (n *node) admit(op, key string, votes *votes) (permit, error) {
-	p := permit{node: n, op: op, key: key, votes: votes}
+func (n *node) admit(op, key string, r *round) (nodeRequest, error) {
+	nr := nodeRequest{node: n, op: op, key: key, round: r}
 	now := time.Now()
 	if n.health.mayAsk(now) {
-		return p, nil
+		return nr, nil
 	}
 	if !n.q.tooFewUsable() {
-		if !n.health.startProbe(now) {
-			return p, p.setAsideError()
+		if !n.health.startPing(now) {
+			return nr, nr.setAsideError()
 		}
-		p.probe = true
+		nr.ping = true
 	}
-	p.forced = true
-	return p, nil
+	nr.forced = true
+	return nr, nil
 }
 
-// forcePermit returns a permit even if the node is set aside.
-func (n *node) forcePermit(op, key string) permit {
-	return permit{node: n, op: op, key: key, forced: true}
+// force admits a request even if the node is set aside.
+func (n *node) force(op, key string) nodeRequest {
+	return nodeRequest{node: n, op: op, key: key, forced: true}
 }
 
-// done lets the next probe through, if this call was one. It must come before the vote is cast,
+// done lets the next ping through, if this call was one. It must come before the vote is cast,
 // since the caller may react by asking the node again.
-func (p permit) done() {
-	if p.probe {
-		p.health.endProbe()
+func (nr nodeRequest) done() {
+	if nr.ping {
+		nr.health.endPing()
 	}
 }
 
-// request runs one verb on the node. Only the node's time-out ends it, not the caller's context, so
+// run runs one verb on the node. Only the node's time-out ends it, not the caller's context, so
 // that a later release knows what it has to undo.
-func (p permit) request(ctx context.Context, verb func(ctx context.Context) error) error {
-	if !p.takeSlot() {
-		return p.wrap(errBusy)
+func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
+	if !nr.takeSlot() {
+		return nr.wrap(errBusy)
 	}
-	defer func() { <-p.slots }()
+	defer func() { <-nr.slots }()
 	begun := time.Now()
-	if !p.forced && p.health.isAside(begun) && !p.q.tooFewUsable() { // it may have been set aside while this waited
-		return p.setAsideError()
+	if !nr.forced && nr.health.isAside(begun) && !nr.q.tooFewUsable() { // it may have been set aside while this waited
+		return nr.setAsideError()
 	}
-	p.health.begin(begun)
-	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(p.q.opts.NodeTimeout))
+	nr.health.begin(begun)
+	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(nr.q.opts.NodeTimeout))
 	defer bound.Cancel(nil)
 	err := verb(bound)
 	if err == errDeclined {
-		p.health.cancel(begun)
+		nr.health.cancel(begun)
 		return err
 	}
 	if isAnswer(err) {
-		p.health.noteAnswer(begun)
-		p.pending.sendSoon()
-		return p.wrap(err)
+		nr.health.noteAnswer(begun)
+		nr.pending.sendSoon()
+		return nr.wrap(err)
 	}
 	timedOut := bound.Err() != nil
 	if timedOut {
-		err = &timeoutError{p.q.opts.NodeTimeout}
+		err = &timeoutError{nr.q.opts.NodeTimeout}
 	}
-	err = p.wrap(err)
-	p.server.invalidate()
-	p.health.noteFailure(err, timedOut)
+	err = nr.wrap(err)
+	nr.server.invalidate()
+	nr.health.noteFailure(err, timedOut)
 	return err
 }
 
 // takeSlot waits until fewer than MaxInFlight requests are in flight. It gives up after NodeTimeout,
 // unless a caller needs the answer and the node keeps answering. So a burst of calls succeeds, and
 // the requests that pile up behind a slow node, and that nobody waits for, do not stay for long.
-func (p permit) takeSlot() bool {
+func (nr nodeRequest) takeSlot() bool {
 	select {
-	case p.slots <- struct{}{}:
+	case nr.slots <- struct{}{}:
 		return true
 	default:
 	}
-	ticker := time.NewTicker(p.q.opts.NodeTimeout)
+	ticker := time.NewTicker(nr.q.opts.NodeTimeout)
 	defer ticker.Stop()
 	for {
 		select {
-		case p.slots <- struct{}{}:
+		case nr.slots <- struct{}{}:
 			return true
 		case <-ticker.C:
-			if p.votes == nil || p.votes.isClosed() || time.Since(p.health.lastAnswer()) >= p.q.opts.NodeTimeout {
+			if nr.round == nil || nr.round.isClosed() || time.Since(nr.health.lastAnswer()) >= nr.q.opts.NodeTimeout {
 				return false
 			}
 		}
 	}
 }
 
-// send is request for a verb that can give the owner the key or extend its term. The caller has
-// counted the request in the owner's state, and send records the outcome there.
-func (p permit) send(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
+// runCounted is run for a verb that can give the owner the key or extend its term. The caller has
+// counted the request in the owner's state, and runCounted records the outcome there.
+func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
-	err := p.request(ctx, func(ctx context.Context) error {
+	err := nr.run(ctx, func(ctx context.Context) error {
 		sent = true
 		return verb(ctx)
 	})
-	p.noteOutcome(c, sent, err)
+	nr.noteOutcome(c, sent, err)
 	return err
 }
 
 // noteOutcome records in the owner's state what became of a request that trySend has counted.
-func (p permit) noteOutcome(c *call, sent bool, err error) {
+func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 	switch {
 	case sent && isAnswer(err):
-		c.noteAnswer(p.index)
+		c.noteAnswer(nr.index)
 	case !sent || backend.Unsent(err):
-		c.undoSend(p.index)
+		c.undoSend(nr.index)
 	}
 }
 
-func (p permit) setAsideError() error {
-	return &backend.Error{Op: p.op, Key: p.key, Node: p.name, Err: &asideError{p.health.lastError()}}
+func (nr nodeRequest) setAsideError() error {
+	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{nr.health.lastError()}}
 }
 
-func (p permit) wrap(err error) error { return p.node.wrap(p.op, p.key, err) }
+func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
 
 // wrap adds the node's name to an error that lacks it, and the rest of its quarantine.
 func (n *node) wrap(op, key string, err error) error {

@@ -1,13 +1,14 @@
 package quorum
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxDelay is how long an unanswered request is expected to remain on its way. A frozen server runs
+// maxDelay is the longest time that an unanswered request is expected to travel. A frozen server runs
 // the request when it wakes, and a term counts from then, so the end of the caller's term proves
 // nothing about that server.
 const maxDelay = 24 * time.Hour
@@ -34,7 +35,7 @@ type ownerState struct {
 	nodes    []ownerOnNode
 }
 
-// ownerOnNode is what is known about an owner on one node. If the state is not complete, the node
+// ownerOnNode is the state of an owner on one node. If the state is not complete, the node
 // may have granted the lease whatever this says.
 type ownerOnNode struct {
 	requests   int           // that may have reached the node, other than releases
@@ -78,25 +79,24 @@ func (o *order) unref(s *ownerState) {
 	}
 }
 
-func (s *ownerState) keep(until time.Time) {
-	if until.After(s.forgetAt) {
-		s.forgetAt = until
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
 	}
+	return b
 }
 
+func (s *ownerState) keep(until time.Time) { s.forgetAt = latest(until, s.forgetAt) }
+
 func (s *ownerState) keepParked(until time.Time) {
-	if until.After(s.parkEnds) {
-		s.parkEnds = until
-	}
+	s.parkEnds = latest(until, s.parkEnds)
 	s.keep(until)
 }
 
 // extend moves the end of the lease, but never back: a call that is repeated after a renewal has an
 // earlier Start.
 func (s *ownerState) extend(ends time.Time) {
-	if ends.After(s.ends) {
-		s.ends = ends
-	}
+	s.ends = latest(ends, s.ends)
 	s.keep(ends)
 }
 
@@ -119,9 +119,7 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	if isNew && s.refs == 1 && s.forgetAt.IsZero() {
 		s.complete = true
 	}
-	if s.askedAt.IsZero() {
-		s.askedAt = want.Start
-	}
+	s.askedAt = cmp.Or(s.askedAt, want.Start)
 	ends := want.Start.Add(want.TTL)
 	if s.granted = again && s.granted; s.granted {
 		s.keep(ends)
@@ -150,9 +148,7 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
-	if s.askedAt.IsZero() {
-		s.askedAt = to.Start
-	}
+	s.askedAt = cmp.Or(s.askedAt, to.Start)
 	s.keep(to.Start.Add(to.TTL))
 	if s.granted && time.Now().Before(s.ends) {
 		return s.token
@@ -167,9 +163,7 @@ func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool, oth
 	defer c.order.mu.Unlock()
 	s := c.owner
 	repeated = !s.parkEnds.IsZero()
-	if s.askedAt.IsZero() {
-		s.askedAt = held.Start
-	}
+	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
 	return repeated, s.hedge
 }
@@ -262,9 +256,7 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	s.released = true
-	if s.askedAt.IsZero() {
-		s.askedAt = l.Start
-	}
+	s.askedAt = cmp.Or(s.askedAt, l.Start)
 	for i := range s.nodes {
 		if s.isUntouched(i) {
 			untouched = append(untouched, i)
@@ -281,15 +273,12 @@ func (c *call) isUnanswered(node int) (yes bool, asked time.Time) {
 	return c.owner.nodes[node].unanswered > 0, c.owner.askedAt
 }
 
-// mayHoldUntil returns how long the node may have the key for the owner, given the end of the last
+// mayHoldUntil returns the latest time at which the node frees the key of the owner, given the end of the last
 // term that the node can have granted so far.
 func (c *call) mayHoldUntil(node int, termEnds time.Time) time.Time {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	until := termEnds
-	if c.owner.parkEnds.After(until) {
-		until = c.owner.parkEnds
-	}
+	until := latest(c.owner.parkEnds, termEnds)
 	if c.owner.nodes[node].unanswered > 0 {
 		return until.Add(maxDelay)
 	}

@@ -8,8 +8,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var _ backend.Parker = (*Backend)(nil)
-
 // Park parks the lease on all nodes that answer, and succeeds when a majority has done so. A node
 // that does not have the key is then given it and parked too, so a repeated Park repairs nodes that
 // restarted. Since the process may exit next, Park waits for the remaining nodes for up to an
@@ -26,10 +24,10 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 			return n.wrap("park", held.Key, errors.ErrUnsupported)
 		}
 	}
-	if err := q.begin(ctx, "park", held.Key); err != nil {
+	if err := q.begin(ctx, "park", held.Key, nil); err != nil {
 		return err
 	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	if held.Start.IsZero() {
 		held.Start = time.Now()
 	}
@@ -40,23 +38,11 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if others != nil {
 		others.now() // the nodes that were not yet asked for the lease
 	}
-	t := q.newTally(ctx, "park", held.Key)
-	for i, n := range q.nodes {
-		p, err := n.admit("park", held.Key, t.votes)
-		if err != nil {
-			t.votes.cast(vote{node: i, err: err})
-			continue
+	err := q.extend(ctx, "park", c, func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }, func(nr nodeRequest) {
+		if nr.refill(ctx, held, held.Start.Add(d-backend.Drift(d)), c, nr.round) {
+			_ = nr.force("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
 		}
-		q.sendInOrder(c, i, true, func() {
-			err := p.park(ctx, c, held, d, by)
-			p.done()
-			t.votes.cast(vote{node: i, err: err})
-			if errors.Is(err, backend.ErrLost) && n.refill(ctx, held, held.Start.Add(d-backend.Drift(d)), c, t.votes) {
-				_ = n.forcePermit("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
-			}
-		})
-	}
-	err := t.run()
+	})
 	switch {
 	case err == nil:
 		q.awaitRequests(ctx, c)
@@ -71,20 +57,20 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 
 // park parks the lease on one node. If the owner was released there, it sends nothing and returns
 // ErrLost.
-func (p permit) park(ctx context.Context, c *call, held backend.Lease, d time.Duration, by backend.Holder) error {
-	if !c.trySend(p.index) {
-		return p.wrap(backend.ErrLost)
+func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d time.Duration, by backend.Holder) error {
+	if !c.trySend(nr.index) {
+		return nr.wrap(backend.ErrLost)
 	}
 	var unsupported error
-	err := p.send(ctx, c, func(ctx context.Context) error {
-		err := backend.Park(ctx, p.backend, p.withOwnerSuffix(held), d, by)
+	err := nr.runCounted(ctx, c, func(ctx context.Context) error {
+		err := backend.Park(ctx, nr.backend, nr.withOwnerSuffix(held), d, by)
 		if errors.Is(err, errors.ErrUnsupported) { // the node is healthy
 			unsupported, err = err, nil
 		}
 		return err
 	})
 	if unsupported != nil {
-		return p.wrap(unsupported)
+		return nr.wrap(unsupported)
 	}
 	c.keepParked(time.Now().Add(d))
 	return err
@@ -93,7 +79,7 @@ func (p permit) park(ctx context.Context, c *call, held backend.Lease, d time.Du
 // awaitRequests waits briefly until the nodes that are in use have answered all requests of the
 // owner. A node that misses a Park or its Release would otherwise be wrong for as long as the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
-	ctx, cancel := context.WithTimeout(ctx, q.grace())
+	ctx, cancel := context.WithTimeout(ctx, q.silenceLimit())
 	defer cancel()
 	for i, n := range q.nodes {
 		if last := c.lastRequest(i); last != nil && !n.health.isAside(time.Now()) {

@@ -13,7 +13,7 @@ import (
 
 const (
 	maxPending   = 100_000 // releases that are remembered for one node
-	maxRedeliver = 64      // how many of them are sent at the same time
+	maxRedeliver = 64      // the most that are sent at the same time
 )
 
 // pendingReleases are the releases that did not reach a node. They are sent when it answers
@@ -103,7 +103,7 @@ func (p *pendingReleases) onTimer() {
 }
 
 func (p *pendingReleases) startLocked() {
-	if !p.sending && p.node.q.inFlight.begin() == nil {
+	if !p.sending && p.node.q.inFlight.Begin() {
 		p.sending = true
 		go p.send()
 	}
@@ -112,7 +112,7 @@ func (p *pendingReleases) startLocked() {
 // send sends the releases until one fails. The first goes alone, since the node may still be
 // unavailable.
 func (p *pendingReleases) send() {
-	defer p.node.q.inFlight.end()
+	defer p.node.q.inFlight.End()
 	for size := 1; ; size = min(2*size, maxRedeliver) {
 		batch := p.take(size)
 		if len(batch) == 0 {
@@ -158,7 +158,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	l := p.node.withOwnerSuffix(r.lease)
 	l.Start = time.Now() // the node may have granted the lease just now, whenever it was requested
-	err := p.node.forcePermit("release", l.Key).request(context.Background(), func(ctx context.Context) error {
+	err := p.node.force("release", l.Key).run(context.Background(), func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
 	alive := p.node.health.lastAnswer().After(l.Start)

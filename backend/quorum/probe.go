@@ -15,13 +15,13 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
 	}
-	if err := q.begin(ctx, "probe", keys[0]); err != nil {
+	if err := q.begin(ctx, "probe", keys[0], nil); err != nil {
 		return nil, err
 	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	keys = slices.Clone(keys) // requests can outlast the call
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
-	s.askInUse(context.WithoutCancel(ctx), func(ctx context.Context, n *node) ([]backend.Stamp, error) {
+	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
 		stamps, err := backend.Probe(ctx, n.backend, keys)
 		if err == nil && len(stamps) != len(keys) {
 			return nil, countError(len(stamps), len(keys))
@@ -33,9 +33,9 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		return nil, err
 	}
 	if s.agreed() {
-		s.collectRestUntil(ctx, q.grace(), func() bool {
+		s.collectRest(ctx, q.silenceLimit(), func() bool {
 			for i := range keys {
-				if _, decided := stampOf(s, i); !decided {
+				if _, decided := stampOf(&s.tally, i); !decided {
 					return false
 				}
 			}
@@ -53,7 +53,7 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	stamps := make([]backend.Stamp, len(keys))
 	for i := range stamps {
-		stamps[i], _ = stampOf(s, i)
+		stamps[i], _ = stampOf(&s.tally, i)
 	}
 	return stamps, nil
 }
@@ -61,11 +61,11 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 // stampOf returns the stamp of a key by the replies so far, and whether a majority agrees on it.
 // A node that was asked late may have granted another token, so a stamp that fewer report could
 // change with the order of the replies.
-func stampOf(s *survey[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
+func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.count(func(r reply[[]backend.Stamp]) bool { return r.ok() && r.value[key] == stamp })
 	}
-	if nodesWith(0) >= s.q.majority {
+	if nodesWith(0) >= s.need {
 		return 0, true
 	}
 	most := 0
@@ -77,5 +77,5 @@ func stampOf(s *survey[[]backend.Stamp], key int) (stamp backend.Stamp, decided 
 			stamp, most = r.value[key], n
 		}
 	}
-	return stamp, most >= s.q.majority
+	return stamp, most >= s.need
 }

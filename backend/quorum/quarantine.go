@@ -115,23 +115,13 @@ func (n *node) setQuarantine(why error) {
 // dropSkewed runs once a majority has granted. It discards the grants of nodes whose clocks turned
 // out to be ahead when the clocks of the others became known.
 func (b *ballot) dropSkewed() {
-	granted := 0
-	for _, r := range b.results {
-		if r.granted {
-			granted++
-		}
-	}
-	if granted < b.q.majority {
-		return
-	}
-	for i := range b.results {
-		r, n := &b.results[i], b.q.nodes[i]
-		if !r.granted || n.clock == nil {
+	for i, n := range b.q.nodes {
+		if !b.replies[i].ok() || n.clock == nil {
 			continue
 		}
 		if err := b.q.checkSkew(n); err != nil {
 			n.setQuarantine(err)
-			r.granted, r.err = false, n.wrap("acquire", b.want.Key, err)
+			b.replies[i].err = n.wrap("acquire", b.want.Key, err)
 		}
 	}
 }

@@ -11,7 +11,7 @@
 // [Backend.Park] and [Backend.Inspect].
 package quorum
 
-// To read the code, begin with the outline in acquire.go. Renew and Release count with tally.go.
+// To read the code, begin with the outline in acquire.go. All verbs collect replies with votes.go.
 
 import (
 	"cmp"
@@ -27,6 +27,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/inflight"
 )
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
@@ -62,7 +63,8 @@ type Backend struct {
 	opts      Options
 
 	order    order
-	inFlight inFlight // calls other than Wait, and requests to nodes
+	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
+	closedAt atomic.Pointer[time.Time] // of the first Close
 
 	// beforeRequest is nil except in test/sim. The keys of a batch send their further requests in
 	// one instant, and the simulation has to fix their order.
@@ -72,6 +74,18 @@ type Backend struct {
 	checked    atomic.Bool // the nodes were seen to reach different servers
 	check      singleflight.Group
 }
+
+var _ interface {
+	backend.Waiter
+	backend.Batcher
+	backend.Inspector
+	backend.Describer
+	backend.Lister
+	backend.Parker
+	backend.Revoker
+	backend.Transferrer
+	backend.TTLLimiter
+} = (*Backend)(nil)
 
 // New returns a quorum of the nodes, usually three or five, which should fail independently. More
 // than half of them must grant a lease.
@@ -125,30 +139,48 @@ func (q *Backend) Close(ctx context.Context) error {
 	for _, n := range q.nodes {
 		n.pending.close()
 	}
-	idle := q.inFlight.close()
-	select {
-	case <-idle:
-		return nil
-	default: // ctx may have ended, though there is nothing to wait for
-	}
-	select {
-	case <-idle:
-		return nil
-	case <-ctx.Done():
+	q.closedAt.CompareAndSwap(nil, new(time.Now()))
+	if q.inFlight.Close(); q.inFlight.Wait(ctx) > 0 {
 		return fmt.Errorf("closing a quorum: calls are still under way: %w", ctx.Err())
 	}
+	return nil
 }
 
-// begin admits a call, unless the quorum is closed or ctx has ended. inFlight.end must follow.
-func (q *Backend) begin(ctx context.Context, op, key string) error {
-	if err := q.inFlight.begin(); err != nil {
-		return q.wrap(op, key, err)
+// ErrClosed is returned by calls that begin after Close.
+var ErrClosed = errors.New("the quorum is closed")
+
+// begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended.
+// inFlight.End must follow.
+func (q *Backend) begin(ctx context.Context, op, key string, invalid error) error {
+	if invalid != nil {
+		return invalid
+	}
+	if !q.inFlight.Begin() {
+		return q.wrap(op, key, ErrClosed)
 	}
 	if err := ctx.Err(); err != nil {
-		q.inFlight.end()
+		q.inFlight.End()
 		return q.wrap(op, key, err)
 	}
 	return nil
+}
+
+// spawn runs f in a goroutine for which Close waits. It already waits for the caller.
+func (q *Backend) spawn(f func()) {
+	q.inFlight.Join()
+	go func() {
+		defer q.inFlight.End()
+		f()
+	}()
+}
+
+// MaxTTL returns the largest term that a majority of the nodes accept.
+func (q *Backend) MaxTTL() time.Duration {
+	all := make([]time.Duration, len(q.nodes))
+	for i, n := range q.nodes {
+		all[i] = backend.MaxTTLOf(n.backend)
+	}
+	return onMajority(all, q.majority)
 }
 
 // tooFewUsable reports whether fewer than a majority of the nodes are in use and not quarantined.
@@ -163,9 +195,19 @@ func (q *Backend) tooFewUsable() bool {
 	return used < q.majority
 }
 
-// grace is how long a node may be silent before it is set aside. Calls that should reach all nodes
+// silenceLimit is the silence after which a node is set aside. Calls that should reach all nodes
 // wait that long for those that a decision did not need.
-func (q *Backend) grace() time.Duration { return q.opts.NodeTimeout / 8 }
+func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
+
+// nodesWhere returns the indexes of the nodes for which is reports true.
+func (q *Backend) nodesWhere(is func(*node) bool) (found []int) {
+	for i, n := range q.nodes {
+		if is(n) {
+			found = append(found, i)
+		}
+	}
+	return found
+}
 
 func (q *Backend) allNodes() []int {
 	all := make([]int, len(q.nodes))
@@ -177,6 +219,9 @@ func (q *Backend) allNodes() []int {
 
 // wrap adds the operation and the key to an error that does not come from a node.
 func (q *Backend) wrap(op, key string, err error) error {
+	if err == nil {
+		return nil
+	}
 	if _, invalid := errors.AsType[*backend.InvalidError](err); invalid {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -19,66 +20,63 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	if err := q.inFlight.beginRelease(q.opts.NodeTimeout); err != nil {
-		return q.wrap("release", held.Key, err)
+	if at := q.closedAt.Load(); at != nil && time.Since(*at) > q.opts.NodeTimeout || !q.inFlight.Join() { // see Close
+		return q.wrap("release", held.Key, ErrClosed)
 	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
 	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
-	t := q.newTally(ctx, "release", held.Key)
-	t.untouched = q.release(ctx, c, held, q.allNodes(), t.votes)
-	t.releaseUntouched = func() { q.sendRelease(ctx, c, held, t.untouched, t.votes) }
-	err := t.run()
+	v := q.release(ctx, c, held, q.allNodes())
+	err := v.settle(ctx, func() { q.sendRelease(ctx, c, held, v.untouched, v) })
 	if c.isParked() {
 		q.awaitRequests(ctx, c)
 	}
 	return err
 }
 
-// release sends the release to the nodes, except those that were never asked for the lease, which
-// it returns. They will not be asked later either.
-func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int, votes *votes) (untouched []int) {
-	untouched, others := c.noteRelease(l)
-	if others != nil {
+// release sends the release to the nodes, except those that were never asked for the lease. They will
+// not be asked for it later either.
+func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[struct{}] {
+	v := newVotes[struct{}](q, "release", l.Key)
+	var others *hedge
+	if v.untouched, others = c.noteRelease(l); others != nil {
 		others.now() // the owner is released, so this sends nothing and ends the hedge
 	}
-	q.sendRelease(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) }), votes)
-	return untouched
+	q.sendRelease(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(v.untouched, i) }), v)
+	return v
 }
 
 // abandon releases a lease on these nodes in the background.
 func (q *Backend) abandon(ctx context.Context, c *call, l backend.Lease, nodes []int) {
-	ignored := newVotes(len(nodes), q.majority)
-	ignored.close(false)
-	q.release(ctx, c, l, nodes, ignored)
+	q.release(ctx, c, l, nodes).close(false)
 }
 
-func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, votes *votes) {
+func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[struct{}]) {
 	for _, i := range nodes {
-		p, err := q.nodes[i].admit("release", l.Key, votes)
+		nr, err := q.nodes[i].admit("release", l.Key, &v.round)
 		switch {
 		case err == nil:
 		case c.isParked(): // the node may be back, and would keep a leftover if this process exits
-			p.forced = true
+			nr.forced = true
 		default:
-			votes.cast(vote{node: i, err: p.missedRelease(l, c, err)})
+			v.cast(i, struct{}{}, nr.missedRelease(l, c, err))
 			continue
 		}
-		q.sendInOrder(c, i, false, func() {
-			err := p.release(ctx, l, c)
-			p.done()
-			votes.cast(vote{node: i, err: err})
+		q.sendInOrder(c.queue(i, false), func() {
+			err := nr.release(ctx, l, c)
+			nr.done()
+			v.cast(i, struct{}{}, err)
 		})
 	}
 }
 
-func (p permit) release(ctx context.Context, l backend.Lease, c *call) error {
-	err := p.request(ctx, func(ctx context.Context) error { return p.backend.Release(ctx, p.withOwnerSuffix(l)) })
+func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) error {
+	err := nr.run(ctx, func(ctx context.Context) error { return nr.backend.Release(ctx, nr.withOwnerSuffix(l)) })
 	if !isAnswer(err) {
-		return p.missedRelease(l, c, err)
+		return nr.missedRelease(l, c, err)
 	}
-	c.noteAnswer(p.index)
+	c.noteAnswer(nr.index)
 	return err
 }
 

@@ -11,72 +11,70 @@ import (
 // Renew succeeds when a majority has renewed the lease. A node that lost the key or never had it is
 // then given the key, while the hold is valid.
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
-	if err := held.Validate(); err != nil {
+	if err := q.begin(ctx, "renew", held.Key, held.Validate()); err != nil {
 		return err
 	}
-	if err := q.begin(ctx, "renew", held.Key); err != nil {
-		return err
-	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	if held.Start.IsZero() {
 		held.Start = time.Now()
 	}
-	t := q.newTally(ctx, "renew", held.Key)
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	for i, n := range q.nodes {
-		p, err := n.admit("renew", held.Key, t.votes)
-		if err != nil {
-			t.votes.cast(vote{node: i, err: err})
-			continue
+	err := q.extend(ctx, "renew", c, func(nr nodeRequest) error {
+		if nr.round.failed() || !c.trySend(nr.index) {
+			return nr.wrap(backend.ErrLost)
 		}
-		q.sendInOrder(c, i, true, func() {
-			err := p.renew(ctx, held, c, t.votes)
-			p.done()
-			t.votes.cast(vote{node: i, err: err})
-			if errors.Is(err, backend.ErrLost) {
-				n.refill(ctx, held, held.Until(), c, t.votes)
-			}
-		})
-	}
-	err := t.run()
+		return nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
+	}, func(nr nodeRequest) { nr.refill(ctx, held, held.Until(), c, nr.round) })
 	if err == nil {
 		c.noteGrant(held)
 	}
 	return err
 }
 
-// renew asks one node. It sends nothing and returns ErrLost if the owner was released there, or if
-// the call has failed already.
-func (p permit) renew(ctx context.Context, held backend.Lease, c *call, votes *votes) error {
-	if votes.failed() || !c.trySend(p.index) {
-		return p.wrap(backend.ErrLost)
+// extend is the vote of a Renew or a Park. It calls ask for all nodes in use, and then repair for
+// each that has lost the lease.
+func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, repair func(nodeRequest)) error {
+	v := newVotes[struct{}](q, op, c.key.key)
+	for i, n := range q.nodes {
+		nr, err := n.admit(op, v.key, &v.round)
+		if err != nil {
+			v.skip(n, err)
+			continue
+		}
+		q.sendInOrder(c.queue(i, true), func() {
+			err := ask(nr)
+			nr.done()
+			if v.cast(i, struct{}{}, err); errors.Is(err, backend.ErrLost) {
+				repair(nr)
+			}
+		})
 	}
-	return p.send(ctx, c, func(ctx context.Context) error { return p.backend.Renew(ctx, p.withOwnerSuffix(held)) })
+	return v.settle(ctx, nil)
 }
 
 // refill gives the key to a node that does not have it, and reports whether it may have it now. It does
 // so only after a majority has confirmed the lease, before until, and if the owner is not released.
 // It runs as a part of the request that found the key missing, so that a release queues behind it.
-func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, c *call, votes *votes) bool {
+func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
-	case <-votes.closed:
+	case <-r.closed:
 	case <-time.After(n.q.opts.NodeTimeout): // the majority may wait for a call that is queued behind this one
 		return false
 	}
-	p, err := n.admit("acquire", held.Key, nil)
+	nr, err := n.admit("acquire", held.Key, nil)
 	if err != nil {
 		return false
 	}
-	defer p.done()
-	if votes.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
+	defer nr.done()
+	if r.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
 		return false
 	}
-	_, err = p.acquire(ctx, held, c)
+	_, err = nr.acquire(ctx, held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
 		return err == nil || isQuarantined(err) // such a node may have granted it, although that does not count
 	}
 	c.noteReleaseOn(n.index)
-	_ = p.release(ctx, held, c) // the grant may have come after the majority's lease was over
+	_ = nr.release(ctx, held, c) // the grant may have come after the majority's lease was over
 	return false
 }

@@ -7,9 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var _ backend.Revoker = (*Backend)(nil)
-
-// revocation is what Revoke did on one node.
+// revocation is the result of Revoke on one node.
 type revocation struct {
 	left   time.Duration // of the holder's term
 	parked bool          // the key was parked there
@@ -24,25 +22,22 @@ type revocation struct {
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
-	if err := backend.ValidateKey(key); err != nil {
+	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
 	}
-	if err := q.begin(ctx, "revoke", key); err != nil {
-		return 0, err
-	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 	for _, n := range q.nodes {
-		s.ask(context.WithoutCancel(ctx), n, func(ctx context.Context, n *node) (revocation, error) {
+		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
 			before, _ := backend.Inspect(ctx, n.backend, key) // without it, a leftover is still removed
 			left, err := backend.Revoke(ctx, n.backend, key, token)
 			return revocation{left, before.Parked}, err
 		})
 	}
-	if err := s.collect(ctx, s.decided); err != nil {
+	if err := s.collect(ctx, s.definite); err != nil {
 		return 0, err
 	}
-	s.collectRest(ctx, q.grace()) // the process may exit next
+	s.collectRest(ctx, q.silenceLimit(), never) // the process may exit next
 	leftover := false
 	for _, r := range s.replies {
 		if r.ok() {
@@ -50,7 +45,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			leftover = leftover || r.value.parked
 		}
 	}
-	if s.agreed() || s.lost() && leftover {
+	if s.agreed() || s.verdict() == refused && leftover {
 		return left, nil
 	}
 	return 0, s.failure()

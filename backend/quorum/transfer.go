@@ -9,8 +9,6 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-var _ backend.Transferrer = (*Backend)(nil)
-
 // Transfer makes to.Owner the holder on a majority of the nodes, and then acquires the key for it,
 // so that a majority has the same token. It asks the other nodes too, even those that are set
 // aside, and does not wait for them.
@@ -24,13 +22,10 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, q.wrap("transfer", to.Key, errors.ErrUnsupported)
 		}
 	}
-	if err := backend.ValidateTransfer(from, to); err != nil {
+	if err := q.begin(ctx, "transfer", to.Key, backend.ValidateTransfer(from, to)); err != nil {
 		return backend.Lease{}, err
 	}
-	if err := q.begin(ctx, "transfer", to.Key); err != nil {
-		return backend.Lease{}, err
-	}
-	defer q.inFlight.end()
+	defer q.inFlight.End()
 	if to.Start.IsZero() {
 		to.Start = time.Now()
 	}
@@ -43,10 +38,10 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	switch {
 	case err != nil:
 		return backend.Lease{}, err
-	case s.lost():
+	case s.verdict() == refused:
 		to.Token = 0 // it was never granted
 		q.abandon(ctx, c, to, q.allNodes())
-		return backend.Lease{}, s.failure()
+		fallthrough
 	case !s.agreed():
 		return backend.Lease{}, s.failure()
 	}
@@ -67,21 +62,21 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 
 // transferOnNodes asks the arbiter and then the other nodes, until a majority has agreed or can't.
 // The replies have the nodes' tokens.
-func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*survey[backend.Token], error) {
+func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*votes[backend.Token], error) {
 	begun := time.Now()
 	s := newSurvey[backend.Token](q, "transfer", to.Key)
 	ask := func(n *node) {
 		// A Release of the new owner queues behind this, and so frees the node whoever has it now.
-		q.sendInOrder(c, n.index, true, func() {
-			token, err := n.forcePermit("transfer", to.Key).transfer(ctx, c, from, to)
-			s.put(n, token, err)
+		q.sendInOrder(c.queue(n.index, true), func() {
+			token, err := n.force("transfer", to.Key).transfer(ctx, c, from, to)
+			s.cast(n.index, token, err)
 		})
 	}
 	arbiter := q.chooseArbiter(ctx, from)
 	if arbiter != nil && ctx.Err() == nil {
 		ask(arbiter)
-		patience := min(q.grace(), to.TTL/8)
-		s.collectFor(ctx, patience+time.Since(begun), func() bool { return s.replies[arbiter.index].arrived })
+		patience := min(q.silenceLimit(), to.TTL/8)
+		s.collectFor(ctx, patience+time.Since(begun), func() bool { return !s.replies[arbiter.index].open() })
 		if s.replies[arbiter.index].lost() {
 			// The winner needs about as long for the other nodes as this call has taken so far. If
 			// there is none, the other nodes are still a majority.
@@ -96,7 +91,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 			ask(n)
 		}
 	}
-	return s, s.collect(ctx, s.decided)
+	return s, s.collect(ctx, s.definite)
 }
 
 // chooseArbiter returns the node that decides between two transfers of a lease, or nil if none
@@ -107,18 +102,20 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	begun := time.Now()
 	s := newSurvey[bool](q, "transfer", from.Key)
-	s.askInUse(context.WithoutCancel(ctx), func(ctx context.Context, n *node) (bool, error) {
-		if err := n.forcePermit("transfer", from.Key).verify(ctx); err != nil {
+	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (bool, error) {
+		if err := n.force("transfer", from.Key).verify(ctx); err != nil {
 			return false, err
 		}
 		seen, err := backend.Inspect(ctx, n.backend, from.Key)
 		return seen.Held && seen.Token >= from.Token, err
 	})
 	qualifies := func(r reply[bool]) bool { return r.ok() && r.value }
-	if s.collect(ctx, func() bool { return s.count(qualifies) >= q.majority || s.count(qualifies)+s.open < q.majority }) != nil {
+	if s.collect(ctx, func() bool {
+		return s.count(qualifies) >= q.majority || s.count(qualifies)+s.count(reply[bool].open) < q.majority
+	}) != nil {
 		return nil
 	}
-	s.collectFor(ctx, min(hedgeDelay+time.Since(begun), q.grace()), func() bool { return false })
+	s.collectFor(ctx, min(hedgeDelay+time.Since(begun), q.silenceLimit()), never)
 	var first *node
 	var firstServer string
 	for i, n := range q.nodes {
@@ -131,12 +128,12 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 
 // transfer makes the new owner the holder on one node, and returns the node's token. The old owner
 // may come from a quorum that lists the nodes in another order, so each index is tried as its suffix.
-func (p permit) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
-	for i := range p.q.nodes {
-		old := p.withOwnerSuffixAt(from, (p.index+i)%len(p.q.nodes))
-		c.noteSend(p.index)
-		err = p.send(ctx, c, func(ctx context.Context) error {
-			got, err := backend.Transfer(ctx, p.backend, old, p.withOwnerSuffix(to))
+func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
+	for i := range nr.q.nodes {
+		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))
+		c.noteSend(nr.index)
+		err = nr.runCounted(ctx, c, func(ctx context.Context) error {
+			got, err := backend.Transfer(ctx, nr.backend, old, nr.withOwnerSuffix(to))
 			token = got.Token
 			return err
 		})

@@ -1,105 +1,212 @@
 package quorum
 
+// This file decides votes. Nothing in it reads a clock, takes a lock or sends a request.
+
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
-// verdict returns the error of an attempt that can no longer succeed, once it is clear whether a
-// majority answered. Until then it returns nil. ErrHeld is definite, so the nodes that granted the
-// key are then told to release it.
-//
-// A caller that was granted the lease before gets ErrHeld only if a majority refused, since the
-// nodes that did not answer may still hold the key for it.
-func (b *ballot) verdict() error {
-	b.dropDuplicates()
-	answers, refused, open := 0, 0, 0
-	for _, r := range b.results {
-		switch {
-		case r.granted:
-			answers++
-		case errors.Is(r.err, backend.ErrHeld):
-			answers++
-			refused++
-		case r.pending:
-			open++
-		}
-	}
-	need := b.q.majority
-	if answers < need && answers+open >= need || b.stillPossible() >= need {
-		return nil
-	}
-	err := &backend.QuorumError{Op: "acquire", Key: b.want.Key, Need: need}
-	for _, r := range b.results {
-		err.Nodes = append(err.Nodes, r.err)
-	}
-	if refused >= need || answers >= need && !b.grantedBefore {
-		err.Verdict = backend.ErrHeld
-		if b.isSplit() {
-			err.Verdict = backend.ErrSplit
-			if outage := b.blameLeftovers(err); outage != nil {
-				return outage
-			}
-		}
-		b.releaseGrants()
-	}
-	return err
+// reply is one node's latest answer to a call.
+type reply[T any] struct {
+	node  int
+	state replyState
+	value T
+	err   error
 }
 
-// stillPossible returns how many nodes may still reach the token, once a majority has answered. It
-// leaves out nodes that are set aside, even during a probe. Otherwise clients that split the other
-// nodes among them would all wait for the time-out.
-func (b *ballot) stillPossible() (n int) {
-	now := time.Now()
-	for i, r := range b.results {
-		switch {
-		case r.granted:
-			if r.pending || !b.fixed || r.token <= b.token {
-				n++
-			}
-		case r.pending:
-			if b.grantedBefore || !b.q.nodes[i].health.isAside(now) {
-				n++
-			}
+type replyState uint8
+
+const (
+	awaited replyState = iota
+	arrived
+	askedAgain // it has arrived, and a raise will replace it
+)
+
+func (r reply[T]) open() bool   { return r.state != arrived }
+func (r reply[T]) ok() bool     { return r.state != awaited && r.err == nil }
+func (r reply[T]) failed() bool { return r.err != nil }
+func (r reply[T]) held() bool   { return errors.Is(r.err, backend.ErrHeld) }
+func (r reply[T]) lost() bool   { return errors.Is(r.err, backend.ErrLost) }
+
+// verdict is the state of a vote.
+type verdict uint8
+
+const (
+	undecided verdict = iota
+	agreed
+	refused // definitely: ErrHeld for an Acquire, and otherwise ErrLost
+	split   // an Acquire is refused, but no other client was seen to have a majority
+	unknown // too many nodes have failed for any other verdict
+)
+
+// tally has the replies that were counted so far.
+type tally[T any] struct {
+	need    int
+	replies []reply[T] // by node
+
+	// untouched lists the nodes that were never asked for a lease that is being released. They must
+	// answer before they count as free, since another owner's key may still be there. Their ErrLost
+	// does not mean that the lease was lost.
+	untouched []int
+}
+
+func (t *tally[T]) count(is func(reply[T]) bool) (n int) {
+	for _, r := range t.replies {
+		if is(r) {
+			n++
 		}
 	}
 	return n
 }
 
-// isSplit reports whether no other client was seen to have a majority. A holder has the same token
+// verdict decides a call about a lease that the nodes should have. It is refused if so many have lost
+// the lease that no majority can agree.
+func (t *tally[T]) verdict() verdict {
+	ok, open, spare := t.count(reply[T].ok), t.count(reply[T].open), len(t.replies)-t.need
+	lost := t.count(func(r reply[T]) bool { return r.lost() && !slices.Contains(t.untouched, r.node) })
+	switch {
+	case ok >= t.need:
+		return agreed
+	case lost > spare:
+		return refused
+	case ok+open < t.need && lost+open <= spare:
+		return unknown
+	}
+	return undecided
+}
+
+func (t *tally[T]) agreed() bool   { return t.verdict() == agreed }
+func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused }
+
+// grant is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL the time
+// for which the key stays locked.
+type grant = reply[backend.Lease]
+
+// standing is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
+// same token. A node is at the token that it last granted or confirmed to this owner.
+type standing struct {
+	*tally[backend.Lease]
+	later         []int // the nodes that the hedge asks
+	aside         []int // the nodes that are set aside
+	grantedBefore bool  // the call is repeated, and its caller was told of a grant
+	choice        choice
+	token         backend.Token // the token that a majority must reach
+}
+
+// choice says how far the token of an attempt is settled.
+type choice uint8
+
+const (
+	notChosen choice = iota
+	chosen
+	fixed // the caller was told the token before, so it can't change
+)
+
+// verdict decides an Acquire. A failure is reported only when it is clear whether a majority answers.
+//
+// A caller that was granted the lease before is refused only by a majority, since the nodes that did
+// not answer may still hold the key for it.
+func (s *standing) verdict() verdict {
+	refusals := s.count(grant.held)
+	answers, open := refusals+s.count(grant.ok), s.count(func(r grant) bool { return r.open() && !r.ok() })
+	switch {
+	case s.choice != notChosen && s.count(s.isAtToken) >= s.need:
+		return agreed
+	case answers < s.need && answers+open >= s.need || s.stillPossible() >= s.need:
+		return undecided
+	case refusals < s.need && (answers < s.need || s.grantedBefore):
+		return unknown
+	case s.seesHolder():
+		return refused
+	}
+	return split
+}
+
+func (s *standing) isAtToken(r grant) bool { return r.ok() && r.value.Token == s.token }
+
+// stillPossible returns how many nodes may still reach the token, once a majority has answered. It
+// leaves out nodes that are set aside, even during a ping. Otherwise clients that split the other
+// nodes among them would all wait for the time-out.
+func (s *standing) stillPossible() (n int) {
+	for i, r := range s.replies {
+		if r.ok() && (r.open() || s.choice != fixed || r.value.Token <= s.token) ||
+			!r.ok() && r.open() && (s.grantedBefore || !slices.Contains(s.aside, i)) {
+			n++
+		}
+	}
+	return n
+}
+
+// seesHolder reports whether another client was seen to have a majority. A holder has the same token
 // on a majority, so a majority that refuses with one token indicates a holder. There are two
 // exceptions. If another node granted that same token to this attempt, the nodes' counters are
 // merely equal. And refusals without a token prove nothing if another node granted the key.
-func (b *ballot) isSplit() bool {
-	nodes := make(map[backend.Token]int)
-	for _, r := range b.results {
-		switch {
-		case r.granted:
-			nodes[r.token] -= len(b.results)
-			nodes[0] -= len(b.results)
-		case errors.Is(r.err, backend.ErrHeld):
-			nodes[r.token]++
-		}
-	}
-	for _, n := range nodes {
-		if n >= b.q.majority {
-			return false
-		}
-	}
-	return true
+func (s *standing) seesHolder() bool {
+	return slices.ContainsFunc(s.replies, func(a grant) bool {
+		token := a.value.Token
+		return s.count(func(r grant) bool { return r.held() && r.value.Token == token }) >= s.need &&
+			s.count(func(r grant) bool { return r.ok() && (r.value.Token == token || token == 0) }) == 0
+	})
 }
 
-// releaseGrants releases the attempt wherever it was not definitely refused.
-func (b *ballot) releaseGrants() {
-	var nodes []int
-	for i, r := range b.results {
-		if !errors.Is(r.err, backend.ErrHeld) {
-			nodes = append(nodes, i)
+// needsOthers reports whether the nodes that were asked first can no longer decide alone.
+func (s *standing) needsOthers() bool {
+	mayGrant, mayRefuse := 0, 0
+	for i, r := range s.replies {
+		asked := r.state == askedAgain || r.state == awaited && !slices.Contains(s.later, i)
+		if asked || r.ok() {
+			mayGrant++
+		}
+		if asked || r.held() {
+			mayRefuse++
 		}
 	}
-	spent := b.want
-	spent.Ticket = "" // the caller keeps its place in the queue
-	b.q.abandon(b.ctx, b.call, spent, nodes)
+	return mayGrant < s.need && mayRefuse < s.need
+}
+
+// nextToken returns the token to aim at once a majority has granted: the largest of theirs at first,
+// and again whenever no majority can reach the last choice.
+//
+// A node above the token never counts. It may have granted this very token to another holder, and
+// ended that lease early because its clock jumped. Two holds would then share a token.
+func (s *standing) nextToken() (top backend.Token) {
+	mayAgree := s.count(func(r grant) bool { return r.ok() && r.value.Token <= s.token || !r.ok() && r.open() })
+	if s.choice == fixed || s.choice == chosen && mayAgree >= s.need {
+		return s.token
+	}
+	for _, r := range s.replies {
+		if r.ok() {
+			top = max(top, r.value.Token)
+		}
+	}
+	return top
+}
+
+// lease returns the grant of want. It ends when fewer than a majority of the nodes that are at the
+// token still hold the key. Its First is the largest of theirs: the token of any other hold was on a
+// majority, and so on one of these nodes, where it is smaller than that node's first token.
+func (s *standing) lease(want backend.Lease) backend.Lease {
+	terms := make([]time.Duration, 0, 8) // counted from want.Start
+	for _, r := range s.replies {
+		if got := r.value; s.isAtToken(r) {
+			if !got.Start.IsZero() && got.Start.Before(want.Start) {
+				got.TTL -= want.Start.Sub(got.Start)
+			}
+			terms = append(terms, got.TTL)
+			want.First = max(want.First, cmp.Or(got.First, got.Token))
+		}
+	}
+	want.Token, want.TTL = s.token, onMajority(terms, s.need)
+	return want
+}
+
+// onMajority returns the longest time that at least need of the times reach. It sorts them.
+func onMajority(times []time.Duration, need int) time.Duration {
+	slices.Sort(times)
+	return times[len(times)-need]
 }

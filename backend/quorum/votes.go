@@ -4,117 +4,162 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
-// vote is one node's answer to one call.
-type vote struct {
-	node  int
-	lease backend.Lease // the grant, if any
-	err   error
+// votes collects the nodes' replies to one call, whatever its verb. Any goroutine may cast a vote.
+// One goroutine collects them into the tally, and decides by the functions of verdict.go.
+type votes[T any] struct {
+	round
+	tally[T]
+	q       *Backend
+	op, key string
+	unread  []reply[T] // guarded by round.mu
 }
 
-// votes collects the answers to one call. It wakes the counting goroutine only for a vote that can
-// decide something. While all nodes agree, that is the vote which completes a majority.
-type votes struct {
+// round is the course of one call: it wakes the collecting goroutine, and tells the call's requests
+// whether it has ended. It wakes only for a vote that can decide something. While all nodes agree,
+// that is the vote which completes a majority.
+type round struct {
 	mu      sync.Mutex
-	unread  []vote
-	missing int // how many of the next votes decide nothing if they agree
+	missing int // the number of further votes that decide nothing if they agree
 	wakeUp  chan struct{}
-	late    atomic.Bool // the call has taken longer than hedgeDelay
+	late    atomic.Bool // see markLate
 
 	closed chan struct{} // closed when the call has ended
 	won    atomic.Bool   // set before closed is
 }
 
-func newVotes(nodes, need int) *votes {
-	return &votes{unread: make([]vote, 0, nodes), missing: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
+func newRound(need int) round {
+	return round{missing: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
-func (v *votes) cast(x vote) {
+func newVotes[T any](q *Backend, op, key string) *votes[T] {
+	n := len(q.nodes)
+	both := make([]reply[T], 2*n)
+	return &votes[T]{round: newRound(q.majority), tally: tally[T]{need: q.majority, replies: both[:n]}, q: q, op: op, key: key, unread: both[n:n]}
+}
+
+// cast delivers a node's reply. It does not block.
+func (v *votes[T]) cast(node int, value T, err error) {
+	if v.castQuietly(node, value, err) {
+		v.wake()
+	}
+}
+
+// castQuietly is cast without the wake-up, and reports whether one is due.
+func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.unread = append(v.unread, x)
-	if x.err != nil {
-		v.missing = 0
+	v.unread = append(v.unread, reply[T]{node, arrived, value, err})
+	if v.missing--; err != nil {
+		v.missing = -1
 	}
-	if v.missing > 0 {
-		v.missing--
-		return
-	}
-	v.wake()
+	return v.missing < 0
 }
 
-// castQuietly is cast without waking the counting goroutine.
-func (v *votes) castQuietly(x vote) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.unread = append(v.unread, x)
+// collect counts votes until enough reports true or no node is left to answer. It fails if ctx ends.
+func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
+	return v.q.wrap(v.op, v.key, v.await(ctx, func() bool { return v.drain(enough) }))
 }
 
-// wakeThrough makes each vote wake the goroutine that waits for other. It precedes the first vote.
-func (v *votes) wakeThrough(other *votes) { v.wakeUp, v.missing = other.wakeUp, 0 }
+// drain is collect for the votes that have arrived, one at a time. It reports whether they suffice.
+func (v *votes[T]) drain(enough func() bool) bool {
+	for !enough() && v.count(reply[T].open) > 0 {
+		if !v.hasUnread() {
+			return false
+		}
+		v.mu.Lock()
+		v.replies[v.unread[0].node], v.unread = v.unread[0], v.unread[1:]
+		v.mu.Unlock()
+	}
+	return true
+}
 
-func (v *votes) hasUnread() bool {
+func (v *votes[T]) hasUnread() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return len(v.unread) > 0
 }
 
-func (v *votes) wake() {
+// settle collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if a
+// majority agreed. It calls widen, which may be nil, once a node has failed or the round is late.
+func (v *votes[T]) settle(ctx context.Context, widen func()) (err error) {
+	defer func() { v.close(err == nil) }()
+	if err := ctx.Err(); err != nil {
+		return v.q.wrap(v.op, v.key, err) // even if the answers have arrived already
+	}
+	defer time.AfterFunc(hedgeDelay, v.markLate).Stop()
+	err = v.collect(ctx, func() bool {
+		if widen != nil && (v.late.Load() || v.count(reply[T].failed) > 0) {
+			widen()
+			widen = nil
+		}
+		return v.verdict() != undecided
+	})
+	if err != nil || v.agreed() {
+		return err
+	}
+	return v.failure()
+}
+
+// failure returns the error of a call that did not succeed. It is ErrLost if no majority can agree.
+func (v *votes[T]) failure() *backend.QuorumError {
+	err := &backend.QuorumError{Op: v.op, Key: v.key, Need: v.need, Nodes: make([]error, len(v.replies))}
+	for i, r := range v.replies {
+		err.Nodes[i] = r.err
+	}
+	if v.verdict() == refused {
+		err.Verdict = backend.ErrLost
+	}
+	return err
+}
+
+// await calls done now and after each wake-up, until it reports true or ctx has ended. It watches
+// the context only when the round is late: few are, and some contexts create their channel only on
+// demand. Votes that arrive after the end of the context don't count.
+func (r *round) await(ctx context.Context, done func() bool) (err error) {
+	for err == nil && !done() {
+		var ended <-chan struct{}
+		if r.late.Load() {
+			ended = ctx.Done()
+		}
+		select {
+		case <-r.wakeUp:
+		case <-ended:
+		}
+		err = ctx.Err()
+	}
+	return err
+}
+
+func (r *round) wake() {
 	select {
-	case v.wakeUp <- struct{}{}:
+	case r.wakeUp <- struct{}{}:
 	default:
 	}
 }
 
-// markLate signals that hedgeDelay has passed and the remaining nodes are asked too. From now on
-// each vote wakes the counting goroutine.
-func (v *votes) markLate() {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.missing = 0
-	v.late.Store(true)
-	v.wake()
+// markLate ends the round's fast path, usually because hedgeDelay has passed. From now on each vote
+// wakes the collecting goroutine, and so does the end of its context.
+func (r *round) markLate() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.missing = 0
+	r.late.Store(true)
+	r.wake()
 }
 
-// wait returns when there may be a vote to count, and reports whether the call is late. It watches
-// the context only when the call is late: few calls are, and some contexts create their channel
-// only on demand. Votes that arrive after the end of the context don't count.
-func (v *votes) wait(ctx context.Context) (late bool, err error) {
-	var ended <-chan struct{}
-	if v.late.Load() {
-		ended = ctx.Done()
-	}
+func (r *round) close(won bool) {
+	r.won.Store(won)
+	close(r.closed)
+}
+
+func (r *round) isClosed() bool {
 	select {
-	case <-v.wakeUp:
-	case <-ended:
-	}
-	return v.late.Load(), ctx.Err()
-}
-
-// next returns the oldest vote that was not counted yet, if there is one.
-func (v *votes) next() (x vote, ok bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if len(v.unread) == 0 {
-		return vote{}, false
-	}
-	x, v.unread = v.unread[0], v.unread[1:]
-	return x, true
-}
-
-// close ends the vote.
-func (v *votes) close(won bool) {
-	v.won.Store(won)
-	close(v.closed)
-}
-
-// isClosed reports whether the call has ended.
-func (v *votes) isClosed() bool {
-	select {
-	case <-v.closed:
+	case <-r.closed:
 		return true
 	default:
 		return false
@@ -122,4 +167,4 @@ func (v *votes) isClosed() bool {
 }
 
 // failed reports whether the call has ended without success.
-func (v *votes) failed() bool { return v.isClosed() && !v.won.Load() }
+func (r *round) failed() bool { return r.isClosed() && !r.won.Load() }

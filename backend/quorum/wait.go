@@ -13,13 +13,13 @@ import (
 const (
 	pollMax      = time.Second     // a waiter tries again at least this often
 	pollInQueue  = 2 * time.Second // and this often if it is in a queue
-	pollsSkipped = 30              // how many of those polls are skipped while a majority of the nodes watch for its turn
+	pollsSkipped = 30              // the polls that it skips while a majority of the nodes watch for its turn
 
-	agreeDelay     = time.Millisecond // how long after the first node a majority may take to agree on a turn
-	agreeDoublings = 8                // how often that doubles for a waiter that came too early: a minority may never agree
+	agreeDelay     = time.Millisecond // the time after the first node for a majority to agree on a turn
+	agreeDoublings = 8                // it doubles this often for a waiter that came too early: a minority may never agree
 
 	firstSpread  = 500 * time.Microsecond // the first random pause of waiters that are woken at once
-	maxDoublings = 5                      // how often that doubles
+	maxDoublings = 5                      // it doubles this often
 )
 
 // Wait returns a hint when a majority of the nodes say that it is the caller's turn, a moment after
@@ -35,10 +35,9 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	if err := q.inFlight.begin(); err != nil {
-		return backend.Lease{}, q.wrap("wait", want.Key, err)
+	if q.inFlight.Closed() { // Close does not wait for it
+		return backend.Lease{}, q.wrap("wait", want.Key, ErrClosed)
 	}
-	q.inFlight.end() // Close does not wait for it
 	t := parseTicket(want.Ticket)
 	if t.forNodes == "" {
 		t.forNodes = q.newTicket(want.Owner)
@@ -47,8 +46,8 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	c := q.order.begin(want.Key, want.Owner)
 	defer c.end()
 	defer c.noteTicket(t.forNodes)
-	hinted, refused, granted := q.awaitHint(ctx, want, c, t)
-	contended := refused > len(q.nodes)-q.majority
+	hinted, held, granted := q.awaitHint(ctx, want, c, t)
+	contended := held > len(q.nodes)-q.majority
 	if !granted { // else others would wait for that node meanwhile
 		t.pause(ctx, want.Owner)
 	}
@@ -83,7 +82,7 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 	for polls := 0; ; {
 		select {
 		case got := <-answers:
-			hinted, granted = append(hinted, got.node), granted || got.lease.TTL > 0
+			hinted, granted = append(hinted, got.node), granted || got.value.TTL > 0
 		case <-poll.C:
 			if polls++; len(hinted) > 0 || polls == pollsSkipped || int(queues.Load()) < q.majority {
 				return
@@ -105,9 +104,9 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 // askWaiters calls Wait on the nodes that have it, and returns their number. The next call for this
 // owner may begin only after stop, which returns how many nodes saw another holder. queues counts
 // the nodes in whose queue the caller is at each moment.
-func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, queues *atomic.Int32) (hints <-chan vote, asked int, stop func() (held int)) {
+func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, queues *atomic.Int32) (hints <-chan grant, asked int, stop func() (held int)) {
 	ctx, cancel := context.WithCancel(ctx)
-	answers := make(chan vote, len(q.nodes))
+	answers := make(chan grant, len(q.nodes))
 	var seen atomic.Int32
 	var waits sync.WaitGroup
 	now := time.Now()
@@ -128,7 +127,7 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, q
 				seen.Add(1)
 			}
 			if err == nil {
-				answers <- vote{node: n.index, lease: got}
+				answers <- grant{node: n.index, value: got}
 			}
 		})
 	}

@@ -10,6 +10,6 @@ var batches = []fault{
 		{batchGo, "				*r = got[i]\n", "				if *r = got[i]; got[0].Err == nil {\n					*r = got[0]\n				}\n"},
 	}},
 	{"an unanswered batch counts as refused", sim.Truth, 500, []edit{
-		{batchGo, "r.Err = &timeoutError{p.q.opts.NodeTimeout}", "r.Err = backend.ErrHeld"},
+		{batchGo, "r.Err = &timeoutError{nr.q.opts.NodeTimeout}", "r.Err = backend.ErrHeld"},
 	}},
 }

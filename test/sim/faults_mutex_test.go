@@ -46,7 +46,7 @@ var holds = []fault{
 		{keeperGo, "	case now.At < h.minHoldEnd:\n", "	case false:\n"},
 	}},
 	{"the end of a context is not looked at", sim.Truth, 300, []edit{
-		{"backend/quorum/votes.go", "		ended = ctx.Done()\n", ""},
+		{votesGo, "			ended = ctx.Done()\n", ""},
 	}},
 }
 

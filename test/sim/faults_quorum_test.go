@@ -12,7 +12,7 @@ const (
 	ballotGo  = "backend/quorum/ballot.go"
 	verdictGo = "backend/quorum/verdict.go"
 	orderGo   = "backend/quorum/order.go"
-	tallyGo   = "backend/quorum/tally.go"
+	votesGo   = "backend/quorum/votes.go"
 	nodeGo    = "test/sim/node.go"
 	modelGo   = "internal/redismodel/lock.go"
 )
@@ -25,43 +25,31 @@ var votes = []fault{
 		{quorumGo, "q := &Backend{majority: len(nodes)/2 + 1,", "q := &Backend{majority: max(1, len(nodes)/2),"},
 	}},
 	{"a majority of the nodes that answer is enough", sim.Exclusion, 300, []edit{
-		{verdictGo, "func (b *ballot) verdict() error {\n", `func (b *ballot) majority() int {
-	few := 0
-	for _, r := range b.results {
-		if r.pending || r.granted || errors.Is(r.err, backend.ErrHeld) {
-			few++
-		}
-	}
-	return min(b.q.majority, few/2+1)
-}
-
-func (b *ballot) verdict() error {
+		{ballotGo, "func (b *ballot) advance() bool {\n", `func (b *ballot) advance() bool {
+	few := b.count(func(r grant) bool { return r.open() || r.ok() || r.held() })
+	b.need = min(b.q.majority, few/2+1)
 `},
-		{ballotGo, "	if granted < b.q.majority {\n", "	if granted < b.majority() {\n"},
-		{ballotGo, "return b.chosen && at >= b.q.majority", "return b.chosen && at >= b.majority()"},
-		{ballotGo, "ends[b.q.majority-1]", "ends[b.majority()-1]"},
-		{verdictGo, "	need := b.q.majority\n", "	need := b.majority()\n"},
 	}},
 	{"an error counts as a grant", sim.Exclusion, 300, []edit{
-		{ballotGo, "	if v.err != nil {\n		return\n	}\n	start :=", `	if v.err != nil && !errors.Is(v.err, backend.ErrHeld) {
-		r.granted, r.token, r.until = true, b.token, b.want.Start.Add(b.want.TTL)
+		{ballotGo, "func (b *ballot) advance() bool {\n", `func (b *ballot) advance() bool {
+	for i, r := range b.replies {
+		if r.failed() && !r.held() {
+			b.replies[i].value, b.replies[i].err = backend.Lease{Token: b.token, TTL: b.want.TTL}, nil
+		}
 	}
-	if v.err != nil {
-		return
-	}
-	start :=`},
+`},
 	}},
 	{"one node is enough to renew", sim.Validity, 300, []edit{
-		{tallyGo, "case agreed >= t.q.majority:", "case agreed >= 1:"},
+		{verdictGo, "case ok >= t.need:", "case ok >= 1:"},
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
-		{verdictGo, "if refused >= need || answers >= need && !b.grantedBefore {", "if answers > 0 {"},
+		{verdictGo, "case refusals < s.need && (answers < s.need || s.grantedBefore):", "case answers == 0:"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
-		{tallyGo, "case lost > len(t.nodes)-t.q.majority:", "case lost > 0:"},
+		{verdictGo, "case lost > spare:", "case lost > 0:"},
 	}},
 	{"no answer is a good one", sim.Validity, 300, []edit{
-		{tallyGo, "			return t.quorumError(nil)\n", "			return nil\n"},
+		{votesGo, "	if err != nil || v.agreed() {\n", "	if err != nil || v.verdict() != refused {\n"},
 	}},
 	{"a node that forgot counts at once", sim.Exclusion, 1500, []edit{
 		{nodeGo, "n.w.plan.Wild != Forgetful && n.w.now() < until", "false && n.w.now() < until"},
@@ -72,20 +60,18 @@ func (b *ballot) verdict() error {
 	}},
 	{"nodes set aside are never asked", sim.Progress, 1000, []edit{
 		{quorumGo, "return used < q.majority", "return used < 0"},
-		{"backend/quorum/health.go", "	h.probing, h.probedAt = true, now\n	return true\n", "	return false\n"},
+		{"backend/quorum/health.go", "	h.pinging, h.pingedAt = true, now\n	return true\n", "	return false\n"},
 	}},
 }
 
 // tokens are faults in how the token is chosen.
 var tokens = []fault{
 	{"no raise", sim.Tokens, 1000, []edit{
-		{ballotGo, "		if r.granted && r.token == b.token {\n			at++", "		if r.granted {\n			at++"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			ends", "		if r.granted {\n			ends"},
+		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
 	}},
 	{"the token of one node", sim.Tokens, 1000, []edit{
-		{ballotGo, "			top = max(top, r.token)\n", "			top = r.token\n"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			at++", "		if r.granted {\n			at++"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			ends", "		if r.granted {\n			ends"},
+		{verdictGo, "top = max(top, r.value.Token)", "top = r.value.Token"},
+		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
 	}},
 	{"the resource takes any token", sim.Fence, 1500, []edit{
 		{"fencing/gate.go", "if token < g.largest {", "if false {"},
@@ -103,7 +89,7 @@ var releases = []fault{
 		{modelGo, "	if outcome == Done {\n		l.Delete()\n", "	if outcome != Free {\n		outcome = Done\n		l.Delete()\n"},
 	}},
 	{"only what was granted is released", sim.Quiet, 300, []edit{
-		{verdictGo, "		if !errors.Is(r.err, backend.ErrHeld) {\n			nodes = append", "		if r.granted {\n			nodes = append"},
+		{ballotGo, "return !b.replies[n.index].held()", "return b.replies[n.index].ok()"},
 	}},
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
 		{lockGo, "c.state != fresh || c.inQueue {\n", "false {\n"},
@@ -119,10 +105,10 @@ var releases = []fault{
 		{lockGo, "	c.want.Owner = c.s.ownerFor(c.key)\n	if c.s.waiter", "	if c.s.waiter"},
 	}},
 	{"what waits for its turn is renewed behind its release", sim.Protocol, 6000, []edit{
-		{"backend/quorum/renew.go", "	if votes.failed() || !c.trySend(p.index) {\n", "	if c.trySend(p.index); false {\n"},
+		{"backend/quorum/renew.go", "if nr.round.failed() || !c.trySend(nr.index) {", "if c.trySend(nr.index); false {"},
 	}},
 	{"a release has no effect on what waits for its turn", sim.Quiet, 1000, []edit{
-		{acquireGo, "if b.votes.failed() || !b.call.trySend(p.index) {", "if b.call.trySend(p.index); false {"},
+		{acquireGo, "if b.votes.failed() || !b.call.trySend(nr.index) {", "if b.call.trySend(nr.index); false {"},
 		{orderGo, "		<-before\n", ""},
 	}},
 }

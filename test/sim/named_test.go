@@ -25,25 +25,24 @@ type schedule struct {
 var named = []schedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", unraised},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
-		{ballotGo, "		if r.granted && r.token == b.token {\n			at++", "		if r.granted && r.token >= b.token {\n			at++"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			ends", "		if r.granted && r.token >= b.token {\n			ends"},
-		{ballotGo, "r.granted && r.token <= b.token ||", "r.granted ||"},
+		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() && r.value.Token >= s.token }"},
+		{verdictGo, "r.ok() && r.value.Token <= s.token ||", "r.ok() ||"},
 	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
-		{acquireGo, "	got, err := p.acquire(b.ctx, l, b.call)\n", "	l.Start = time.Time{}\n	got, err := p.acquire(b.ctx, l, b.call)\n"},
+		{acquireGo, "	got, err := nr.acquire(b.ctx, l, b.call)\n", "	l.Start = time.Time{}\n	got, err := nr.acquire(b.ctx, l, b.call)\n"},
 	}},
 	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(unraised, []edit{
-		{ballotGo, "			top = max(top, r.token)\n", "			top = r.token\n"},
+		{verdictGo, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
 	{"a release overtakes its acquire", "backend/quorum", "TestReleaseComesBehindItsAcquire", "hold a key after the release", []edit{
 		{orderGo, "		<-before\n", ""},
 	}},
 
 	{"a bare majority taken for a split vote", "backend/quorum", "TestBareMajorityIsAHolder", "want that another holds it", []edit{
-		{verdictGo, "		if n >= b.q.majority {\n", "		if n > b.q.majority {\n"},
+		{verdictGo, "r.value.Token == token }) >= s.need", "r.value.Token == token }) > s.need"},
 	}},
 	{"a refused connection that leads to no question who answers next", "backend/quorum", "TestOneServerHasOneVote", "want that the others can't be reached", []edit{
-		{"backend/quorum/node.go", "	p.server.invalidate()\n", "	if timedOut {\n		p.server.invalidate()\n	}\n"},
+		{"backend/quorum/node.go", "	nr.server.invalidate()\n", "	if timedOut {\n		nr.server.invalidate()\n	}\n"},
 	}},
 
 	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", ofGranting},
@@ -71,7 +70,7 @@ var named = []schedule{
 	}},
 	{"validity from the answer, after a raise", here, "TestPlans/pause_before_the_raise", "told:", fromAnswer},
 	{"a term from the answer, in a quorum", "backend/quorum", "TestTermCountsFromTheFirstMessageThoughItIsRaised", "want no longer than", []edit{
-		{ballotGo, "	start := b.want.Start\n	if !v.lease.Start.IsZero() && v.lease.Start.Before(start) {\n", "	start := time.Now()\n	if false {\n"},
+		{verdictGo, "			terms = append(", "			got.TTL = r.value.TTL + time.Since(want.Start)\n			terms = append("},
 	}},
 	{"a renewed term from the answer", "mutex", "TestRenewedValidityCountsFromBeforeTheRequest", "want", []edit{
 		{keeperGo, "	if e.renewed &&", "	if t.start.At = now.At; e.renewed &&"},
@@ -86,7 +85,7 @@ var named = []schedule{
 		{retryGo, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
 	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
-		{ballotGo, "	if granted >= b.want.Token {\n", "	if granted < 0 {\n"},
+		{acquireGo, "before.token >= want.Token {", "before.token < 0 {"},
 	}},
 	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", noTombstones},
 	{"the same, and no tombstone", here, "TestPlans/late_acquire", "quiet:", []edit{
@@ -130,14 +129,11 @@ const retryGo = "retry/middleware.go"
 // Wordings that more than one schedule is about.
 var (
 	unraised = []edit{
-		{ballotGo, "		if r.granted && r.token == b.token {\n			at++", "		if r.granted {\n			at++"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			ends", "		if r.granted {\n			ends"},
+		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
 	}
 	ofGranting = []edit{
-		{ballotGo, "	at := 0\n", "	at, granted := 0, 0\n"},
-		{ballotGo, "		if r.granted && r.token == b.token {\n			at++\n		}\n", "		if r.granted {\n			granted++\n		}\n		if r.granted && r.token == b.token {\n			at++\n		}\n"},
-		{ballotGo, "return b.chosen && at >= b.q.majority", "return b.chosen && at >= granted/2+1"},
-		{ballotGo, "ends[b.q.majority-1]", "ends[len(ends)-1]"},
+		{verdictGo, "s.count(s.isAtToken) >= s.need", "s.count(s.isAtToken) >= s.count(grant.ok)/2+1"},
+		{verdictGo, "onMajority(terms, s.need)", "onMajority(terms, len(terms))"},
 	}
 	unclamped    = []edit{{nodeGo, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
 	noTombstones = []edit{{modelGo, " || l.HasTombstone(o, now)", ""}}
