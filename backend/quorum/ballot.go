@@ -30,20 +30,21 @@ func (b *ballot) finish() (backend.Lease, error) {
 
 // advance sends the requests that the votes so far call for, and reports whether they are decisive.
 func (b *ballot) advance() bool {
-	if b.count(grant.ok) >= b.need {
+	if b.count(isOK) >= b.need {
 		b.dropSkewed()
 	}
-	if b.count(grant.ok) >= b.need {
+	if b.count(isOK) >= b.need {
 		b.token, b.choice = b.nextToken(), max(b.choice, chosen)
 		b.raise()
 	}
-	if b.count(grant.failed) > 0 { // otherwise neither can matter
+	troubled := b.count(isFailed) > 0 // otherwise only the tokens matter
+	if troubled {
 		b.dropDuplicates()
 		now := time.Now()
-		b.aside = b.q.nodesWhere(func(n *node) bool { return b.replies[n.index].open() && n.health.isAside(now) })
+		b.aside = b.q.nodesWhere(func(n *node) bool { return b.replies[n.index].has(isOpen) && n.health.isAside(now) })
 	}
 	decided := b.verdict() != undecided
-	if !decided && b.hedge != nil && b.needsOthers() {
+	if !decided && troubled && b.hedge != nil && b.needsOthers() {
 		b.hedge.now()
 	}
 	return decided
@@ -54,8 +55,8 @@ func (b *ballot) raise() {
 	raised := b.want
 	raised.Token = b.token
 	for i, r := range b.replies {
-		if r.ok() && !r.open() && r.value.Token < b.token {
-			b.replies[i].state = askedAgain
+		if r.has(isOK) && !r.has(isOpen) && r.value.Token < b.token {
+			b.replies[i].kind |= isRaising
 			b.askNode(i, raised, true, nil)
 		}
 	}
@@ -90,7 +91,7 @@ func (b *ballot) fail(v verdict) error {
 	if failure.Verdict != nil {
 		spent := b.want
 		spent.Ticket = "" // the caller keeps its place in the queue
-		b.q.abandon(b.ctx, b.call, spent, b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].held() }))
+		b.q.abandon(b.ctx, b.call, spent, b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) }))
 	}
 	return failure
 }

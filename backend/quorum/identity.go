@@ -98,10 +98,10 @@ func duplicateError(a, b *node) error {
 // reaches the same server. They say nothing about other clients.
 func (b *ballot) dropDuplicates() {
 	for i, n := range b.q.nodes {
-		if server, _ := n.server.last(); server != "" && b.replies[i].held() {
+		if server, _ := n.server.last(); server != "" && b.replies[i].has(isHeld) {
 			for j, other := range b.q.nodes {
-				if at, _ := other.server.last(); at == server && b.replies[j].ok() {
-					b.replies[i].err = n.wrap("acquire", b.want.Key, duplicateError(other, n))
+				if at, _ := other.server.last(); at == server && b.replies[j].has(isOK) {
+					b.replies[i].discard(n.wrap("acquire", b.want.Key, duplicateError(other, n)))
 				}
 			}
 		}

@@ -25,7 +25,7 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	}
 	failure := s.failure()
 	for i, r := range s.replies {
-		if r.ok() && r.value.Parked {
+		if r.has(isOK) && r.value.Parked {
 			failure.Nodes[i] = q.nodes[i].wrap("inspect", key, newLeftoverError(r.value))
 		}
 	}
@@ -61,9 +61,9 @@ type view struct {
 }
 
 func viewOf(s *votes[backend.Inspection]) view {
-	v := view{need: s.need, open: s.count(reply[backend.Inspection].open), failed: s.count(reply[backend.Inspection].failed)}
+	v := view{need: s.need, open: s.count(isOpen), failed: s.count(isFailed)}
 	for _, r := range s.replies {
-		if r.ok() {
+		if r.has(isOK) {
 			v.nodes = append(v.nodes, r.value)
 		}
 	}

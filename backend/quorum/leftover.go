@@ -32,18 +32,18 @@ func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnav
 // It sends requests only if a node refused for longer than the caller's term, which is rare in
 // ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
-	isSuspect := func(r grant) bool { return r.held() && r.value.TTL > b.want.TTL }
-	isDoubtful := func(r grant) bool { return isSuspect(r) || r.open() && !r.ok() }
-	answers := b.count(grant.ok) + b.count(grant.held) - b.count(isSuspect) // of nodes that have no leftover
+	isSuspect := func(r *grant) bool { return r.has(isHeld) && r.value.TTL > b.want.TTL }
+	isDoubtful := func(r *grant) bool { return isSuspect(r) || r.has(isOpen) && !r.has(isOK) }
+	answers := b.count(isOK|isHeld) - b.countFunc(isSuspect) // of nodes that have no leftover
 	if failure.Verdict = backend.ErrSplit; answers >= b.need {
 		return nil
 	}
 	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
 	for i, n := range b.q.nodes {
-		switch r := b.replies[i]; {
+		switch r := &b.replies[i]; {
 		case !isDoubtful(r):
 			s.skip(n, backend.ErrHeld) // any error keeps it out of the counts below
-		case r.open() && n.health.isAside(time.Now()):
+		case r.has(isOpen) && n.health.isAside(time.Now()):
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
@@ -55,22 +55,22 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 			})
 		}
 	}
-	isHeld := func() bool { return viewOf(s).isUnanimous() } // though the nodes' counters differ
+	hasHolder := func() bool { return viewOf(s).isUnanimous() } // though the nodes' counters differ
 	isSplit := func() bool {
-		return answers+s.count(func(r reply[backend.Inspection]) bool { return r.ok() && !r.value.Parked }) >= b.need
+		return answers+s.countFunc(func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }) >= b.need
 	}
-	switch err := s.collect(b.ctx, func() bool { return isHeld() || isSplit() }); {
+	switch err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() }); {
 	case err != nil:
 		return err
-	case isHeld():
+	case hasHolder():
 		failure.Verdict = backend.ErrHeld
 	case !isSplit():
 		failure.Verdict = nil
 		for i, r := range s.replies {
-			if r.value.Parked && r.ok() {
+			if r.value.Parked && r.has(isOK) {
 				r.err = &backend.Error{Op: "acquire", Key: b.want.Key, Node: b.q.nodes[i].name, Err: newLeftoverError(r.value), For: r.value.Left}
 			}
-			if r.failed() && isDoubtful(b.replies[i]) {
+			if r.err != nil && isDoubtful(&b.replies[i]) {
 				failure.Nodes[i] = r.err
 			}
 		}

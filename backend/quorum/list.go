@@ -69,7 +69,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // for their leftovers
 	views := make(map[string]view)
 	for _, r := range s.replies {
-		if !r.ok() {
+		if !r.has(isOK) {
 			continue
 		}
 		for _, l := range r.value {

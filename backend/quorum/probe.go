@@ -29,7 +29,7 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		return stamps, err
 	})
 	declines := func(r reply[[]backend.Stamp]) bool { return errors.Is(r.err, errors.ErrUnsupported) }
-	if err := s.collect(ctx, func() bool { return s.agreed() || s.count(declines) > 0 }); err != nil {
+	if err := s.collect(ctx, func() bool { return s.agreed() || slices.ContainsFunc(s.replies, declines) }); err != nil {
 		return nil, err
 	}
 	if s.agreed() {
@@ -63,14 +63,14 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 // change with the order of the replies.
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
-		return s.count(func(r reply[[]backend.Stamp]) bool { return r.ok() && r.value[key] == stamp })
+		return s.countFunc(func(r *reply[[]backend.Stamp]) bool { return r.has(isOK) && r.value[key] == stamp })
 	}
 	if nodesWith(0) >= s.need {
 		return 0, true
 	}
 	most := 0
 	for _, r := range s.replies {
-		if !r.ok() || r.value[key] == 0 || r.value[key] == stamp {
+		if !r.has(isOK) || r.value[key] == 0 || r.value[key] == stamp {
 			continue
 		}
 		if n := nodesWith(r.value[key]); n > most {

@@ -116,12 +116,12 @@ func (n *node) setQuarantine(why error) {
 // out to be ahead when the clocks of the others became known.
 func (b *ballot) dropSkewed() {
 	for i, n := range b.q.nodes {
-		if !b.replies[i].ok() || n.clock == nil {
+		if !b.replies[i].has(isOK) || n.clock == nil {
 			continue
 		}
 		if err := b.q.checkSkew(n); err != nil {
 			n.setQuarantine(err)
-			b.replies[i].err = n.wrap("acquire", b.want.Key, err)
+			b.replies[i].discard(n.wrap("acquire", b.want.Key, err))
 		}
 	}
 }

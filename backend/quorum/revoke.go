@@ -40,7 +40,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	s.collectRest(ctx, q.silenceLimit(), never) // the process may exit next
 	leftover := false
 	for _, r := range s.replies {
-		if r.ok() {
+		if r.has(isOK) {
 			left = max(left, r.value.left)
 			leftover = leftover || r.value.parked
 		}

@@ -57,13 +57,13 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 // that is set aside, or that was too slow the last time, so a silent node costs d only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
-		return v.replies[n.index].open() && !n.straggles.Load() && !n.health.isAside(time.Now())
+		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.isAside(time.Now())
 	}
 	timedOut := v.collectFor(ctx, d, func() bool {
 		return enough() || !slices.ContainsFunc(v.q.nodes, isExpected) && !v.hasUnread()
 	})
 	for i, n := range v.q.nodes {
-		if timedOut && v.replies[i].open() {
+		if timedOut && v.replies[i].has(isOpen) {
 			n.straggles.Store(true)
 		}
 	}

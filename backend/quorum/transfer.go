@@ -46,7 +46,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, s.failure()
 	}
 	for _, r := range s.replies {
-		if r.ok() {
+		if r.has(isOK) {
 			to.Token = max(to.Token, r.value)
 		}
 	}
@@ -76,8 +76,8 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 	if arbiter != nil && ctx.Err() == nil {
 		ask(arbiter)
 		patience := min(q.silenceLimit(), to.TTL/8)
-		s.collectFor(ctx, patience+time.Since(begun), func() bool { return !s.replies[arbiter.index].open() })
-		if s.replies[arbiter.index].lost() {
+		s.collectFor(ctx, patience+time.Since(begun), func() bool { return !s.replies[arbiter.index].has(isOpen) })
+		if s.replies[arbiter.index].has(isLost) {
 			// The winner needs about as long for the other nodes as this call has taken so far. If
 			// there is none, the other nodes are still a majority.
 			sleep.For(ctx, patience+time.Since(begun))
@@ -109,9 +109,9 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 		seen, err := backend.Inspect(ctx, n.backend, from.Key)
 		return seen.Held && seen.Token >= from.Token, err
 	})
-	qualifies := func(r reply[bool]) bool { return r.ok() && r.value }
+	qualifies := func(r *reply[bool]) bool { return r.has(isOK) && r.value }
 	if s.collect(ctx, func() bool {
-		return s.count(qualifies) >= q.majority || s.count(qualifies)+s.count(reply[bool].open) < q.majority
+		return s.countFunc(qualifies) >= q.majority || s.countFunc(qualifies)+s.count(isOpen) < q.majority
 	}) != nil {
 		return nil
 	}
@@ -119,7 +119,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	var first *node
 	var firstServer string
 	for i, n := range q.nodes {
-		if server, _ := n.server.last(); qualifies(s.replies[i]) && (first == nil || server < firstServer) {
+		if server, _ := n.server.last(); qualifies(&s.replies[i]) && (first == nil || server < firstServer) {
 			first, firstServer = n, server
 		}
 	}

@@ -13,25 +13,41 @@ import (
 
 // reply is one node's latest answer to a call.
 type reply[T any] struct {
+	kind
 	node  int
-	state replyState
 	value T
 	err   error
 }
 
-type replyState uint8
+// kind is a set of flags that classifies a reply, so that counting does not unwrap errors again.
+type kind uint8
 
 const (
-	awaited replyState = iota
-	arrived
-	askedAgain // it has arrived, and a raise will replace it
+	isAwaited kind = 1 << iota // there is no reply yet
+	isRaising                  // a further reply will replace this one
+	isOK                       // the node has succeeded
+	isFailed                   // it has returned any error
+	isHeld                     // that error is ErrHeld
+	isLost                     // or ErrLost
+	isOpen    = isAwaited | isRaising
 )
 
-func (r reply[T]) open() bool   { return r.state != arrived }
-func (r reply[T]) ok() bool     { return r.state != awaited && r.err == nil }
-func (r reply[T]) failed() bool { return r.err != nil }
-func (r reply[T]) held() bool   { return errors.Is(r.err, backend.ErrHeld) }
-func (r reply[T]) lost() bool   { return errors.Is(r.err, backend.ErrLost) }
+func (k kind) has(anyOf kind) bool { return k&anyOf != 0 }
+
+func kindOf(err error) kind {
+	switch {
+	case err == nil:
+		return isOK
+	case errors.Is(err, backend.ErrHeld):
+		return isFailed | isHeld
+	case errors.Is(err, backend.ErrLost):
+		return isFailed | isLost
+	}
+	return isFailed
+}
+
+// discard turns a reply into a failure.
+func (r *reply[T]) discard(why error) { r.kind, r.err = r.kind&isRaising|isFailed, why }
 
 // verdict is the state of a vote.
 type verdict uint8
@@ -55,9 +71,18 @@ type tally[T any] struct {
 	untouched []int
 }
 
-func (t *tally[T]) count(is func(reply[T]) bool) (n int) {
-	for _, r := range t.replies {
-		if is(r) {
+func (t *tally[T]) count(anyOf kind) (n int) {
+	for i := range t.replies {
+		if t.replies[i].has(anyOf) {
+			n++
+		}
+	}
+	return n
+}
+
+func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
+	for i := range t.replies {
+		if is(&t.replies[i]) {
 			n++
 		}
 	}
@@ -67,14 +92,14 @@ func (t *tally[T]) count(is func(reply[T]) bool) (n int) {
 // verdict decides a call about a lease that the nodes should have. It is refused if so many have lost
 // the lease that no majority can agree.
 func (t *tally[T]) verdict() verdict {
-	ok, open, spare := t.count(reply[T].ok), t.count(reply[T].open), len(t.replies)-t.need
-	lost := t.count(func(r reply[T]) bool { return r.lost() && !slices.Contains(t.untouched, r.node) })
+	yes, more, spare := t.count(isOK), t.count(isOpen), len(t.replies)-t.need
+	no := t.countFunc(func(r *reply[T]) bool { return r.has(isLost) && !slices.Contains(t.untouched, r.node) })
 	switch {
-	case ok >= t.need:
+	case yes >= t.need:
 		return agreed
-	case lost > spare:
+	case no > spare:
 		return refused
-	case ok+open < t.need && lost+open <= spare:
+	case yes+more < t.need && no+more <= spare:
 		return unknown
 	}
 	return undecided
@@ -112,12 +137,12 @@ const (
 // A caller that was granted the lease before is refused only by a majority, since the nodes that did
 // not answer may still hold the key for it.
 func (s *standing) verdict() verdict {
-	refusals := s.count(grant.held)
-	answers, open := refusals+s.count(grant.ok), s.count(func(r grant) bool { return r.open() && !r.ok() })
+	refusals := s.count(isHeld)
+	answers, more := refusals+s.count(isOK), s.countFunc(func(r *grant) bool { return r.has(isOpen) && !r.has(isOK) })
 	switch {
-	case s.choice != notChosen && s.count(s.isAtToken) >= s.need:
+	case s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need:
 		return agreed
-	case answers < s.need && answers+open >= s.need || s.stillPossible() >= s.need:
+	case answers < s.need && answers+more >= s.need || s.stillPossible() >= s.need:
 		return undecided
 	case refusals < s.need && (answers < s.need || s.grantedBefore):
 		return unknown
@@ -127,15 +152,15 @@ func (s *standing) verdict() verdict {
 	return split
 }
 
-func (s *standing) isAtToken(r grant) bool { return r.ok() && r.value.Token == s.token }
+func (s *standing) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Token == s.token }
 
 // stillPossible returns how many nodes may still reach the token, once a majority has answered. It
 // leaves out nodes that are set aside, even during a ping. Otherwise clients that split the other
 // nodes among them would all wait for the time-out.
 func (s *standing) stillPossible() (n int) {
 	for i, r := range s.replies {
-		if r.ok() && (r.open() || s.choice != fixed || r.value.Token <= s.token) ||
-			!r.ok() && r.open() && (s.grantedBefore || !slices.Contains(s.aside, i)) {
+		if r.has(isOK) && (r.has(isOpen) || s.choice != fixed || r.value.Token <= s.token) ||
+			!r.has(isOK) && r.has(isOpen) && (s.grantedBefore || !slices.Contains(s.aside, i)) {
 			n++
 		}
 	}
@@ -149,8 +174,8 @@ func (s *standing) stillPossible() (n int) {
 func (s *standing) seesHolder() bool {
 	return slices.ContainsFunc(s.replies, func(a grant) bool {
 		token := a.value.Token
-		return s.count(func(r grant) bool { return r.held() && r.value.Token == token }) >= s.need &&
-			s.count(func(r grant) bool { return r.ok() && (r.value.Token == token || token == 0) }) == 0
+		return s.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }) >= s.need &&
+			s.countFunc(func(r *grant) bool { return r.has(isOK) && (r.value.Token == token || token == 0) }) == 0
 	})
 }
 
@@ -158,11 +183,11 @@ func (s *standing) seesHolder() bool {
 func (s *standing) needsOthers() bool {
 	mayGrant, mayRefuse := 0, 0
 	for i, r := range s.replies {
-		asked := r.state == askedAgain || r.state == awaited && !slices.Contains(s.later, i)
-		if asked || r.ok() {
+		asked := r.has(isRaising) || r.has(isAwaited) && !slices.Contains(s.later, i)
+		if asked || r.has(isOK) {
 			mayGrant++
 		}
-		if asked || r.held() {
+		if asked || r.has(isHeld) {
 			mayRefuse++
 		}
 	}
@@ -175,12 +200,12 @@ func (s *standing) needsOthers() bool {
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
 func (s *standing) nextToken() (top backend.Token) {
-	mayAgree := s.count(func(r grant) bool { return r.ok() && r.value.Token <= s.token || !r.ok() && r.open() })
+	mayAgree := s.countFunc(func(r *grant) bool { return r.has(isOK) && r.value.Token <= s.token || !r.has(isOK) && r.has(isOpen) })
 	if s.choice == fixed || s.choice == chosen && mayAgree >= s.need {
 		return s.token
 	}
 	for _, r := range s.replies {
-		if r.ok() {
+		if r.has(isOK) {
 			top = max(top, r.value.Token)
 		}
 	}
@@ -193,7 +218,7 @@ func (s *standing) nextToken() (top backend.Token) {
 func (s *standing) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
-		if got := r.value; s.isAtToken(r) {
+		if got := r.value; s.isAtToken(&r) {
 			if !got.Start.IsZero() && got.Start.Before(want.Start) {
 				got.TTL -= want.Start.Sub(got.Start)
 			}

@@ -17,14 +17,15 @@ func tallyOf(nodes string) *tally[backend.Lease] {
 	words := strings.Fields(nodes)
 	t := &tally[backend.Lease]{need: len(words)/2 + 1}
 	for i, word := range words {
-		r := grant{node: i, state: arrived}
+		r := grant{node: i}
 		switch word[0] {
 		case '?':
-			r.state = awaited
+			r.kind = isAwaited
 		case '^':
-			r.state = askedAgain
+			r.kind = isOK | isRaising
 		default:
 			r.err = map[byte]error{'!': errors.New("link down"), 'h': backend.ErrHeld, 'l': backend.ErrLost}[word[0]]
+			r.kind = kindOf(r.err)
 		}
 		if len(word) > 1 {
 			r.value.Token = backend.Token(word[1] - '0')

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,7 +39,7 @@ func newRound(need int) round {
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
 	n := len(q.nodes)
-	both := make([]reply[T], 2*n)
+	both := slices.Repeat([]reply[T]{{kind: isAwaited}}, 2*n)
 	return &votes[T]{round: newRound(q.majority), tally: tally[T]{need: q.majority, replies: both[:n]}, q: q, op: op, key: key, unread: both[n:n]}
 }
 
@@ -53,7 +54,7 @@ func (v *votes[T]) cast(node int, value T, err error) {
 func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.unread = append(v.unread, reply[T]{node, arrived, value, err})
+	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
 	if v.missing--; err != nil {
 		v.missing = -1
 	}
@@ -67,7 +68,7 @@ func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 
 // drain is collect for the votes that have arrived, one at a time. It reports whether they suffice.
 func (v *votes[T]) drain(enough func() bool) bool {
-	for !enough() && v.count(reply[T].open) > 0 {
+	for !enough() && v.count(isOpen) > 0 {
 		if !v.hasUnread() {
 			return false
 		}
@@ -93,7 +94,7 @@ func (v *votes[T]) settle(ctx context.Context, widen func()) (err error) {
 	}
 	defer time.AfterFunc(hedgeDelay, v.markLate).Stop()
 	err = v.collect(ctx, func() bool {
-		if widen != nil && (v.late.Load() || v.count(reply[T].failed) > 0) {
+		if widen != nil && (v.late.Load() || v.count(isFailed) > 0) {
 			widen()
 			widen = nil
 		}

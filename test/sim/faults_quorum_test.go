@@ -26,27 +26,27 @@ var votes = []fault{
 	}},
 	{"a majority of the nodes that answer is enough", sim.Exclusion, 300, []edit{
 		{ballotGo, "func (b *ballot) advance() bool {\n", `func (b *ballot) advance() bool {
-	few := b.count(func(r grant) bool { return r.open() || r.ok() || r.held() })
+	few := b.countFunc(func(r *grant) bool { return r.has(isOpen) || r.has(isOK) || r.has(isHeld) })
 	b.need = min(b.q.majority, few/2+1)
 `},
 	}},
 	{"an error counts as a grant", sim.Exclusion, 300, []edit{
 		{ballotGo, "func (b *ballot) advance() bool {\n", `func (b *ballot) advance() bool {
 	for i, r := range b.replies {
-		if r.failed() && !r.held() {
-			b.replies[i].value, b.replies[i].err = backend.Lease{Token: b.token, TTL: b.want.TTL}, nil
+		if r.has(isFailed) && !r.has(isHeld) {
+			b.replies[i] = grant{isOK, i, backend.Lease{Token: b.token, TTL: b.want.TTL}, nil}
 		}
 	}
 `},
 	}},
 	{"one node is enough to renew", sim.Validity, 300, []edit{
-		{verdictGo, "case ok >= t.need:", "case ok >= 1:"},
+		{verdictGo, "case yes >= t.need:", "case yes >= 1:"},
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
 		{verdictGo, "case refusals < s.need && (answers < s.need || s.grantedBefore):", "case answers == 0:"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
-		{verdictGo, "case lost > spare:", "case lost > 0:"},
+		{verdictGo, "case no > spare:", "case no > 0:"},
 	}},
 	{"no answer is a good one", sim.Validity, 300, []edit{
 		{votesGo, "	if err != nil || v.agreed() {\n", "	if err != nil || v.verdict() != refused {\n"},
@@ -67,11 +67,11 @@ var votes = []fault{
 // tokens are faults in how the token is chosen.
 var tokens = []fault{
 	{"no raise", sim.Tokens, 1000, []edit{
-		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
+		{verdictGo, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}},
 	{"the token of one node", sim.Tokens, 1000, []edit{
 		{verdictGo, "top = max(top, r.value.Token)", "top = r.value.Token"},
-		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
+		{verdictGo, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}},
 	{"the resource takes any token", sim.Fence, 1500, []edit{
 		{"fencing/gate.go", "if token < g.largest {", "if false {"},
@@ -89,7 +89,7 @@ var releases = []fault{
 		{modelGo, "	if outcome == Done {\n		l.Delete()\n", "	if outcome != Free {\n		outcome = Done\n		l.Delete()\n"},
 	}},
 	{"only what was granted is released", sim.Quiet, 300, []edit{
-		{ballotGo, "return !b.replies[n.index].held()", "return b.replies[n.index].ok()"},
+		{ballotGo, "return !b.replies[n.index].has(isHeld)", "return b.replies[n.index].has(isOK)"},
 	}},
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
 		{lockGo, "c.state != fresh || c.inQueue {\n", "false {\n"},

@@ -14,9 +14,9 @@ var revocations = []fault{
 		{"mutex/revoke.go", "again && errors.Is(err, ErrLost)", "again && (err == nil || errors.Is(err, ErrLost))"},
 	}},
 	{"a revocation is over when the first node has said so", sim.Exclusion, 2000, []edit{
-		{"backend/quorum/revoke.go", "s.collect(ctx, s.definite)", "s.collect(ctx, func() bool { return s.count(reply[revocation].ok) > 0 })"},
+		{"backend/quorum/revoke.go", "s.collect(ctx, s.definite)", "s.collect(ctx, func() bool { return s.count(isOK) > 0 })"},
 		{"backend/quorum/revoke.go", "	s.collectRest(ctx, q.silenceLimit(), never)", "	_ = ctx"},
-		{"backend/quorum/revoke.go", "if s.agreed() ||", "if s.count(reply[revocation].ok) > 0 ||"},
+		{"backend/quorum/revoke.go", "if s.agreed() ||", "if s.count(isOK) > 0 ||"},
 		{"mutex/revoke.go", "again && errors.Is(err, ErrLost)", "again && (err == nil || errors.Is(err, ErrLost))"},
 	}},
 }

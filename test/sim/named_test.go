@@ -25,8 +25,8 @@ type schedule struct {
 var named = []schedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", unraised},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
-		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() && r.value.Token >= s.token }"},
-		{verdictGo, "r.ok() && r.value.Token <= s.token ||", "r.ok() ||"},
+		{verdictGo, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) && r.value.Token >= s.token }"},
+		{verdictGo, "r.has(isOK) && r.value.Token <= s.token ||", "r.has(isOK) ||"},
 	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
 		{acquireGo, "	got, err := nr.acquire(b.ctx, l, b.call)\n", "	l.Start = time.Time{}\n	got, err := nr.acquire(b.ctx, l, b.call)\n"},
@@ -129,10 +129,10 @@ const retryGo = "retry/middleware.go"
 // Wordings that more than one schedule is about.
 var (
 	unraised = []edit{
-		{verdictGo, "r.ok() && r.value.Token == s.token }", "r.ok() }"},
+		{verdictGo, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}
 	ofGranting = []edit{
-		{verdictGo, "s.count(s.isAtToken) >= s.need", "s.count(s.isAtToken) >= s.count(grant.ok)/2+1"},
+		{verdictGo, "s.countFunc(s.isAtToken) >= s.need", "s.countFunc(s.isAtToken) >= s.count(isOK)/2+1"},
 		{verdictGo, "onMajority(terms, s.need)", "onMajority(terms, len(terms))"},
 	}
 	unclamped    = []edit{{nodeGo, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
