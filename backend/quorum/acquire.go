@@ -39,9 +39,7 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	defer q.inFlight.End()
-	if want.Start.IsZero() {
-		want.Start = time.Now()
-	}
+	want = want.Started()
 	if err := q.checkServers(ctx); err != nil {
 		return backend.Lease{}, q.wrap("acquire", want.Key, err)
 	}

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
 // Batches reports whether self is q, and all nodes offer batches.
 func (q *Backend) Batches(self backend.Backend) bool {
-	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, func(n *node) bool { return !backend.CanBatch(n.backend) })
+	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, func(n *node) bool { return !n.stack.CanBatch() })
 }
 
 // AcquireBatch is an Acquire of each lease, and sends each node one request for all of them. Each
@@ -22,7 +21,6 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
 	}
-	began := time.Now()
 	err := ErrClosed
 	if q.inFlight.Begin() {
 		defer q.inFlight.End()
@@ -34,16 +32,13 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	shared := &batch{ballots: make([]*ballot, len(wants)), parts: make([][]part, len(q.nodes)), round: newRound(0)}
 	defer shared.close(true)
 	for i, want := range wants {
-		if want.Start.IsZero() {
-			want.Start = began
-		}
 		switch invalid := want.Validate(); {
 		case invalid != nil:
 			results[i].Err = invalid
 		case err != nil:
 			results[i].Err = q.wrap("acquire", want.Key, err)
 		default:
-			shared.ballots[i] = q.start(ctx, want, shared)
+			shared.ballots[i] = q.start(ctx, want.Started(), shared)
 		}
 	}
 	for _, parts := range shared.parts {
@@ -140,7 +135,7 @@ func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) (
 		return results, err
 	}
 	err := nr.run(ctx, func(ctx context.Context) error {
-		got, err := backend.AcquireBatch(ctx, nr.backend, wants)
+		got, err := nr.stack.AcquireBatch(ctx, wants)
 		if errors.Is(err, errors.ErrUnsupported) {
 			return errDeclined
 		}

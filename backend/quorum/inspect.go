@@ -40,7 +40,7 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 	defer q.inFlight.End()
 	s := newSurvey[backend.Inspection](q, "inspect", key)
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
-		return backend.Inspect(ctx, n.backend, key)
+		return n.stack.Inspect(ctx, key)
 	})
 	err := s.collect(ctx, func() bool {
 		_, known := viewOf(s).decide()
@@ -167,7 +167,7 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	defer q.inFlight.End()
 	s := newSurvey[struct{}](q, "describe", held.Key)
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
-		return struct{}{}, backend.Describe(ctx, n.backend, n.withOwnerSuffix(held), by)
+		return struct{}{}, n.stack.Describe(ctx, n.withOwnerSuffix(held), by)
 	})
 	if err := s.collect(ctx, s.definite); err != nil || s.agreed() {
 		return err

@@ -47,7 +47,7 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
-				seen, err := backend.Inspect(ctx, n.backend, b.want.Key)
+				seen, err := n.stack.Inspect(ctx, b.want.Key)
 				if isSuspect(r) && err != nil {
 					return backend.Inspection{}, nil // its refusal stands
 				}

@@ -58,7 +58,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	begun := time.Now()
 	s := newSurvey[[]backend.Listing](q, "list", prefix)
 	s.askInUse(scans, listTimeouts*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
-		return backend.List(ctx, n.backend, prefix)
+		return n.stack.List(ctx, prefix)
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
 		return nil, err

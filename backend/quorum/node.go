@@ -19,8 +19,10 @@ type node struct {
 	index   int
 	name    string
 	backend backend.Backend
-	clock   Clock  // nil if the node does not report its clock
-	queuer  Queuer // nil if the node wakes all waiters
+	stack   *backend.Stack // for the optional calls: it checks those that may bypass a layer
+	waiter  backend.Waiter // nil if the node has none
+	clock   Clock          // nil if the node does not report its clock
+	queuer  Queuer         // nil if the node wakes all waiters
 
 	slots   chan struct{} // has an element for each request in flight
 	health  health
@@ -31,7 +33,7 @@ type node struct {
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
-	n := &node{q: q, index: index, name: fmt.Sprintf("node %d", index), backend: b}
+	n := &node{q: q, index: index, name: fmt.Sprintf("node %d", index), backend: b, stack: backend.Resolve(b)}
 	if named, ok := backend.As[backend.Namer](b); ok {
 		n.name = named.Name()
 	}
@@ -40,7 +42,7 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	n.server.identifier, _ = backend.As[Identifier](b)
 	n.clock, _ = backend.As[Clock](b)
 	n.queuer, _ = backend.As[Queuer](b)
-	n.pending.node = n
+	n.waiter, n.pending.node = n.stack.Waiter(), n
 	return n
 }
 

@@ -20,7 +20,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	for _, n := range q.nodes {
-		if _, ok := backend.As[backend.Parker](n.backend); !ok {
+		if !n.stack.CanPark() {
 			return n.wrap("park", held.Key, errors.ErrUnsupported)
 		}
 	}
@@ -28,9 +28,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	defer q.inFlight.End()
-	if held.Start.IsZero() {
-		held.Start = time.Now()
-	}
+	held = held.Started()
 	held.Ticket = ""
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
@@ -63,7 +61,7 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	}
 	var unsupported error
 	err := nr.runCounted(ctx, c, func(ctx context.Context) error {
-		err := backend.Park(ctx, nr.backend, nr.withOwnerSuffix(held), d, by)
+		err := nr.stack.Park(ctx, nr.withOwnerSuffix(held), d, by)
 		if errors.Is(err, errors.ErrUnsupported) { // the node is healthy
 			unsupported, err = err, nil
 		}

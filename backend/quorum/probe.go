@@ -22,7 +22,7 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	keys = slices.Clone(keys) // requests can outlast the call
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
-		stamps, err := backend.Probe(ctx, n.backend, keys)
+		stamps, err := n.stack.Probe(ctx, keys)
 		if err == nil && len(stamps) != len(keys) {
 			return nil, countError(len(stamps), len(keys))
 		}

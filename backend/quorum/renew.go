@@ -15,9 +15,7 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	defer q.inFlight.End()
-	if held.Start.IsZero() {
-		held.Start = time.Now()
-	}
+	held = held.Started()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
 	err := q.extend(ctx, "renew", c, func(nr nodeRequest) error {

@@ -29,8 +29,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	s := newSurvey[revocation](q, "revoke", key)
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
-			before, _ := backend.Inspect(ctx, n.backend, key) // without it, a leftover is still removed
-			left, err := backend.Revoke(ctx, n.backend, key, token)
+			before, _ := n.stack.Inspect(ctx, key) // without it, a leftover is still removed
+			left, err := n.stack.Revoke(ctx, key, token)
 			return revocation{left, before.Parked}, err
 		})
 	}

@@ -18,7 +18,7 @@ import (
 // refuses lets the other go ahead. A call that fails with ErrLost releases the nodes that it took.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	for _, n := range q.nodes {
-		if !backend.CanTransfer(n.backend) {
+		if !n.stack.CanTransfer() {
 			return backend.Lease{}, q.wrap("transfer", to.Key, errors.ErrUnsupported)
 		}
 	}
@@ -26,9 +26,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	}
 	defer q.inFlight.End()
-	if to.Start.IsZero() {
-		to.Start = time.Now()
-	}
+	to = to.Started()
 	to.Ticket, to.First = "", 0
 	c := q.order.begin(to.Key, to.Owner)
 	defer c.end()
@@ -106,7 +104,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 		if err := n.force("transfer", from.Key).verify(ctx); err != nil {
 			return false, err
 		}
-		seen, err := backend.Inspect(ctx, n.backend, from.Key)
+		seen, err := n.stack.Inspect(ctx, from.Key)
 		return seen.Held && seen.Token >= from.Token, err
 	})
 	qualifies := func(r *reply[bool]) bool { return r.has(isOK) && r.value }
@@ -133,7 +131,7 @@ func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Le
 		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))
 		c.noteSend(nr.index)
 		err = nr.runCounted(ctx, c, func(ctx context.Context) error {
-			got, err := backend.Transfer(ctx, nr.backend, old, nr.withOwnerSuffix(to))
+			got, err := nr.stack.Transfer(ctx, old, nr.withOwnerSuffix(to))
 			token = got.Token
 			return err
 		})

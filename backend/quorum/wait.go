@@ -111,8 +111,7 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, q
 	var waits sync.WaitGroup
 	now := time.Now()
 	for _, n := range q.nodes {
-		w, ok := backend.As[backend.Waiter](n.backend)
-		if !ok || n.health.isAside(now) {
+		if n.waiter == nil || n.health.isAside(now) {
 			continue
 		}
 		asked++
@@ -122,7 +121,7 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, q
 				queues.Add(1)
 				defer queues.Add(-1)
 			}
-			got, err := w.Wait(ctx, n.withOwnerSuffix(want))
+			got, err := n.waiter.Wait(ctx, n.withOwnerSuffix(want))
 			if got.Key != "" && (err != nil || got.TTL == 0) { // a grant has its Key in any case
 				seen.Add(1)
 			}
