@@ -1,0 +1,100 @@
+package move
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Inspect implements [backend.Inspector]. If the stores have different holders, it names the one that
+// has described itself, or else the old store's.
+func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	seen, errs := b.inspect(ctx, key)
+	if err := worst(errs); err != nil {
+		return backend.Inspection{}, err
+	}
+	return merge(seen[0], seen[1]), nil
+}
+
+func (b *Backend) inspect(ctx context.Context, key string) (seen [2]backend.Inspection, errs [2]error) {
+	errs = b.both(func(i int, s side) (err error) {
+		seen[i], err = s.Inspect(ctx, key)
+		return err
+	})
+	return seen, errs
+}
+
+// merge returns the state of a key from its states in the old and the new store.
+func merge(a, b backend.Inspection) backend.Inspection {
+	if rank(b) > rank(a) {
+		a, b = b, a
+	}
+	if b.Held && b.Parked == a.Parked && b.Revoked == a.Revoked {
+		a.Left = max(a.Left, b.Left)
+	}
+	a.Endless = a.Endless || b.Endless
+	a.Leftovers += b.Leftovers
+	if a.Waiting < 0 || b.Waiting < 0 {
+		a.Waiting = -1
+	} else {
+		a.Waiting += b.Waiting
+	}
+	return a
+}
+
+// rank is larger for a state that says more about the holder.
+func rank(s backend.Inspection) (n int) {
+	for _, has := range []bool{s.Held, !s.Revoked, s.Holder != nil, !s.Parked, s.Leftovers > 0} {
+		if n *= 2; has {
+			n++
+		}
+	}
+	return n
+}
+
+// List implements [backend.Lister].
+func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+	var lists [2][]backend.Listing
+	if err := worst(b.both(func(i int, s side) (err error) {
+		lists[i], err = s.List(ctx, prefix)
+		return err
+	})); err != nil {
+		return nil, err
+	}
+	byKey := make(map[string]backend.Listing)
+	for _, l := range slices.Concat(lists[0], lists[1]) {
+		if old, ok := byKey[l.Key]; ok {
+			l.Inspection = merge(old.Inspection, l.Inspection)
+		}
+		byKey[l.Key] = l
+	}
+	return slices.SortedFunc(maps.Values(byKey), func(a, b backend.Listing) int { return cmp.Compare(a.Key, b.Key) }), nil
+}
+
+// Describe implements [backend.Describer].
+func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	return worst(b.both(func(_ int, s side) error { return s.Describe(ctx, s.own(held), by) }))
+}
+
+// Revoke implements [backend.Revoker]. It takes the key from the hold in each store that has it.
+func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+	var left [2]time.Duration
+	errs := b.both(func(i int, s side) (err error) {
+		left[i], err = s.Revoke(ctx, key, token)
+		return err
+	})
+	for i, err := range errs {
+		if errors.Is(err, backend.ErrLost) && !errors.Is(errs[1-i], backend.ErrLost) {
+			errs[i] = nil
+		}
+	}
+	if err := worst(errs); err != nil {
+		return 0, err
+	}
+	return max(left[0], left[1]), nil
+}

@@ -1,0 +1,207 @@
+// Package move takes each lock in two stores, so that a fleet can change its store without
+// downtime:
+//
+//  1. Give every process the backend of [New] in place of the old one.
+//  2. When all have it, wait for the longest MinHold or Export that began before.
+//  3. Give every process the new backend alone.
+//
+// A process that uses both stores excludes those that use either, and tokens rise throughout,
+// whatever the clocks show. Meanwhile a lock needs both stores, and takes three requests in a row
+// where it took one.
+package move
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/absent"
+)
+
+// Backend holds a key only while it has it in both stores. A key that is held, parked or revoked in
+// either is held. It is safe for concurrent use.
+//
+// An optional call is supported if both stores support it, and there are tokens if both have them.
+// There are no batches.
+type Backend struct{ sides [2]side }
+
+// side is one of the stores.
+type side struct {
+	*backend.Stack
+	mark byte // begins a ticket of this store
+}
+
+var (
+	_ backend.Backend     = (*Backend)(nil)
+	_ backend.Waiter      = (*Backend)(nil)
+	_ backend.Inspector   = (*Backend)(nil)
+	_ backend.Describer   = (*Backend)(nil)
+	_ backend.Lister      = (*Backend)(nil)
+	_ backend.Revoker     = (*Backend)(nil)
+	_ backend.Transferrer = (*Backend)(nil)
+	_ backend.Parker      = (*Backend)(nil)
+	_ backend.TTLLimiter  = (*Backend)(nil)
+	_ backend.Closer      = (*Backend)(nil)
+)
+
+// New returns a backend that locks in from, the old store, and in to, the new one. Each may be a
+// quorum or have layers, and keeps its own time-outs. All processes must name them in the same
+// order. New sends nothing. Bad arguments are a *backend.InvalidError.
+func New(from, to backend.Backend) (*Backend, error) {
+	switch {
+	case absent.Is(from):
+		return nil, &backend.InvalidError{Field: "from", Reason: "is nil"}
+	case absent.Is(to):
+		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
+	}
+	return &Backend{[2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
+}
+
+// Acquire implements [backend.Backend]. It asks the old store first, so two processes that use both
+// can't get one store each.
+func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if err := b.validate(want); err != nil {
+		return backend.Lease{}, err
+	}
+	want = want.Started()
+	var got [2]backend.Lease
+	for i, s := range b.sides {
+		var err error
+		if got[i], err = s.Acquire(ctx, s.own(want)); err == nil {
+			continue
+		}
+		other := b.sides[1-i]
+		if i == 0 && !other.issued(want.Ticket) { // otherwise its Wait may have granted the key
+			return got[i], err
+		}
+		return got[i], other.undo(ctx, want, err)
+	}
+	return b.agree(ctx, want, got)
+}
+
+// validate refuses what one store would refuse after the other has acted on it.
+func (b *Backend) validate(l backend.Lease) error {
+	if err := l.Validate(); err != nil {
+		return err
+	}
+	if most := b.MaxTTL(); l.TTL > most {
+		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than the %v that both stores allow", l.TTL, most)}
+	}
+	return nil
+}
+
+// undo returns the error of a call that has failed with err in the other store. If that is definite,
+// the caller won't release l, so undo does. If it can't, the lease ends with its term.
+func (s side) undo(ctx context.Context, l backend.Lease, err error) error {
+	if !backend.IsDefinite(err) {
+		return sent{err}
+	}
+	l.Token = 0
+	if failed := s.Release(ctx, s.own(l)); failed != nil && ctx.Err() != nil {
+		return sent{failed}
+	}
+	return err
+}
+
+// sent is an error after which a store may have acted on the call, even if the error is Unsent.
+type sent struct{ error }
+
+func (e sent) Unwrap() error { return e.error }
+func (sent) SentAgain() bool { return true }
+
+// maxRaises bounds the raises of a grant. One is enough unless a store grants more than it is asked for.
+const maxRaises = 4
+
+// agree raises the smaller token of two grants to the larger, so that each store knows it when it is
+// used alone. It returns the lease that both have granted.
+func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
+	for raises := 0; got[0].Token != got[1].Token && min(got[0].Token, got[1].Token) != 0; raises++ {
+		if raises == maxRaises {
+			return backend.Lease{}, backend.WrapError(ctx, "acquire", want.Key, "", errors.New("the two stores don't agree on a token"))
+		}
+		low := 0
+		if got[1].Token < got[0].Token {
+			low = 1
+		}
+		raise := b.sides[low].own(want)
+		raise.Token = got[1-low].Token
+		var err error
+		if got[low], err = b.sides[low].Acquire(ctx, raise); err != nil {
+			return got[low], b.sides[1-low].undo(ctx, want, err)
+		}
+	}
+	want.TTL, want.Token, want.First = min(got[0].TTL, got[1].TTL), min(got[0].Token, got[1].Token), 0
+	if want.Token != 0 && got[0].First != 0 && got[1].First != 0 {
+		want.First = max(got[0].First, got[1].First)
+	}
+	return want, nil
+}
+
+// Renew implements [backend.Backend].
+func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
+	if err := b.validate(held); err != nil {
+		return err
+	}
+	return worst(b.both(func(_ int, s side) error { return s.Renew(ctx, s.own(held)) }))
+}
+
+// Release implements [backend.Backend].
+func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
+	errs := b.both(func(_ int, s side) error { return s.Release(ctx, s.own(held)) })
+	for i, err := range errs { // the caller has to repeat the call for a store that has not answered
+		if err != nil && !backend.IsDefinite(err) && backend.IsDefinite(errs[1-i]) {
+			return sent{err}
+		}
+	}
+	return worst(errs)
+}
+
+// Park implements [backend.Parker]. If only one store finds during the call that it cannot park, the
+// key stays parked in the other until it is released.
+func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+	if !b.sides[0].CanPark() || !b.sides[1].CanPark() {
+		return &backend.Error{Op: "park", Key: held.Key, Err: errors.ErrUnsupported}
+	}
+	return worst(b.both(func(_ int, s side) error { return s.Park(ctx, s.own(held), d, by) }))
+}
+
+// MaxTTL implements [backend.TTLLimiter].
+func (b *Backend) MaxTTL() time.Duration {
+	return min(backend.MaxTTLOf(b.sides[0].Stack), backend.MaxTTLOf(b.sides[1].Stack))
+}
+
+// Close closes both backends.
+func (b *Backend) Close(ctx context.Context) error {
+	errs := b.both(func(_ int, s side) error { return backend.Close(ctx, s.Stack) })
+	return errors.Join(errs[:]...)
+}
+
+// both calls f for the two stores at the same time, so a silent one does not hold up the other.
+func (b *Backend) both(f func(i int, s side) error) (errs [2]error) {
+	second := make(chan error, 1)
+	go func() { second <- f(1, b.sides[1]) }()
+	errs[0] = f(0, b.sides[0])
+	errs[1] = <-second
+	return errs
+}
+
+// worst returns the error of a call that needs both stores: an answer if there is one, or else an
+// error that waiting won't cure, or else any.
+func worst(errs [2]error) error {
+	for _, err := range errs {
+		if backend.IsDefinite(err) {
+			return err
+		}
+	}
+	err := cmp.Or(errs[0], errs[1])
+	if errs[1] != nil && errors.Is(errs[0], backend.ErrUnavailable) {
+		err = errs[1]
+	}
+	if backend.Unsent(err) && !(backend.Unsent(errs[0]) && backend.Unsent(errs[1])) {
+		return sent{err}
+	}
+	return err
+}

@@ -1,0 +1,252 @@
+package move_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func is(t testing.TB, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got the error %v, want %v", got, want)
+	}
+}
+
+func both(t testing.TB, from, to backend.Backend) *move.Backend {
+	b, err := move.New(from, to)
+	is(t, err, nil)
+	return b
+}
+
+func TestConformance(t *testing.T) {
+	conformance.Run(t, conformance.Harness{Around: synctest.Test, Wakes: true, New: func(t testing.TB) backend.Backend {
+		return both(t, memory.New(nil), memory.New(nil))
+	}})
+}
+
+func TestConformanceFromAQuorum(t *testing.T) {
+	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(t testing.TB) backend.Backend {
+		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
+		is(t, err, nil)
+		b := both(t, q, memory.New(nil))
+		t.Cleanup(func() { is(t, b.Close(context.Background()), nil) })
+		return b
+	}})
+}
+
+func TestNewRefusesAMissingStore(t *testing.T) {
+	for _, stores := range [][2]backend.Backend{{nil, memory.New(nil)}, {memory.New(nil), (*memory.Backend)(nil)}} {
+		if _, err := move.New(stores[0], stores[1]); !errors.As(err, new(*backend.InvalidError)) {
+			t.Errorf("got %v, want an InvalidError", err)
+		}
+	}
+}
+
+// fleet is two stores that are a millisecond away. One of them is also used alone.
+type fleet struct {
+	t            *testing.T
+	stores       [2]backend.Backend
+	alone, other backend.Backend
+}
+
+// before returns b with a layer that calls f before each verb, and fails the verb if f does.
+func before(b backend.Backend, f func(backend.Op) error) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if err := f(c.Op); err != nil {
+			return backend.Reply{}, err
+		}
+		return c.Next(ctx)
+	}})(b)
+}
+
+// inBothPhases runs a test beside processes that use only the old store, and only the new one.
+func inBothPhases(t *testing.T, test func(*testing.T, fleet)) {
+	for i, name := range []string{"beside the old store", "beside the new store"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := fleet{t: t}
+				for j := range f.stores {
+					f.stores[j] = before(memory.New(nil), func(backend.Op) error { time.Sleep(time.Millisecond); return nil })
+				}
+				f.alone, f.other = f.stores[i], f.stores[1-i]
+				test(t, f)
+			})
+		})
+	}
+}
+
+func (f fleet) session(b backend.Backend) *mutex.Session {
+	s, err := mutex.NewSession(b, &mutex.Options{Label: "test", Report: func(string, error) {}})
+	is(f.t, err, nil)
+	f.t.Cleanup(func() { _ = s.Close(context.Background()) })
+	return s
+}
+
+func (f fleet) moving() *mutex.Session { return f.session(both(f.t, f.stores[0], f.stores[1])) }
+
+func (f fleet) isFree(b backend.Backend) {
+	f.t.Helper()
+	if seen, err := backend.Resolve(b).Inspect(f.t.Context(), "k"); err != nil || seen.Held {
+		f.t.Errorf("got %+v and %v, want a free key", seen, err)
+	}
+}
+
+func TestAllGetTurnsAndTokensRise(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		// The store that is not used alone has counted much further.
+		ahead, err := f.other.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "earlier", TTL: time.Second, Token: backend.MaxToken / 2})
+		is(t, err, nil)
+		is(t, f.other.Release(t.Context(), ahead), nil)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		var inside atomic.Bool
+		var last atomic.Int64
+		var all sync.WaitGroup
+		for i, s := range []*mutex.Session{f.moving(), f.moving(), f.moving(), f.session(f.alone), f.session(f.alone), f.session(f.alone)} {
+			all.Go(func() {
+				turns := 0
+				for ; ; turns++ {
+					h, err := s.Mutex("k").Hold(ctx)
+					if err != nil {
+						break
+					}
+					if token := int64(h.Token()); inside.Swap(true) || last.Swap(token) >= token {
+						t.Errorf("process %d has the lock beside another, or with the old token %d", i, token)
+					}
+					time.Sleep(20 * time.Millisecond)
+					inside.Store(false)
+					if err := h.Unlock(ctx); err != nil {
+						t.Error(err)
+					}
+				}
+				if turns < 20 {
+					t.Errorf("process %d had %d turns, want its share of about 400", i, turns)
+				}
+			})
+		}
+		all.Wait()
+		if last.Load() <= int64(ahead.Token) {
+			t.Errorf("the last token is %d, want one above %d", last.Load(), ahead.Token)
+		}
+	})
+}
+
+func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		h, err := f.session(f.alone).Mutex("k").Hold(t.Context())
+		is(t, err, nil)
+		s, waited := f.moving(), make(chan error, 1)
+		waiter := f.moving().Mutex("k")
+		go func() { waited <- waiter.Do(t.Context(), func(context.Context) error { return nil }) }()
+		time.Sleep(5 * time.Second)
+		if leader, err := s.Mutex("k").Leader(t.Context()); err != nil || leader.Token != h.Token() || leader.Label != "test" {
+			t.Errorf("got the leader %+v and %v, want the token %d", leader, err, h.Token())
+		}
+		if all, err := s.List(t.Context(), ""); err != nil || len(all) != 1 {
+			t.Errorf("List: got %+v and %v, want the one key", all, err)
+		}
+		f.isFree(f.other) // a waiter holds nothing
+		is(t, s.Revoke(t.Context(), "k", h.Token()), nil)
+		is(t, <-waited, nil)
+		is(t, h.Err(), mutex.ErrLost)
+	})
+}
+
+func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		for _, hosts := range [][2]*mutex.Session{{f.session(f.alone), f.moving()}, {f.moving(), f.session(f.alone)}} {
+			runs := 0
+			for _, s := range hosts {
+				err := s.Mutex("k").With(mutex.LockOptions{MinHold: time.Hour}).TryDo(t.Context(), func(context.Context) error { runs++; return nil })
+				if !errors.Is(err, mutex.ErrHeld) {
+					is(t, err, nil)
+				}
+				is(t, s.Close(t.Context()), nil)
+				time.Sleep(25 * time.Minute)
+			}
+			if runs != 1 {
+				t.Errorf("the job ran %d times, want once", runs)
+			}
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+func TestImport(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		for _, exporter := range []*mutex.Session{f.session(f.alone), f.moving()} {
+			h, err := exporter.Mutex("k").Hold(t.Context())
+			is(t, err, nil)
+			credential, _, err := h.Export(t.Context(), time.Hour)
+			is(t, err, nil)
+			is(t, h.Unlock(t.Context()), nil)
+
+			imported := make(chan *mutex.Hold, 2)
+			var rivals sync.WaitGroup
+			for _, s := range []*mutex.Session{f.moving(), f.moving()} {
+				rivals.Go(func() {
+					if h, err := s.Import(t.Context(), credential); err == nil {
+						imported <- h
+					} else if !errors.Is(err, mutex.ErrLost) {
+						t.Errorf("got %v, want ErrLost for the slower importer", err)
+					}
+				})
+			}
+			if rivals.Wait(); len(imported) != 1 {
+				t.Fatalf("%d importers have the lock, want one", len(imported))
+			}
+			next := <-imported
+			if next.Token() <= h.Token() {
+				t.Errorf("got the token %d after %d", next.Token(), h.Token())
+			}
+			is(t, f.session(f.other).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+			is(t, next.Unlock(t.Context()), nil)
+			_, err = f.moving().Import(t.Context(), credential)
+			is(t, err, mutex.ErrLost)
+			f.isFree(f.alone)
+			f.isFree(f.other)
+		}
+	})
+}
+
+func TestOneStoreIsDown(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		var down atomic.Bool
+		for i, b := range f.stores {
+			if b == f.other {
+				f.stores[i] = before(b, func(op backend.Op) error {
+					if down.Load() {
+						return &backend.Error{Op: string(op), Key: "k", Err: backend.ErrUnavailable, Unsent: true}
+					}
+					return nil
+				})
+			}
+		}
+		m := f.moving().Mutex("k")
+		h, err := m.Hold(t.Context())
+		is(t, err, nil)
+		down.Store(true)
+		<-h.Lost() // although one store renews it
+		is(t, h.Unlock(t.Context()), mutex.ErrLost)
+		time.Sleep(time.Minute)
+
+		is(t, m.TryLock(t.Context()), backend.ErrUnavailable)
+		time.Sleep(time.Second)
+		f.isFree(f.alone)
+		time.AfterFunc(5*time.Second, func() { down.Store(false) })
+		is(t, m.Do(t.Context(), func(context.Context) error { return nil }), nil)
+	})
+}
