@@ -38,11 +38,13 @@ func byURL(t *testing.T, addr string) *redis.Backend {
 }
 
 // eitherWay runs a test with a client that has go-redis's defaults, and with calls
-// that travel alone.
+// that travel alone. Neither gives up a read while a test runs.
 func eitherWay(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
 	t.Parallel()
 	t.Run("New", func(t *testing.T) {
-		real(t, func(t *testing.T, s *redistest.Server) { test(t, s, newBackend(t, worst(t, s.Addr))) })
+		real(t, func(t *testing.T, s *redistest.Server) {
+			test(t, s, newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = 5 * time.Minute })))
+		})
 	})
 	t.Run("Open", func(t *testing.T) {
 		real(t, func(t *testing.T, s *redistest.Server) { test(t, s, byURL(t, s.Addr)) })
@@ -56,7 +58,7 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 		s.Freeze()
 		defer s.Thaw()
 		for _, kind := range []string{"cancel", "deadline"} {
-			for op, call := range verbs(b, lease("k", 10*time.Second)) {
+			for op, call := range verbs(b, lease("k", 30*time.Second)) {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				want := context.DeadlineExceeded
 				if kind == "cancel" {
@@ -64,16 +66,17 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 					want = context.Canceled
 					time.AfterFunc(100*time.Millisecond, cancel)
 				}
-				began := time.Now()
-				err := call(ctx)
-				took := time.Since(began)
+				answer := make(chan error, 1)
+				go func() { answer <- call(ctx) }()
+				<-ctx.Done()
 				cancel()
+				if !arrives(bounded, answer) {
+					t.Fatalf("%s went on for %v after the end of its context", op, bounded)
+				}
+				err := <-answer
 				var e *backend.Error
 				if !errors.As(err, &e) || e.Op != op || e.Key != "k" || e.Node != s.Addr || !errors.Is(err, want) {
 					t.Errorf("%s: got %v, want one that wraps %v", op, err, want)
-				}
-				if took > bounded {
-					t.Errorf("%s went on for %v", op, took)
 				}
 			}
 		}

@@ -64,7 +64,7 @@ func stepAhead(t *testing.T, s []*redistest.Server, set func(time.Duration), fre
 	if !fresh {
 		next.cycle(t)
 	}
-	held := mustAcquire(t, holder, lease("k", o.MaxTTL))
+	held := acquireShort(t, holder, "k", o.MaxTTL)
 	set(time.Hour)
 	next.lines[0].to("")
 	return &ambush{held: held, next: next}
@@ -103,7 +103,7 @@ func TestClockSetBackAndForth(t *testing.T) {
 			if at.IsZero() {
 				t.Fatal("it never counted again")
 			}
-			mustRelease(t, a.next, got)
+			releaseShort(t, a.next, got)
 			for _, word := range []string{"set aside", "clock is or was ahead", "in use again"} {
 				if !strings.Contains(log.String(), word) {
 					t.Errorf("the log does not say %q: %s", word, log.String())
@@ -128,7 +128,7 @@ func backAndForth(t *testing.T, s []*redistest.Server, set func(time.Duration), 
 	set(-time.Hour)
 	holder, next := join(t, o, s[0], nil, s[2]), join(t, o, nil, s[1], s[2])
 	next.cycle(t)
-	held := mustAcquire(t, holder, lease("k", o.MaxTTL))
+	held := acquireShort(t, holder, "k", o.MaxTTL)
 	if _, err := next.Acquire(t.Context(), lease("k", o.MaxTTL)); !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
 		t.Errorf("set back: got %v, want a node that counts, and holds the lock", err)
 	}
@@ -152,10 +152,7 @@ func TestClockSetBackByARestartIsWaitedForOnce(t *testing.T) {
 		if at.IsZero() || at.Sub(back) < guard.Quarantine(o.MaxTTL) {
 			t.Fatalf("counted %v after it came back, want at least %v; %+v", at.Sub(back), guard.Quarantine(o.MaxTTL), told)
 		}
-		// A term of a second can run out on a busy machine.
-		if err := busy.Release(t.Context(), held); err != nil && time.Now().Before(held.Until()) {
-			t.Fatal(err)
-		}
+		releaseShort(t, busy, held)
 		if _, at, _ := idle.persist(t, "k", o.MaxTTL, 100*time.Millisecond); !at.IsZero() {
 			t.Error("who did not see it come back let it count at once")
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
@@ -70,7 +71,10 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 		}
 		p.lines = append(p.lines, l)
 		name := "node" + string(rune('1'+i))
-		clients = append(clients, goredis.NewClient(&goredis.Options{Addr: name, Dialer: l.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout}))
+		clients = append(clients, goredis.NewClient(&goredis.Options{
+			Addr: name, Dialer: l.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout,
+			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // or go-redis looks the name up
+		}))
 	}
 	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
 	if o.Logger == nil {
@@ -97,10 +101,33 @@ func (p *party) cycle(t *testing.T) {
 
 func (p *party) cycleOf(t *testing.T, key string) {
 	t.Helper()
-	held := mustAcquire(t, p, lease(key, time.Second))
-	time.Sleep(10 * time.Millisecond)                                                        // so all nodes are asked
-	if err := p.Release(t.Context(), held); err != nil && !errors.Is(err, backend.ErrLost) { // it may end before, on a busy machine
-		t.Fatal(err)
+	held := acquireShort(t, p, key, time.Second)
+	time.Sleep(10 * time.Millisecond) // so all nodes are asked
+	releaseShort(t, p, held)
+}
+
+// acquireShort takes a free key for a term that a stall can use up. It asks again only then.
+func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
+	t.Helper()
+	for n := 1; ; n++ {
+		want := lease(key, ttl)
+		got, err := b.Acquire(t.Context(), want)
+		if err == nil {
+			return got
+		}
+		if time.Now().Before(want.Until()) || errors.Is(err, backend.ErrHeld) || n == 5 {
+			t.Fatalf("acquire: %v", err)
+		}
+		_ = b.Release(t.Context(), want) // as after any unknown outcome
+		time.Sleep(ttl)                  // for a node that missed the release
+	}
+}
+
+// releaseShort releases a lease whose term a stall can use up. Only then may it be lost.
+func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
+	t.Helper()
+	if err := b.Release(t.Context(), held); err != nil && (!errors.Is(err, backend.ErrLost) || time.Now().Before(held.Until())) {
+		t.Fatalf("release: %v", err)
 	}
 }
 

@@ -21,7 +21,7 @@ import (
 func TestScriptsForManyDoWhatThoseForOneDo(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		for _, rights := range []string{"+@all", "-mget", "-exists"} {
-			if testing.Short() && rights == "-exists" {
+			if !effort.IsLong() && rights == "-exists" {
 				continue
 			}
 			if err := newComparison(t, s, rights, redis.Lua).all(); err != nil {

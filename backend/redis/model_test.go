@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redismodel"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
@@ -20,7 +21,7 @@ import (
 func TestScriptsDoWhatTheModelDoes(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		for seed := range uint64(100) {
+		for seed := range uint64(effort.Rounds(100)) {
 			m := &modelled{t: t, c: c, dice: rand.New(rand.NewPCG(seed, 0))}
 			if err := c.Del(t.Context(), "lock", "counter", "tombstones", "holder", "park").Err(); err != nil {
 				t.Fatal(err)

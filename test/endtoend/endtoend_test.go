@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -82,25 +83,25 @@ func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	return s
 }
 
-// A hold of several terms on five nodes, one of which is killed, comes back empty,
-// freezes, thaws, and is killed again: it is not lost, and nobody else gets in.
+// A hold on five nodes, one of which is killed, comes back empty, freezes, thaws, and is killed
+// again: it is renewed after each of these, and nobody else gets in.
 func TestHoldOutlivesASickNode(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		t.Parallel()
 		servers := redistest.Start(t, f, 5)
-		o := &mutex.Options{TTL: 4 * time.Second}
+		o := &mutex.Options{TTL: term, RenewEvery: 100 * time.Millisecond}
 		h, err := session(t, dial(t, servers), o).Mutex("job").Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		intruder := session(t, dial(t, servers), o).Mutex("job")
 		stop := make(chan struct{})
-		var tries int
+		var tries atomic.Int64
 		var watch sync.WaitGroup
 		watch.Go(func() {
-			for ; ; tries++ {
+			for ; ; tries.Add(1) {
 				select {
 				case <-stop:
 					return
@@ -113,22 +114,24 @@ func TestHoldOutlivesASickNode(t *testing.T) {
 				time.Sleep(20 * time.Millisecond)
 			}
 		})
+		stopWatch := sync.OnceFunc(func() { close(stop); watch.Wait() })
+		defer stopWatch()
 		sick := servers[2]
 		for _, befall := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
 			befall()
-			select {
-			case <-h.Lost():
-				t.Fatalf("lost: %v", h.Err())
-			case <-time.After(2 * time.Second):
+			for range 3 { // the first renewal and the first try may have begun before
+				for until, tried := h.Until(), tries.Load(); !h.Until().After(until) || tries.Load() == tried; {
+					select {
+					case <-h.Lost():
+						t.Fatalf("lost: %v", h.Err())
+					case <-time.After(10 * time.Millisecond):
+					}
+				}
 			}
 		}
-		close(stop)
-		watch.Wait()
+		stopWatch()
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Errorf("unlock: %v", err)
-		}
-		if tries == 0 {
-			t.Error("nobody tried to get in")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		defer cancel()
