@@ -26,9 +26,21 @@ registry_hosts() {
   registries | sort -u | while read -r host; do search -i -F -e "$host"; done
 }
 
+# A test dials only addresses that it has reserved (redistest.Unused, ports.Reserve). This finds a fixed
+# port on loopback or on any IP address, and a made-up host in a client's options. Port 0 is nobody's.
+# Examples show users' addresses, and a line that only parses one says "never dialled".
+foreign_addresses() {
+  {
+    git grep -nE -e '(localhost|\[[0-9a-f:]+\]|\b[0-9]+(\.[0-9]+){3}):[1-9]' \
+      -e '(Addrs?|Endpoints):[[:space:]]+(\[\]string\{)?"[[:alpha:]][^"]*:[0-9]+"' \
+      -- '*_test.go' 'test/internal/*.go' 'internal/*test/*.go' ':!*example_*test.go' || [ $? = 1 ]
+  } | { grep -v 'never dialled' || [ $? = 1 ]; }
+}
+
 # Brackets keep the patterns from matching themselves.
 breach 'unfinished work: finish it or file an issue' search '\b(TO[D]O|FIX[M]E|X[X]X)\b'
 breach 'a path of one machine' search '(^|[^[:alnum:]_.~})/-])/(wor[k]|roo[t]|home/[a-z]|User[s]|tm[p]/[a-z])'
 breach 'a host of a package registry' registry_hosts
+breach 'an address that the test has not reserved' foreign_addresses
 
 exit $status

@@ -68,7 +68,7 @@ func TestLeastRightsOnSentinels(t *testing.T) {
 	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
 		with := func(rights string) (redis.Closer, error) {
 			user(t, s.Sentinels, append(strings.Fields(rights), "resetchannels", "&+switch-master", "&+replica-reconf-done")...)
-			return open(t, nil, sentinelURL(s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
+			return open(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
 		}
 		b, err := with("+sentinel|get-master-addr-by-name +sentinel|sentinels +subscribe")
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 func TestBatchReportsAnUnreachableHostAsSoonAsAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := goredis.NewClient(&goredis.Options{
-			Addr:       "127.0.0.1:1", // never dialled; go-redis would look up a name
+			Addr:       "127.0.0.1:0", // never dialled; go-redis would look up a name
 			MaxRetries: -1, DialerRetries: 1, PoolSize: 100,
 			Dialer: func(context.Context, string, string) (net.Conn, error) {
 				time.Sleep(time.Second)

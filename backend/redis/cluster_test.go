@@ -140,7 +140,7 @@ func keyOn(t *testing.T, c *redistest.Cluster, master *redistest.Server) string 
 
 func opensCluster(t *testing.T, c *redistest.Cluster) {
 	addrs := redistest.Addrs(c.Masters)
-	b, err := open(t, nil, "redis+cluster://127.0.0.1:1,"+strings.Join(addrs, ",")+"?max_redirects=4")
+	b, err := open(t, nil, "redis+cluster://"+redistest.Unused(t)+","+strings.Join(addrs, ",")+"?max_redirects=4")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 				o.ReadTimeout, o.PoolSize, o.PoolTimeout = 2*time.Second, 1, 100*time.Millisecond
 			},
 			"dial": func(o *goredis.Options) {
-				o.Addr, o.DialTimeout, o.DialerRetries = "192.0.2.1:6379", time.Nanosecond, 1
+				o.DialTimeout, o.DialerRetries = time.Nanosecond, 1
 			},
 			"dial with TLS": func(o *goredis.Options) {
 				o.TLSConfig, o.DialTimeout, o.DialerRetries = &tls.Config{ServerName: "none"}, 20*time.Millisecond, 1

@@ -146,7 +146,7 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 	}
 	var at atomic.Pointer[redistest.Server]
 	seen := new(errorLog)
-	c := worst(t, "127.0.0.1:1", func(o *goredis.Options) {
+	c := worst(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", at.Load().Addr)
 		}

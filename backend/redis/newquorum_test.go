@@ -74,8 +74,8 @@ func declare(t testing.TB, q *redis.Quorum) {
 }
 
 func TestNewQuorumRefusesBadInput(t *testing.T) {
-	a, b := goredis.NewClient(&goredis.Options{Addr: "a:1"}), goredis.NewClient(&goredis.Options{Addr: "b:1"})
-	again := goredis.NewClient(&goredis.Options{Addr: "a:1"})
+	a, b := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)}), goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
+	again := goredis.NewClient(&goredis.Options{Addr: a.Options().Addr})
 	for _, c := range []*goredis.Client{a, b, again} {
 		defer c.Close()
 	}
@@ -248,9 +248,9 @@ func TestSilentServerIsSaidToBeSilent(t *testing.T) {
 // A primary behind sentinels is unordered, whoever made its client.
 func TestOnlySingleServersQueue(t *testing.T) {
 	t.Parallel()
-	single := goredis.NewClient(&goredis.Options{Addr: "a:1"})
+	single := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
 	defer single.Close()
-	behind := goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{"b:1"}})
+	behind := goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: "m", SentinelAddrs: []string{redistest.Unused(t)}})
 	defer behind.Close()
 	var queues []bool
 	b, err := redis.NewQuorum([]goredis.UniversalClient{single, behind}, &redis.Options{Node: func(b backend.Backend) backend.Backend {

@@ -71,7 +71,7 @@ func TestOpenOfASocketAndWithAPassword(t *testing.T) {
 func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
 	t.Parallel()
 	for _, u := range []string{
-		"", "localhost:6379", "http://:sesame@host", "redis://:sesame@host:port", "redis://:ses/ame@host", "redis://u:ses ame@host",
+		"", "host:6379", "http://:sesame@host", "redis://:sesame@host:port", "redis://:ses/ame@host", "redis://u:ses ame@host",
 		"redis://u:ses?ame@host", "redis://u:6ses?ame@host", "redis://u:1?sesame@host", "redis://u:1#sesame@host/x", "redis://u:ses%zzame@host", "redis://:sesame@host/db", "redis://:sesame@host/1/2",
 		"redis://:sesame@host?read_timeout=sesame", "redis://:sesame@host?sesame=1", "unix://:sesame@", "sesame://host", "redis:sesame@host/x", "\x7fsesame",
 		"redis://:sesame@host?pool_size=-99999999999", "redis+cluster://:sesame@host?pool_size=99999999999",
@@ -80,7 +80,7 @@ func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
 		"redis+sentinel://:sesame@a", "redis+sentinel://:sesame@a/", "redis+sentinel://:sesame@a/locks/", "redis+sentinel://:sesame@a/locks/sesame", "redis+sentinel://:sesame@a/locks/1/2",
 		"redis+sentinel://u:1/sesame@a/locks", "redis+sentinel://:sesame@a/locks?route_by_latency=true", "redis+sentinel://a/locks?password=sesame", "redis+sentinel://a/locks?sesame=1", "redis+sentinel://:sesame@/locks",
 	} {
-		_, err := redis.Open(t.Context(), nil, "redis://127.0.0.1:1", u)
+		_, err := redis.Open(t.Context(), nil, "redis://"+redistest.Unused(t), u)
 		var e *backend.InvalidError
 		if !errors.As(err, &e) || e.Field != "urls[1]" {
 			t.Errorf("%q: got %v, want an InvalidError of urls[1]", u, err)
@@ -92,7 +92,7 @@ func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
 	if _, err := redis.Open(t.Context(), nil); !errors.As(err, &e) || e.Field != "urls" {
 		t.Errorf("no URL: got %v", err)
 	}
-	if _, err := redis.Open(t.Context(), &redis.Options{MaxTTL: -1}, "redis://localhost:1"); !errors.As(err, &e) || e.Field != "MaxTTL" {
+	if _, err := redis.Open(t.Context(), &redis.Options{MaxTTL: -1}, "redis://"+redistest.Unused(t)); !errors.As(err, &e) || e.Field != "MaxTTL" {
 		t.Errorf("a wrong option: got %v", err)
 	}
 }
@@ -102,7 +102,7 @@ func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
 func TestOpenSaysWhatIsWrongWithAURL(t *testing.T) {
 	t.Parallel()
 	for u, want := range map[string]string{
-		"localhost:6379":                  "does not begin with redis://",
+		"host:6379":                       "does not begin with redis://",
 		"localhost":                       "does not begin with redis://",
 		"redis://r1:6379,redis://r2:6379": "several have an argument each",
 		"redis://r1:6379,r2:6379":         "several have an argument each",

@@ -59,7 +59,7 @@ func bothWays(t *testing.T, test func(t *testing.T, s *redistest.Server, edit fu
 
 // Some flavours have native commands, and the others do without: each way is on two.
 func TestConformanceOfPlain(t *testing.T) {
-	effort.Full(t, "the suite on plain locks")
+	effort.Long(t, "the suite with every option and client")
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		client := func(t testing.TB) backend.Backend {
 			return newPlain(t, goredis.NewClient(&goredis.Options{Addr: s.Addr}))
@@ -176,7 +176,7 @@ func mustAcquirePlainly(t *testing.T, b backend.Backend, want backend.Lease) bac
 
 func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 	t.Parallel()
-	b := newPlain(t, worst(t, "127.0.0.1:1"))
+	b := newPlain(t, worst(t, redistest.Unused(t)))
 	l := lease("k", time.Second)
 	l.Token = 1
 	var e *backend.InvalidError
@@ -184,7 +184,7 @@ func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 		t.Errorf("got %v, want an InvalidError of Token", err)
 	}
 	e = nil
-	clients := []goredis.UniversalClient{worst(t, "127.0.0.1:1"), worst(t, "127.0.0.1:2"), worst(t, "127.0.0.1:3")}
+	clients := []goredis.UniversalClient{worst(t, redistest.Unused(t)), worst(t, redistest.Unused(t)), worst(t, redistest.Unused(t))}
 	if _, err := redis.NewQuorum(clients, &redis.Options{Plain: true}); !errors.As(err, &e) || e.Field != "Plain" {
 		t.Errorf("a guarded quorum: got %v, want an InvalidError of Plain", err)
 	}

@@ -27,8 +27,9 @@ func behind(t testing.TB, s *redistest.Sentinels) *redis.Backend {
 	return over(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels)}))
 }
 
-func sentinelURL(s *redistest.Sentinels, name string) string {
-	return "redis+sentinel://127.0.0.1:1," + strings.Join(redistest.Addrs(s.Sentinels), ",") + "/" + name
+// sentinelURL lists a sentinel that is down before those of s.
+func sentinelURL(t *testing.T, s *redistest.Sentinels, name string) string {
+	return "redis+sentinel://" + redistest.Unused(t) + "," + strings.Join(redistest.Addrs(s.Sentinels), ",") + "/" + name
 }
 
 func TestPrimaryBehindSentinelsAsOneNode(t *testing.T) {
@@ -50,15 +51,17 @@ func TestSentinelFailover(t *testing.T) {
 }
 
 func opensSentinels(t *testing.T, s *redistest.Sentinels) {
-	b, err := open(t, nil, sentinelURL(s, redistest.Watched+"/0"))
+	u := sentinelURL(t, s, redistest.Watched+"/0")
+	first, _, _ := strings.Cut(strings.TrimPrefix(u, "redis+sentinel://"), ",")
+	b, err := open(t, nil, u)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if name := b.(*redis.Backend).Name(); !strings.HasPrefix(name, redistest.Watched+" behind 127.0.0.1:1,") {
+	if name := b.(*redis.Backend).Name(); !strings.HasPrefix(name, redistest.Watched+" behind "+first+",") {
 		t.Errorf("got the name %q", name)
 	}
 	mustRelease(t, b, mustAcquire(t, b, lease("opened", 20*time.Second)))
-	if _, err := open(t, nil, sentinelURL(s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
+	if _, err := open(t, nil, sentinelURL(t, s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
 		t.Errorf("another name: got %v", err)
 	}
 	for _, w := range s.Sentinels {
@@ -69,7 +72,7 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 	if err := s.Primary.Client().Do(t.Context(), "acl", "setuser", "app", "on", ">p@ss", "~*", "&*", "+@all").Err(); err != nil {
 		t.Fatal(err)
 	}
-	u := strings.Replace(sentinelURL(s, redistest.Watched), "://", "://app:p%40ss@", 1)
+	u = strings.Replace(sentinelURL(t, s, redistest.Watched), "://", "://app:p%40ss@", 1)
 	if _, err := open(t, nil, u+"?sentinel_username=guest&sentinel_password=hush"); err != nil {
 		t.Errorf("both with passwords: %v", err)
 	}

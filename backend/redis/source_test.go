@@ -234,7 +234,7 @@ func TestTokensRefuseBadInput(t *testing.T) {
 			t.Errorf("NewTokens of a nil client: %v, want an InvalidError", err)
 		}
 	}
-	tokens := newTokens(t, redistest.NewClient(t, "127.0.0.1:1")) // nothing is sent
+	tokens := newTokens(t, redistest.NewClient(t, redistest.Unused(t))) // nothing is sent
 	for _, c := range []struct {
 		key, field string
 		floor      backend.Token
@@ -246,10 +246,11 @@ func TestTokensRefuseBadInput(t *testing.T) {
 }
 
 func TestTokensErrorsNameKeyAndServer(t *testing.T) {
-	tokens := newTokens(t, redistest.NewClient(t, "127.0.0.1:1"))
+	addr := redistest.Unused(t)
+	tokens := newTokens(t, redistest.NewClient(t, addr))
 	_, err := tokens.Next(t.Context(), "k", 0)
 	var e *backend.Error
-	if !errors.As(err, &e) || e.Key != "k" || e.Node != "127.0.0.1:1" {
+	if !errors.As(err, &e) || e.Key != "k" || e.Node != addr {
 		t.Errorf("Next without a server: %v, want a backend.Error with the key and the server", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

@@ -79,7 +79,8 @@ func plain(out string) string {
 }
 
 func TestWrongAddressIsAnError(t *testing.T) {
-	for _, servers := range []string{",", "http://localhost:1", "localhost:1,"} {
+	addr := redistest.Unused(t)
+	for _, servers := range []string{",", "http://" + addr, addr + ","} {
 		if err := run(t.Context(), new(bytes.Buffer), servers, false); err == nil {
 			t.Errorf("run on %q = nil; want an error", servers)
 		}

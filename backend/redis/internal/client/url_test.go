@@ -14,7 +14,7 @@ import (
 func FuzzURL(f *testing.F) {
 	const secret = "S3CRET"
 	for _, s := range [][3]string{
-		{"redis", "", "localhost:6379/0"}, {"rediss", "", "h"}, {"unix", "", "/run/redis.sock?db=1"}, {"redis+cluster", "", "a,b:1,[::1]:2"},
+		{"redis", "", "localhost:6379/0"}, {"rediss", "", "h"}, {"unix", "", "/run/redis.sock?db=1"}, {"redis+cluster", "", "a,b:1,[::1]:2"}, // never dialled
 		{"rediss+cluster", "", "a/"}, {"redis+sentinel", "", "a,b/name/2"}, {"rediss+sentinel", "", "a:1/name?sentinel_username=x"},
 		{"redis", "%zz", "h"}, {"redis", "/", "h"}, {"redis", "?", "h"}, {"redis", "#", "h"}, {"redis", "@", "h"}, {"http", "", "h"},
 		{"redis", "", "h:99999"}, {"redis", "", "h/x"}, {"redis", "", "h?db=-1"}, {"redis", "", "h?pool_size=-3"}, {"redis", "", "h?protocol=9"},
