@@ -69,10 +69,11 @@ endif
 full:
 	@$(call tests,-timeout=30m,$(HEAVY))
 
-# Under the race detector the last step would take too long.
+# Under the race detector, all interruptions would take too long.
 long:
 	@export DISTMUTEX_LONG=1; $(call tests,-timeout=90m,$(HEAVY))
 	go test -count=1 -timeout=30m ./test/interrupt -all
+	scripts/installs.sh --tags
 
 check:
 	.ci/run

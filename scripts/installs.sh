@@ -1,6 +1,9 @@
 #!/usr/bin/env bash
 # Fails unless users could install dmutex and build a program with each backend that is a module,
-# if this commit were published: as it is, and after a release. Only what is committed counts.
+# if this commit were published. Only what is committed counts.
+#
+#   scripts/installs.sh           as it is
+#   scripts/installs.sh --tags    after a release
 set -euo pipefail
 cd "$(dirname "$0")/.."
 ours=github.com/distmutex/distmutex
@@ -40,7 +43,10 @@ GO
   done
 }
 
-check ' v[01]\.'
+if [ "${1:-}" != --tags ]; then
+  check ' v[01]\.'
+  exit
+fi
 
 git -C "$work/clone" config user.name installs
 git -C "$work/clone" config user.email installs@example.invalid
