@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -41,8 +42,8 @@ var errClosed = errors.New("the backend is closed")
 type pool struct {
 	db      *sql.DB
 	dialect Dialect
-	slots   chan struct{}
-	reached atomic.Bool // the pool has given a connection
+	slots   func() chan struct{} // a semaphore with a place for each connection
+	reached atomic.Bool          // the pool has given a connection
 	running inflight.Counter
 
 	mu         sync.Mutex
@@ -52,8 +53,12 @@ type pool struct {
 }
 
 func newPool(db *sql.DB, d Dialect) *pool {
-	p := &pool{db: db, dialect: d, slots: make(chan struct{}, maxStatements), drained: make(chan struct{})}
+	p := &pool{db: db, dialect: d, drained: make(chan struct{})}
 	close(p.drained)
+	// Statements queue here, in order. In the queue of database/sql, a wait would look like silence.
+	p.slots = sync.OnceValue(func() chan struct{} {
+		return make(chan struct{}, cmp.Or(db.Stats().MaxOpenConnections, maxStatements))
+	})
 	return p
 }
 
@@ -61,12 +66,12 @@ func newPool(db *sql.DB, d Dialect) *pool {
 // not every driver does. work must be safe to repeat.
 func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn) (T, error)) (T, error) {
 	var none, result T
-	generation, leave, err := p.admit(ctx)
+	generation, err := p.admit(ctx)
 	if err != nil {
 		return none, err
 	}
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	end := sync.OnceFunc(func() { cancel(); leave() })
+	end := sync.OnceFunc(func() { cancel(); p.leave() })
 	began, done := time.Now(), make(chan error, 1)
 	started := p.start(func() {
 		defer end()
@@ -87,7 +92,9 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	case <-ctx.Done():
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
-		p.refresh(generation)
+		if p.refresh(generation) { // the connection is lost anyway, and the next try may need its place
+			end()
+		}
 	}
 	time.AfterFunc(cancelAfter, func() {
 		if own.Err() == nil {
@@ -99,28 +106,26 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 }
 
 // admit waits until a statement may ask for a connection. The statement calls leave when it ends.
-func (p *pool) admit(ctx context.Context) (generation int, leave func(), _ error) {
+func (p *pool) admit(ctx context.Context) (generation int, _ error) {
 	if err := ctx.Err(); err != nil {
-		return 0, nil, err
+		return 0, err
 	}
-	leave = func() {}
-	if p.db.Stats().MaxOpenConnections == 0 {
-		select {
-		case p.slots <- struct{}{}:
-			leave = func() { <-p.slots }
-		case <-ctx.Done():
-			return 0, nil, ctx.Err()
-		}
+	select {
+	case p.slots() <- struct{}{}:
+	case <-ctx.Done():
+		return 0, ctx.Err()
 	}
 	generation, drained := p.current()
 	select {
 	case <-drained:
-		return generation, leave, nil
+		return generation, nil
 	case <-ctx.Done():
-		leave()
-		return 0, nil, ctx.Err()
+		p.leave()
+		return 0, ctx.Err()
 	}
 }
+
+func (p *pool) leave() { <-p.slots() }
 
 func (p *pool) current() (generation int, drained <-chan struct{}) {
 	p.mu.Lock()
@@ -157,18 +162,20 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 	}
 }
 
-// refresh ends a generation of connections, unless it has ended already or has just begun.
-func (p *pool) refresh(generation int) {
+// refresh ends a generation of connections, unless it has ended already or has just begun. It
+// reports whether the generation is over.
+func (p *pool) refresh(generation int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// The connections of SQLite can't go stale, and may have settings that the program has made.
 	if p.dialect == SQLite || generation != p.generation || time.Since(p.refreshed) < refreshEvery {
-		return
+		return generation != p.generation
 	}
 	drained := make(chan struct{})
 	if p.start(func() { p.drain(drained) }) {
 		p.generation, p.refreshed, p.drained = generation+1, time.Now(), drained
 	}
+	return generation != p.generation
 }
 
 // drain closes the idle connections, and then the channel.

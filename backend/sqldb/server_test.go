@@ -201,8 +201,22 @@ func TestTimeoutEndsAllSilentConnections(t *testing.T) {
 		r.server.change(behavior{delay: silent})
 		r.is(r.get(silenceLimit), context.DeadlineExceeded)
 		r.is(r.get(time.Millisecond), nil)
-		time.Sleep(2 * refreshEvery) // the first statement is cancelled, which is no news
+		time.Sleep(time.Minute)
 		r.has(idle+1, 1)
+	})
+}
+
+func TestSilentStatementsMakeRoomAtOnce(t *testing.T) {
+	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+		r.pool.db.SetMaxOpenConns(idle)
+		r.server.change(behavior{delay: silent})
+		var wg sync.WaitGroup
+		for range idle {
+			wg.Go(func() { _ = r.get(silenceLimit) })
+		}
+		wg.Wait()
+		r.has(idle, 0)
+		r.is(r.get(time.Millisecond), nil)
 	})
 }
 
@@ -351,6 +365,20 @@ func TestConnectionsDoNotGrowWithCalls(t *testing.T) {
 			r.has(want, want)
 		})
 	}
+}
+
+func TestQueueCostsNoConnection(t *testing.T) {
+	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+		r.pool.db.SetMaxOpenConns(idle)
+		r.server.change(behavior{delay: silenceLimit / 2})
+		var wg sync.WaitGroup
+		for range 300 {
+			wg.Go(func() { _ = r.get(time.Second) })
+		}
+		wg.Wait()
+		time.Sleep(time.Minute)
+		r.has(idle, idle)
+	})
 }
 
 func TestAbandonedStatementIsNotSent(t *testing.T) {

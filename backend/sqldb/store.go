@@ -49,11 +49,8 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	generation, _ := s.pool.current()
 	r, err := s.read(ctx, key)
-	if err == nil && !r.writable {
-		s.pool.refresh(generation)
-		if now, _ := s.pool.current(); now != generation {
-			r, err = s.read(ctx, key)
-		}
+	if err == nil && !r.writable && s.pool.refresh(generation) {
+		r, err = s.read(ctx, key)
 	}
 	return r.Entry, err
 }

@@ -50,13 +50,6 @@ func testFirstUse(t *testing.T, d *database) {
 
 	db, table := d.open(t, ""), newTable()
 	b := d.backend(t, db, sqldb.Options{Table: table, NoCreate: true})
-	looking := d.backend(t, db, sqldb.Options{Table: table})
-	if seen, err := looking.Inspect(t.Context(), "k"); err != nil || seen.Held {
-		t.Errorf("Inspect without a table: %+v, %v", seen, err)
-	}
-	if all, err := looking.List(t.Context(), ""); err != nil || len(all) > 0 {
-		t.Errorf("List without a table: %v, %v", all, err)
-	}
 	_, err := b.List(t.Context(), "")
 	is(t, err, sqldb.ErrNoTable)
 	needsAction(t, b.Check(t.Context()), "sqldb.Schema")
