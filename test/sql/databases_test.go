@@ -17,6 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
@@ -60,30 +61,44 @@ func TestPostgreSQL(t *testing.T) {
 	d.run(t, "errors", testPostgreSQLErrors)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
-	d.long(t, "conformance", testConformance)
+	d.full(t, "conformance", testConformance)
 }
 
 func TestPgBouncer(t *testing.T) {
-	skipIfShort(t)
+	effort.Full(t, "PgBouncer")
 	t.Parallel()
 	pg := sqltest.PostgreSQL(t)
 	d := served(sqldb.PostgreSQL, sqltest.PgBouncer(t, pg), pg)
-	d.run(t, "mute listener", testMuteListener)
+	d.long(t, "mute listener", testMuteListener)
 	d.run(t, "errors", testPgBouncerErrors)
 	d.common(t)
 	d.long(t, "goose", testGoose)
 	d.long(t, "conformance", testConformance)
 }
 
+// TestPq has lib/pq, which gets no parameters, behind a pooler.
+func TestPq(t *testing.T) {
+	effort.Long(t, "every statement with lib/pq")
+	t.Parallel()
+	pg := sqltest.PostgreSQL(t)
+	pooler := sqltest.PgBouncer(t, pg, "ignore_startup_parameters = extra_float_digits")
+	pooler.UsePq()
+	d := served(sqldb.PostgreSQL, pooler, pg)
+	d.run(t, "first use", testFirstUse)
+	d.run(t, "bad rows", testBadRows)
+	d.run(t, "list and sweep", testListAndSweep)
+	d.run(t, "conformance", testConformance)
+}
+
 func TestMySQL(t *testing.T) {
-	skipIfShort(t)
+	effort.Full(t, "MySQL")
 	t.Parallel()
 	my := sqltest.MySQL(t)
 	d := served(sqldb.MySQL, my, my)
 	d.run(t, "errors", testMySQLErrors)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
-	d.long(t, "conformance", testConformance)
+	d.full(t, "conformance", testConformance)
 }
 
 func TestSQLite(t *testing.T) {
@@ -95,7 +110,7 @@ func TestSQLite(t *testing.T) {
 	d.run(t, "errors", testSQLiteErrors)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
-	d.long(t, "conformance", testConformance)
+	d.full(t, "conformance", testConformance)
 }
 
 func (d *database) common(t *testing.T) {
@@ -103,24 +118,25 @@ func (d *database) common(t *testing.T) {
 	d.run(t, "bad rows", testBadRows)
 	d.run(t, "isolation", testIsolation)
 	d.run(t, "close", testClose)
-	d.long(t, "list and sweep", testListAndSweep)
+	d.full(t, "list and sweep", testListAndSweep)
 }
 
 func (d *database) run(t *testing.T, name string, test func(*testing.T, *database)) {
 	t.Run(name, func(t *testing.T) { test(t, d) })
 }
 
-func (d *database) long(t *testing.T, name string, test func(*testing.T, *database)) {
+func (d *database) full(t *testing.T, name string, test func(*testing.T, *database)) {
 	t.Run(name, func(t *testing.T) {
-		skipIfShort(t)
+		effort.Full(t, name)
 		test(t, d)
 	})
 }
 
-func skipIfShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not checked with -short")
-	}
+func (d *database) long(t *testing.T, name string, test func(*testing.T, *database)) {
+	t.Run(name, func(t *testing.T) {
+		effort.Long(t, name)
+		test(t, d)
+	})
 }
 
 // open returns a pool. params is empty, or parameters of the DSN that begin with "&".

@@ -100,12 +100,19 @@ func testPgBouncerErrors(t *testing.T, d *database) {
 	must(t, err)
 	is(t, d.try(t, small.DSN(small.Addr), o), backend.ErrUnavailable)
 	must(t, tx.Rollback())
-	must(t, d.try(t, small.DSN(small.Addr), o))
+	try := func(dsn string) (err error) { // a stall can exceed the pooler's time-out too
+		eventually(t, "the pooler answers", func() bool {
+			err = d.try(t, dsn, o)
+			return !errors.Is(err, backend.ErrUnavailable)
+		})
+		return err
+	}
+	must(t, try(small.DSN(small.Addr)))
 
 	// The second client prepares its statements under the names that the first one has used.
 	preparing := strings.Replace(small.DSN(small.Addr), "=exec", "=cache_statement", 1)
-	must(t, d.try(t, preparing, o))
-	needsAction(t, d.try(t, preparing, o), "max_prepared_statements")
+	must(t, try(preparing))
+	needsAction(t, try(preparing), "max_prepared_statements")
 }
 
 func testMySQLErrors(t *testing.T, d *database) {

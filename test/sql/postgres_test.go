@@ -16,6 +16,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // counter counts the statements that pgx sends.
@@ -113,7 +114,7 @@ func testListen(t *testing.T, d *database) {
 		execute(t, db, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'listener'")
 		eventually(t, "the failure is reported", func() bool { return reports.Load() == 1 })
 	})
-	if !testing.Short() {
+	if effort.IsLong() { // a new listener starts after seconds
 		handOver(t, holder, b, func() { eventually(t, "a new listener hears its test", heard(test)) })
 		eventually(t, "the waiter is notified", heard(waiter))
 	}

@@ -1,6 +1,6 @@
 // Package sqltest starts real SQL servers for a test: PostgreSQL, PgBouncer, and MariaDB or MySQL.
 // Each listens on loopback, has a folder of its own, and ends with the test. The package registers
-// the drivers "pgx" and "mysql".
+// the drivers "pgx", "postgres" (lib/pq) and "mysql".
 //
 // If a server's program is missing, the test is skipped, or fails if DISTMUTEX_REQUIRE_SERVERS is 1.
 package sqltest
@@ -19,6 +19,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/lib/pq"
 
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
@@ -42,6 +43,9 @@ type Server struct {
 // DSN returns the data source name for the server at addr: s.Addr, or a proxy's address. It ends
 // with a parameter, so more can be added with "&".
 func (s *Server) DSN(addr string) string { return fmt.Sprintf(s.dsn, addr) }
+
+// UsePq makes lib/pq the driver of a PostgreSQL or PgBouncer.
+func (s *Server) UsePq() { s.Driver, s.dsn = "postgres", postgresDSN }
 
 // Open returns a pool that is closed when the test ends.
 func (s *Server) Open(t testing.TB) *sql.DB { return Open(t, s.Driver, s.DSN(s.Addr)) }
