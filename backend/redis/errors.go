@@ -31,7 +31,7 @@ func (b *Backend) validate(l backend.Lease) error {
 // wrap adds the verb, the key and the server to an error, and marks the error if it is likely to be
 // temporary.
 func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.Error {
-	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: mark(client.Cause(ctx, err))}
+	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.mark(client.Cause(ctx, err))}
 	if uncounted, ok := errors.AsType[*quorum.UncountedError](err); ok {
 		failed.For = uncounted.Left
 	}
@@ -50,6 +50,14 @@ func lostError(found outcome) error {
 		return fmt.Errorf("%w: taken over or revoked", backend.ErrLost)
 	}
 	return backend.ErrLost
+}
+
+// mark is the function mark, and also takes credentials that have lapsed for an outage.
+func (b *Backend) mark(err error) error {
+	if b.server.CredentialsLapsed(err) {
+		return backend.Unavailable(err)
+	}
+	return mark(err)
 }
 
 // mark adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to an error

@@ -28,7 +28,7 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 			return id, nil
 		}
 	}
-	return "", fmt.Errorf("identify %s: %w", b.Name(), mark(client.Cause(ctx, err)))
+	return "", fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
 }
 
 func (b *Backend) identity(ctx context.Context) (string, error) {

@@ -41,9 +41,12 @@ func (s *secret) mayArrive(err error) bool {
 }
 
 // unsent reports whether the command that ended with err never left this process, and never
-// will.
+// will, or was sent once to a server that did not accept the credentials.
 func (s *secret) unsent(err error) bool {
-	return s.written.Load() == 0 && !client.IsReply(err) && client.Abandoned(err) == nil
+	if client.IsReply(err) {
+		return s.written.Load() <= 1 && goredis.IsAuthError(err)
+	}
+	return s.written.Load() == 0 && client.Abandoned(err) == nil
 }
 
 // redactedCmd is a command with an owner. A server that does not know the command repeats its

@@ -3,45 +3,36 @@ package client
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/inflight"
 )
-
-// calls counts the calls in progress, and the requests that they leave behind.
-type calls struct {
-	mu     sync.Mutex
-	closed bool
-	wg     sync.WaitGroup
-}
-
-// close refuses new calls. The channel is closed when the last call has ended.
-func (c *calls) close() <-chan struct{} {
-	c.mu.Lock()
-	c.closed = true
-	c.mu.Unlock()
-	ended := make(chan struct{})
-	go func() { c.wg.Wait(); close(ended) }()
-	return ended
-}
 
 // Begin counts a call until Done. After Drain it fails with goredis.ErrClosed.
 func (c *Client) Begin() error {
-	c.calls.mu.Lock()
-	defer c.calls.mu.Unlock()
-	if c.calls.closed {
+	if !c.calls.Begin() {
 		return goredis.ErrClosed
 	}
-	c.calls.wg.Add(1)
 	return nil
 }
 
 // Done ends a call that Begin has counted.
-func (c *Client) Done() { c.calls.wg.Done() }
+func (c *Client) Done() { c.calls.End() }
 
 // Go runs f in the background, and Drain waits for it. It is called between Begin and Done.
-func (c *Client) Go(f func()) { c.calls.wg.Go(f) }
+func (c *Client) Go(f func()) { spawn(&c.calls, f) }
+
+func spawn(calls *inflight.Counter, f func()) {
+	counted := calls.Join()
+	go func() {
+		if counted {
+			defer calls.End()
+		}
+		f()
+	}()
+}
 
 // Await runs f and returns its result. When ctx ends first, it returns an error that
 // Abandoned recognizes, and f goes on. It is called between Begin and Done.

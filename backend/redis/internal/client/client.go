@@ -10,8 +10,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/inflight"
 )
 
 // Client sends requests through a go-redis client. It is safe for concurrent use.
@@ -21,10 +24,11 @@ type Client struct {
 
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
-	calls     calls
-	pipelines *pipeliner // nil: Redis reaches several servers
-	owned     bool       // Close closes Redis
+	calls     inflight.Counter // the calls in progress, and the requests that they leave behind
+	pipelines *pipeliner       // nil: Redis reaches several servers
+	owned     bool             // Close closes Redis
 	spare     spare
+	accepted  atomic.Bool // a server has accepted the credentials once
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.
@@ -75,11 +79,39 @@ func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
 // Do sends commands in order, and returns when each has its reply or an error of its own.
 // When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
 // read any more. On the dedicated connection it gives the error of ctx to each command instead.
-func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) error {
+func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if c.pipelines != nil {
-		return c.pipelines.do(ctx, cmds)
+		err = c.pipelines.do(ctx, cmds)
+	} else {
+		err = c.DoAlone(ctx, cmds...)
 	}
-	return c.DoAlone(ctx, cmds...)
+	if err == nil && !c.accepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
+		c.accepted.Store(true)
+	}
+	return err
+}
+
+// CredentialsLapsed reports whether err says that credentials which have worked have expired, or
+// that new ones could not be fetched. A fixed password does neither.
+func (c *Client) CredentialsLapsed(err error) bool {
+	// go-redis has no types for the failures of a provider.
+	unfetched := strings.Contains(err.Error(), "failed to resolve credentials") || strings.Contains(err.Error(), "streaming credentials")
+	return c.accepted.Load() && (unfetched || goredis.IsAuthError(err) && hasProvider(c.Redis))
+}
+
+func hasProvider(client goredis.UniversalClient) bool {
+	switch c := client.(type) {
+	case *goredis.Client:
+		o := c.Options()
+		return o.CredentialsProvider != nil || o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
+	case *goredis.ClusterClient:
+		o := c.Options()
+		return o.CredentialsProvider != nil || o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
+	case *goredis.Ring:
+		o := c.Options()
+		return o.CredentialsProvider != nil || o.CredentialsProviderContext != nil || o.StreamingCredentialsProvider != nil
+	}
+	return false
 }
 
 // DoAlone is Do without a shared pipeline, so that a failure of the request hits no other caller.
@@ -116,12 +148,10 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 
 // Drain refuses new calls, and waits until ctx ends for those in progress.
 func (c *Client) Drain(ctx context.Context) error {
-	select {
-	case <-c.calls.close():
-		return nil
-	case <-ctx.Done():
+	if c.calls.Close(); c.calls.Wait(ctx) > 0 {
 		return fmt.Errorf("close %s: calls are still in progress: %w", c.Name, ctx.Err())
 	}
+	return nil
 }
 
 // Close closes the connections that belong to the Client.

@@ -78,14 +78,14 @@ func (d *dedicatedConn) take() *dedicatedClient {
 }
 
 // do returns when each command has its reply or its error. If ctx has ended by then, all get
-// its error. It is for one call at a time.
-func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []goredis.Cmder) {
+// its error. It is for one call at a time, and reports whether the connection is still open.
+func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []goredis.Cmder) (intact bool) {
 	if cancelled(ctx, cmds) {
-		return
+		return true
 	}
 	stop := context.AfterFunc(ctx, func() { client.Close() })
 	execute(withValues{client.open, ctx}, client.Client, cmds, false)
-	intact := stop()
+	intact = stop()
 	for _, cmd := range cmds {
 		if err := cmd.Err(); err != nil && !IsReply(err) {
 			intact = false
@@ -95,6 +95,7 @@ func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []
 	if !intact {
 		d.closeClient(cancelPause)
 	}
+	return intact
 }
 
 // close closes the connection for good.

@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // IsReply reports whether err is a reply of the server.
@@ -23,7 +25,7 @@ func IsReply(err error) bool {
 // context's error in time-outs of its own, which must not pass for the caller's deadline.
 func Cause(ctx context.Context, err error) error {
 	switch {
-	case !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded):
+	case !mask.IsContext(err):
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -51,8 +53,7 @@ func IsTemporary(err error) bool {
 	if IsReply(err) {
 		return IsReadOnly(err) || slices.ContainsFunc(temporary, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
-	caller := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
-	return !caller && !IsRefusal(err) && isNetwork(err)
+	return !mask.IsContext(err) && !IsRefusal(err) && isNetwork(err)
 }
 
 // IsFull reports whether a server refused a write because it is out of memory or can't write to

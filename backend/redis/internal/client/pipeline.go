@@ -16,12 +16,6 @@ type pipeline struct {
 	slow       *time.Timer
 }
 
-func newPipeline(size int) *pipeline {
-	p := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), doneOrSlow: make(chan struct{})}
-	p.slow = time.AfterFunc(watchAfter, func() { close(p.doneOrSlow) })
-	return p
-}
-
 // watchAfter is how long a reply may take before its callers watch their contexts.
 const watchAfter = 10 * time.Millisecond
 

@@ -4,9 +4,12 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/inflight"
 )
 
 // pipeliner sends the requests of many goroutines to one server in shared pipelines: while
@@ -19,7 +22,8 @@ type pipeliner struct {
 	redis     *goredis.Client
 	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
 	dedicated *dedicatedConn // nil: there is none
-	calls     *calls
+	calls     *inflight.Counter
+	flushing  atomic.Bool // flushIdle is in progress
 
 	mu       sync.Mutex
 	inFlight int         // pipelines, and calls on the dedicated connection
@@ -45,7 +49,10 @@ const (
 func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 	if client := p.takeDedicated(); client != nil {
 		defer p.releaseDedicated()
-		p.dedicated.do(ctx, client, cmds)
+		began := time.Now()
+		if intact := p.dedicated.do(ctx, client, cmds); !intact && time.Since(began) >= suspectAfter {
+			p.flushIdle()
+		}
 		return nil
 	}
 	return p.share(request{ctx: ctx, cmds: cmds})
@@ -97,7 +104,7 @@ func (p *pipeliner) add(r request) *pipeline {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if n := len(p.waiting); n == 0 || len(p.waiting[n-1].requests) >= p.capacity() {
-		p.waiting = append(p.waiting, newPipeline(p.lastSize+1))
+		p.waiting = append(p.waiting, p.newPipeline(p.lastSize+1))
 	}
 	last := p.waiting[len(p.waiting)-1]
 	last.requests = append(last.requests, r)
@@ -109,6 +116,19 @@ func (p *pipeliner) add(r request) *pipeline {
 		p.resetLate()
 	}
 	return last
+}
+
+func (p *pipeliner) newPipeline(size int) *pipeline {
+	next := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), doneOrSlow: make(chan struct{})}
+	next.slow = time.AfterFunc(watchAfter, func() {
+		close(next.doneOrSlow)
+		select {
+		case <-next.done:
+		case <-time.After(suspectAfter):
+			p.flushIdle()
+		}
+	})
+	return next
 }
 
 // capacity returns how many requests the last waiting pipeline may take: its share of all requests.
@@ -133,7 +153,7 @@ func (p *pipeliner) resetLate() {
 // startSending is called with p.mu held.
 func (p *pipeliner) startSending() {
 	p.inFlight++
-	p.calls.wg.Go(p.send)
+	spawn(p.calls, p.send)
 }
 
 // sendAnother does not wait any longer for the pipelines in flight.
@@ -172,4 +192,32 @@ func (p *pipeliner) next(answered int) *pipeline {
 		p.resetLate()
 	}
 	return next
+}
+
+const (
+	suspectAfter = 750 * time.Millisecond // less than the second that a renewal's attempt gets
+	maxFlushed   = 16                     // or each flush would make the pool of a slow server grow
+)
+
+// flushIdle sends a command on each idle connection, after a request has had no reply for long. If
+// its connection has gone silent, those probably have too. go-redis can't be told to drop them, but
+// while they are busy, the next request gets a new one instead of meeting them one by one.
+func (p *pipeliner) flushIdle() {
+	stats := p.redis.PoolStats()
+	if p.foreign && stats.PipelineStats != nil {
+		stats = (*goredis.PoolStats)(stats.PipelineStats)
+	}
+	if stats.IdleConns == 0 || p.flushing.Swap(true) || !p.calls.Begin() {
+		return
+	}
+	go func() {
+		defer p.calls.End()
+		defer p.flushing.Store(false)
+		var all sync.WaitGroup
+		for range min(stats.IdleConns, maxFlushed) {
+			ctx := context.Background()
+			all.Go(func() { execute(ctx, p.redis, []goredis.Cmder{goredis.NewTimeCmd(ctx, "time")}, p.foreign) })
+		}
+		all.Wait()
+	}()
 }
