@@ -86,6 +86,6 @@ func TestCostOfAnHour(t *testing.T) {
 		s := session(t, f.open(t, nil), 0)
 		f.count()
 		is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil }), nil)
-		costs(t, f, "a wait", 4140, 3)
+		costs(t, f, "a wait", 4656, 211)
 	})
 }

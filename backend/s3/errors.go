@@ -4,10 +4,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -38,28 +38,6 @@ func newRetryer() aws.Retryer {
 			retry.IsErrorRetryableFunc(func(err error) aws.Ternary { return aws.BoolTernary(isTemporary(err)) }),
 		}
 	})
-}
-
-// bodyWatcher marks the errors of reading a reply's body as backend.ErrUnavailable. The SDK reports
-// them like a whole reply that it can't parse, which does not pass by itself.
-type bodyWatcher struct{ awss3.HTTPClient }
-
-func (c bodyWatcher) Do(req *http.Request) (*http.Response, error) {
-	resp, err := c.HTTPClient.Do(req)
-	if err == nil && resp.Body != nil {
-		resp.Body = watchedBody{resp.Body}
-	}
-	return resp, err
-}
-
-type watchedBody struct{ io.ReadCloser }
-
-func (b watchedBody) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if err != io.EOF {
-		err = backend.Unavailable(err)
-	}
-	return n, err
 }
 
 // reply is what a server has answered to a request that failed. It is zero if none has answered.
@@ -94,7 +72,7 @@ func isTemporary(err error) bool {
 	if _, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return !isRefusedHandshake(err)
 	}
-	if errors.Is(err, backend.ErrUnavailable) { // from a bodyWatcher
+	if errors.Is(err, backend.ErrUnavailable) { // from a watchedBody
 		return true
 	}
 	r := replyOf(err)
@@ -126,16 +104,26 @@ func isRefusedHandshake(err error) bool {
 }
 
 // mark adds to an error of the SDK what callers of the backend look for, and what to do about it.
-func mark(err error) error {
+func (s *store) mark(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
+	case r.code == "ExpiredToken" || r.code == "TokenRefreshRequired":
+		// The cache goes by this machine's clock, which may be behind the server's.
+		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
+			cache.Invalidate()
+		}
+		return backend.Unavailable(err)
+	case s.accepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for it
+		return backend.Unavailable(err) // their source has worked before, so it is not set up wrongly
 	case !r.fromS3:
 		return err
 	case r.isFull():
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)
 	case r.status == http.StatusNotImplemented && operationOf(err) == "PutObject":
 		return fmt.Errorf("%w: it does not implement conditional writes: %w", cas.ErrUnsafe, err)
+	case r.code == "AccessDenied" && operationOf(err) == "PutObject" && s.encryption == "":
+		return fmt.Errorf("%w; locks need s3:PutObject on their objects, and Options.Encryption if the bucket's policy demands that header", err)
 	case r.code == "AccessDenied":
 		// Without s3:ListBucket, Amazon S3 answers so for an object that does not exist yet.
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)

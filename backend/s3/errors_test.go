@@ -58,7 +58,6 @@ func TestRepliesAreClassed(t *testing.T) {
 		{"GET", 501, "NotImplemented", nil, ""},
 		{"GET", 403, "AccessDenied", nil, "s3:ListBucket"},
 		{"GET", 403, "InvalidAccessKeyId", nil, ""},
-		{"GET", 400, "ExpiredToken", nil, ""},
 		{"GET", 403, "RequestTimeTooSkewed", nil, "clock"},
 		{"GET", 301, "PermanentRedirect", nil, "region"},
 		{"GET", 404, "NoSuchBucket", nil, ""},
@@ -232,5 +231,46 @@ func TestRepeatedRequestsChangeNothing(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestCredentialsThatHaveWorkedAreAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var fetchErr error
+		fetches := 0
+		f := newFake()
+		b := newBackend(t, f.client(func(o *awss3.Options) {
+			o.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+				fetches++
+				return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy", CanExpire: true, Expires: time.Now().Add(time.Hour)}, fetchErr
+			}))
+		}), nil)
+		held := acquire(t, b, "k", "a")
+
+		f.edit("GET", func(r *http.Response) { *r = *failure(http.StatusBadRequest, "ExpiredToken") })
+		hasOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		f.hook, fetchErr = nil, errors.New("no credentials")
+		hasOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		fetchErr = nil
+		is(t, b.Renew(t.Context(), held), nil)
+		if fetches != 3 {
+			t.Errorf("the credentials were fetched %d times, want 3", fetches)
+		}
+	})
+}
+
+// The self-test sends its wrong conditions in quotes, so it proves nothing about the other form.
+func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
+	f := newFake()
+	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+		if strings.HasPrefix(r.Header.Get("If-Match"), `"`) {
+			return failure(http.StatusPreconditionFailed, "PreconditionFailed"), nil
+		}
+		r.Header.Del("If-Match")
+		return serve(), nil
+	}
+	err := try(t, newBackend(t, f.client(), nil), "k", "a")
+	if !errors.Is(err, cas.ErrUnsafe) || !strings.Contains(err.Error(), "quotes") {
+		t.Errorf("got %v, want cas.ErrUnsafe with a word about quotes", err)
 	}
 }

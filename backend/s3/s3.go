@@ -19,6 +19,7 @@ import (
 	"time"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -52,17 +53,29 @@ type Options struct {
 	// the longest park is over. Locks work in spite of it. It must not block. If it is nil, the
 	// warning is dropped.
 	Report func(error)
+
+	// Encryption is the header x-amz-server-side-encryption of each write, such as "AES256" or
+	// "aws:kms", for a bucket whose policy demands it. By default none is sent, and the bucket's own
+	// setting applies.
+	Encryption string
+
+	// KMSKeyID is the key for an Encryption that begins with "aws:kms": its ID, ARN or alias. The
+	// default is the bucket's.
+	KMSKeyID string
 }
 
 // bucketName matches what can be a bucket on some server, or the ARN of an access point.
 var bucketName = regexp.MustCompile(`^(\w[\w.-]*|arn:[\w.:/-]+)$`)
+
+// headerValue matches the values of Encryption and KMSKeyID.
+var headerValue = regexp.MustCompile(`^[\w.:/-]*$`)
 
 // New returns a backend that keeps its locks in bucket, which must exist. It sends nothing; call
 // [cas.Backend.Check] to test the connection, the rights and the server's conditional writes. Bad
 // arguments are a *backend.InvalidError.
 //
 // The program may share client with the backend. The backend's requests use their own settings for
-// retries and checksums, and all others of the client.
+// retries and checksums, and all others of the client. At most 256 are in flight.
 //
 // The first write of each backend costs four more requests, so make one backend for each process.
 func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) {
@@ -79,6 +92,12 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		return nil, &backend.InvalidError{Field: "Bucket", Reason: "is a Multi-Region Access Point, which leads to several buckets; name one of them"}
 	case opts.Skew < 0 || opts.Skew > time.Hour:
 		return nil, &backend.InvalidError{Field: "Skew", Reason: "is " + opts.Skew.String() + ", not from 0 to 1h"}
+	case len(opts.Encryption) > 32 || !headerValue.MatchString(opts.Encryption):
+		return nil, &backend.InvalidError{Field: "Encryption", Reason: `is not an algorithm such as "AES256" or "aws:kms"`}
+	case len(opts.KMSKeyID) > 2048 || !headerValue.MatchString(opts.KMSKeyID):
+		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: "is not the ID, ARN or alias of a key"}
+	case opts.KMSKeyID != "" && !strings.HasPrefix(opts.Encryption, "aws:kms"):
+		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: `needs the Encryption "aws:kms"`}
 	}
 	s := &store{
 		client: client, bucket: bucket, folder: folder,
@@ -87,6 +106,12 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		skew:    cmp.Or(opts.Skew, 2*time.Second),
 		report:  opts.Report,
 		retryer: newRetryer(),
+		conns:   connections{inFlight: make(chan struct{}, maxInFlight)},
+
+		encryption: types.ServerSideEncryption(opts.Encryption),
+	}
+	if opts.KMSKeyID != "" {
+		s.kmsKeyID = &opts.KMSKeyID
 	}
 	return cas.New(s, &cas.Options{Name: s.name, Timeout: s.timeout, Poll: cmp.Or(opts.Poll, 50*time.Millisecond), Retain: -1})
 }

@@ -1,12 +1,10 @@
 package s3
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"net/http"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -16,10 +14,10 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
@@ -37,7 +35,13 @@ type store struct {
 	report  func(error)
 	retryer aws.Retryer
 
-	warned atomic.Bool // of a lifecycle rule
+	encryption types.ServerSideEncryption
+	kmsKeyID   *string
+
+	conns    connections
+	etagForm atomic.Int32
+	accepted atomic.Bool // the server has accepted the credentials once
+	warned   atomic.Bool // of a lifecycle rule
 }
 
 var _ cas.Scanner = (*store)(nil)
@@ -49,11 +53,13 @@ var (
 
 // configure changes the client's options for one request.
 func (s *store) configure(o *awss3.Options) {
-	o.Retryer, o.HTTPClient = s.retryer, bodyWatcher{o.HTTPClient}
+	o.Retryer, o.HTTPClient = s.retryer, watchedClient{o.HTTPClient, &s.conns}
 	// Some servers refuse the SDK's optional checksums, and it logs each reply that has none.
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 }
+
+func (s *store) isDirectoryBucket() bool { return strings.HasSuffix(s.bucket, "--x-s3") }
 
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	e, _, err := s.read(ctx, s.folder.object(key))
@@ -63,12 +69,14 @@ func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 // read returns the record in an object, and the object's metadata.
 func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]string, error) {
 	out, err := s.client.GetObject(ctx, &awss3.GetObjectInput{Bucket: &s.bucket, Key: &name}, s.configure)
+	r := replyOf(err)
+	if err != nil && !r.isMissingObject() {
+		return cas.Entry{}, nil, s.mark(err)
+	}
+	s.accepted.Store(true)
 	if err != nil {
-		if r := replyOf(err); r.isMissingObject() {
-			e, err := s.dated(r.header)
-			return e, nil, err
-		}
-		return cas.Entry{}, nil, mark(err)
+		e, err := s.dated(r.header)
+		return e, nil, err
 	}
 	defer out.Body.Close()
 	e, err := s.dated(headerOf(out.ResultMetadata))
@@ -112,53 +120,11 @@ func headerOf(m middleware.Metadata) http.Header {
 	return nil
 }
 
-func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	in := &awss3.PutObjectInput{
-		Bucket: &s.bucket, Key: new(s.folder.object(key)), Metadata: metadataOf(key),
-		Body: bytes.NewReader(data), ContentType: new("application/json"), CacheControl: new("no-store"),
-	}
-	if version == "" {
-		in.IfNoneMatch = new("*")
-	} else {
-		in.IfMatch = &version
-	}
-	out, err := s.client.PutObject(ctx, in, s.configure)
-	if err != nil {
-		if r := replyOf(err); r.status == http.StatusPreconditionFailed || version != "" && r.isMissingObject() {
-			return "", cas.ErrConflict
-		}
-		return "", mark(err)
-	}
-	if aws.ToString(out.ETag) == "" {
-		return "", errNoETag
-	}
-	s.checkExpiry(key, out)
-	return *out.ETag, nil
-}
-
-var expiryDate = regexp.MustCompile(`expiry-date="([^"]+)"`)
-
-// checkExpiry reports a lifecycle rule that would end a long park. The reply to a PUT says when the
-// object expires, so this needs no request and no right.
-func (s *store) checkExpiry(key string, out *awss3.PutObjectOutput) {
-	m := expiryDate.FindStringSubmatch(aws.ToString(out.Expiration))
-	if m == nil || s.report == nil {
-		return
-	}
-	expires, err := smithyhttp.ParseTime(m[1])
-	now, ok := dateOf(headerOf(out.ResultMetadata))
-	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warned.Swap(true) {
-		s.report(&backend.Error{Op: "write", Key: key, Node: s.name, Err: fmt.Errorf(
-			"a lifecycle rule deletes the lock's object in %d hours, which ends a longer MinHold or Export early; let the rule keep %q for 35 days",
-			max(0, left/time.Hour), s.folder)})
-	}
-}
-
 // Scan lists the objects a page at a time, and reads each one.
 func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
 	start := s.folder.start(prefix)
 	in := &awss3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &start}
-	if strings.HasSuffix(s.bucket, "--x-s3") { // a directory bucket lists only whole folders
+	if s.isDirectoryBucket() { // it lists only whole folders
 		in.Prefix = new(string(s.folder))
 	}
 	for pages := awss3.NewListObjectsV2Paginator(s.client, in); pages.HasMorePages(); {
@@ -166,7 +132,7 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		page, err := pages.NextPage(limited, s.configure)
 		cancel()
 		if err != nil {
-			return mark(err)
+			return s.mark(err)
 		}
 		var names []string
 		for _, o := range page.Contents {

@@ -2,6 +2,7 @@ package s3test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +18,9 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
+// KMSKey is the key with which MinIO encrypts an object if it is asked to.
+const KMSKey = "locks"
+
 // MinIO starts MinIO with one drive.
 func MinIO(t testing.TB) *Server {
 	t.Helper()
@@ -25,6 +29,7 @@ func MinIO(t testing.TB) *Server {
 	s.command = func() *exec.Cmd {
 		cmd := s.program(minio, "server", "--quiet", "--address", s.Addr, filepath.Join(s.dir, "data"))
 		cmd.Env = append(cmd.Env, "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey,
+			"MINIO_KMS_SECRET_KEY="+KMSKey+":"+base64.StdEncoding.EncodeToString([]byte(SecretKey[:32])),
 			"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off")
 		return cmd
 	}

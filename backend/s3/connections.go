@@ -1,0 +1,110 @@
+package s3
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"time"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+const (
+	// maxInFlight limits the requests, each of which takes a connection. Package mutex renews as many
+	// locks at a time, so a lower limit could lose locks on a distant bucket.
+	maxInFlight = 256
+
+	// silenceLimit is the time after which a request without a reply makes connections suspect.
+	silenceLimit = 500 * time.Millisecond
+)
+
+// connections governs the backend's use of the program's pool, whose settings it does not change.
+//
+// When one connection has gone silent, the idle ones usually have too, and each would cost a
+// renewal's time-out. So a request closes such a connection instead of using it. net/http then takes
+// the next one, since nothing was sent.
+type connections struct {
+	inFlight chan struct{} // a semaphore
+
+	mu        sync.Mutex
+	lastReply time.Time
+	suspect   time.Time // connections that have been idle since before this are suspect
+	silent    net.Conn  // and so is this one: HTTP/2 keeps a connection on which a request has failed
+}
+
+// watchedClient sends through the program's HTTP client.
+type watchedClient struct {
+	awss3.HTTPClient
+	*connections
+}
+
+func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
+	ctx := req.Context()
+	select {
+	case c.inFlight <- struct{}{}:
+		defer func() { <-c.inFlight }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	var conn net.Conn // c.mu guards it
+	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		c.mu.Lock()
+		conn = got.Conn
+		stale := conn == c.silent || got.WasIdle && got.IdleTime > time.Since(c.suspect)
+		c.mu.Unlock()
+		if stale {
+			got.Conn.Close()
+		}
+	}}))
+	if err := makeRepeatable(req); err != nil {
+		return nil, err
+	}
+	sent := time.Now()
+	resp, err := c.HTTPClient.Do(req)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch now := time.Now(); {
+	case err == nil:
+		c.lastReply = now
+		if resp.Body != nil {
+			resp.Body = watchedBody{resp.Body}
+		}
+	case conn != nil && now.Sub(sent) >= silenceLimit:
+		c.suspect = now
+		if c.lastReply.Before(sent) { // otherwise it may only be slow, and carry the program's requests
+			c.silent = conn
+		}
+	}
+	return resp, err
+}
+
+// makeRepeatable lets net/http send req on another connection. The SDK gives it a body that can be
+// read only once.
+func makeRepeatable(req *http.Request) error {
+	if req.Body == nil || req.Body == http.NoBody {
+		return nil
+	}
+	body, err := io.ReadAll(req.Body)
+	req.Body.Close()
+	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+	req.Body, _ = req.GetBody()
+	return err
+}
+
+// watchedBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK reports them
+// like a whole reply that it can't parse, which does not pass by itself.
+type watchedBody struct{ io.ReadCloser }
+
+func (b watchedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != io.EOF {
+		err = backend.Unavailable(err)
+	}
+	return n, err
+}

@@ -1,0 +1,119 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"crypto/fips140"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// The forms in which a server can want an ETag in If-Match.
+const (
+	formUnknown int32 = iota // no such write has succeeded yet
+	formQuoted               // as the server has sent it
+	formBare                 // without its quotes, as some versions of Ceph demand
+)
+
+func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
+	form := s.etagForm.Load()
+	if form == formBare {
+		version = strings.Trim(version, `"`)
+	}
+	next, err := s.put(ctx, key, version, data)
+	switch {
+	case version == "" || form != formUnknown:
+	case err == nil:
+		s.etagForm.Store(formQuoted)
+	case errors.Is(err, cas.ErrConflict) && strings.HasPrefix(version, `"`):
+		return s.swapBare(ctx, key, version, data)
+	}
+	return next, err
+}
+
+// swapBare repeats a refused write without the ETag's quotes, if the object still has that ETag.
+func (s *store) swapBare(ctx context.Context, key, version string, data []byte) (string, error) {
+	if e, err := s.Get(ctx, key); err != nil {
+		return "", err
+	} else if e.Version != version {
+		return "", cas.ErrConflict
+	}
+	// A server might ignore a condition in this form, and the self-test may be over.
+	if _, err := s.put(ctx, key, strings.Repeat("0", 32), data); err == nil {
+		return "", fmt.Errorf("%w: it refuses an ETag in quotes, and accepts a wrong one without", cas.ErrUnsafe)
+	} else if !errors.Is(err, cas.ErrConflict) {
+		return "", err
+	}
+	next, err := s.put(ctx, key, strings.Trim(version, `"`), data)
+	if err == nil {
+		s.etagForm.Store(formBare)
+	}
+	return next, err
+}
+
+func (s *store) put(ctx context.Context, key, etag string, data []byte) (string, error) {
+	in := &awss3.PutObjectInput{
+		Bucket: &s.bucket, Key: new(s.folder.object(key)), Metadata: metadataOf(key),
+		Body: bytes.NewReader(data), ContentType: new("application/json"), CacheControl: new("no-store"),
+		ServerSideEncryption: s.encryption, SSEKMSKeyId: s.kmsKeyID,
+	}
+	if etag == "" {
+		in.IfNoneMatch = new("*")
+	} else {
+		in.IfMatch = &etag
+	}
+	// A bucket with Object Lock demands a checksum. Content-MD5 is the one that all servers know,
+	// except for Amazon's directory buckets.
+	if s.isDirectoryBucket() || fips140.Enabled() {
+		sum := crc32.NewIEEE()
+		sum.Write(data)
+		in.ChecksumCRC32 = new(base64.StdEncoding.EncodeToString(sum.Sum(nil)))
+	} else {
+		sum := md5.Sum(data)
+		in.ContentMD5 = new(base64.StdEncoding.EncodeToString(sum[:]))
+	}
+	out, err := s.client.PutObject(ctx, in, s.configure)
+	if err != nil {
+		if r := replyOf(err); r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject() {
+			return "", cas.ErrConflict
+		}
+		return "", s.mark(err)
+	}
+	if aws.ToString(out.ETag) == "" {
+		return "", errNoETag
+	}
+	s.checkExpiry(key, out)
+	return *out.ETag, nil
+}
+
+var expiryDate = regexp.MustCompile(`expiry-date="([^"]+)"`)
+
+// checkExpiry reports a lifecycle rule that would end a long park. The reply to a PUT says when the
+// object expires, so this needs no request and no right.
+func (s *store) checkExpiry(key string, out *awss3.PutObjectOutput) {
+	m := expiryDate.FindStringSubmatch(aws.ToString(out.Expiration))
+	if m == nil || s.report == nil {
+		return
+	}
+	expires, err := smithyhttp.ParseTime(m[1])
+	now, ok := dateOf(headerOf(out.ResultMetadata))
+	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warned.Swap(true) {
+		s.report(&backend.Error{Op: "write", Key: key, Node: s.name, Err: fmt.Errorf(
+			"a lifecycle rule deletes the lock's object in %d hours, which ends a longer MinHold or Export early; let the rule keep %q for 35 days",
+			max(0, left/time.Hour), s.folder)})
+	}
+}
