@@ -8,12 +8,15 @@ import (
 	"sync"
 	"time"
 
+	authorizationv1 "k8s.io/api/authorization/v1"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/connrotation"
 	"k8s.io/klog/v2"
+
+	"github.com/distmutex/distmutex/internal/inflight"
 )
 
 // client sends requests for the Leases of a namespace. It uses client-go's REST client with a scheme
@@ -27,7 +30,7 @@ type client struct {
 
 	life    context.Context // ends with Close
 	end     context.CancelFunc
-	running sync.WaitGroup
+	running inflight.Counter
 
 	mu          sync.Mutex
 	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
@@ -37,7 +40,7 @@ var errClosed = errors.New("the backend is closed")
 
 func newClient(config *rest.Config, namespace string, timeout time.Duration) (*client, error) {
 	scheme := runtime.NewScheme()
-	if err := coordinationv1.AddToScheme(scheme); err != nil {
+	if err := errors.Join(coordinationv1.AddToScheme(scheme), authorizationv1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
 	c := &client{namespace: namespace, conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
@@ -182,30 +185,23 @@ func (c *client) noteSilence() {
 
 // start runs f in a goroutine that Close waits for, unless the client is closed.
 func (c *client) start(f func()) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.life.Err() != nil {
+	if !c.running.Begin() {
 		return false
 	}
-	c.running.Go(f)
+	go func() {
+		defer c.running.End()
+		f()
+	}()
 	return true
 }
 
 // Close ends the requests and watches, refuses further ones, and closes the connections.
 func (c *client) Close(ctx context.Context) error {
-	c.mu.Lock()
+	c.running.Close()
 	c.end()
-	c.mu.Unlock()
 	defer c.conns.CloseAll()
-	done := make(chan struct{})
-	go func() {
-		c.running.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
+	if c.running.Wait(ctx) > 0 {
 		return ctx.Err()
 	}
+	return nil
 }

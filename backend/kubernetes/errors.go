@@ -81,21 +81,34 @@ func mark(err error) error {
 // the default of mutex.Options.Patience.
 const denialGrace = 30 * time.Second
 
-// denials tells a 401 or 403 that may pass from one that lasts. An API server that has just started
-// answers 403 until it has read the Roles, and client-go replaces a plugin's credentials only after
-// a 401. Neither reply differs from a lasting one.
-//
-// It sees only the reads of a Lease, with which calls begin. A client that is denied from its first
-// read on is most likely set up wrongly, and gets no grace.
+// denials tells a denial that may pass from one that lasts. A client that is denied from its first
+// read on is most likely set up wrongly, so none of its denials passes.
 type denials struct {
-	mu    sync.Mutex
-	until time.Time // the end of the grace
-	armed bool      // the last read was not denied, so a denial begins a grace
+	mu       sync.Mutex
+	accepted bool      // the server has accepted the credentials once
+	until    time.Time // the end of the grace
+	armed    bool      // the last read was not denied, so a denial begins a grace
 }
 
-// mayPass notes the result of a read, and reports whether it is a denial that may pass.
-func (d *denials) mayPass(err error) bool {
+// mark is the function mark, and also marks credentials that have stopped working as an outage. The
+// reply to an expired token does not differ from that to a wrong one.
+func (d *denials) mark(err error) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.accepted = d.accepted || err == nil || isMissing(err)
+	if d.accepted && err != nil && (apierrors.IsUnauthorized(err) || strings.Contains(err.Error(), "getting credentials: ")) {
+		return backend.Unavailable(mark(err))
+	}
+	return mark(err)
+}
+
+// mayPass notes the result of a read of key, and reports whether it is a denial by an API server
+// that may just have started. That answers 403 until it has read the Roles.
+func (d *denials) mayPass(key string, err error) bool {
 	denied := apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
+	if denied && strings.HasPrefix(key, "distmutex-") {
+		return false // a Role that names its Leases forbids the backend's own records for good
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if denied && d.armed {

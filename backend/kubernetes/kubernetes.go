@@ -6,8 +6,8 @@
 // program can move from one to the other pod by pod. Other people's labels, annotations and owner
 // references on a Lease are kept.
 //
-// The program needs the verbs get, create, patch, watch, list and delete on leases. The folder
-// deploy has that Role. Package cas has the rules of the locks.
+// A lock needs the verbs get, create and patch on its Lease. The Role in the folder deploy also has
+// those for waking waiters and for removing unused Leases. Package cas has the rules of the locks.
 //
 // No lock can keep a paused process from acting late. See package fencing.
 package kubernetes
@@ -106,7 +106,8 @@ func New(config *rest.Config, namespace string, o *Options) (*cas.Backend, error
 	if err != nil {
 		return nil, &backend.InvalidError{Field: "Config", Reason: "can't be used: " + err.Error()}
 	}
-	return cas.New(&store{client: c, opts: opts, watches: make(map[string]*leaseWatch)}, &cas.Options{
-		Name: opts.Name, Timeout: opts.Timeout, Poll: poll, Retain: opts.Retain, Report: opts.Report,
+	s := &store{client: c, opts: opts, watches: make(map[string]*leaseWatch)}
+	return cas.New(s, &cas.Options{
+		Name: opts.Name, Timeout: opts.Timeout, Poll: poll, Retain: opts.Retain, Report: opts.Report, Check: s.check,
 	})
 }

@@ -89,6 +89,10 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		return response, nil
 	}
 
+	if r.URL.Query().Has("labelSelector") { // a sweep finds nothing
+		return reply(http.StatusOK, "application/json", []byte(`{"apiVersion": "coordination.k8s.io/v1", "kind": "LeaseList"}`)), nil
+	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var sent coordinationv1.Lease
@@ -295,7 +299,7 @@ func TestErrorsAreClassed(t *testing.T) {
 		{"a login page", proxy(200), nil, nil},
 		{"lost connection", nil, errors.New("http2: client connection lost"), backend.ErrUnavailable},
 		{"reset stream", nil, errors.New("stream error: stream ID 7; INTERNAL_ERROR; received from peer"), backend.ErrUnavailable},
-		{"credential plugin", nil, errors.New("getting credentials: exec: executable login not found"), nil},
+		{"a credential plugin that has worked", nil, errors.New("getting credentials: exec: executable login failed"), backend.ErrUnavailable},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
 			f := newFake()
@@ -368,8 +372,12 @@ func TestDenialMayPass(t *testing.T) {
 		bubble(t, name+" that lasts", func(t *testing.T) {
 			f := newFake()
 			b := open(t, f.config(), nil)
-			deny(f, "GET", 0, time.Hour)
-			lock(t, b, 30*time.Second, true)
+			deny(f, "GET", 0, 40*time.Second)
+			if name == "401" { // a token may have expired, and be replaced at any time
+				lock(t, b, 40*time.Second, false)
+			} else {
+				lock(t, b, 30*time.Second, true)
+			}
 		})
 		bubble(t, name+" from the beginning", func(t *testing.T) {
 			f := newFake()
@@ -381,9 +389,26 @@ func TestDenialMayPass(t *testing.T) {
 		bubble(t, name+" of a write", func(t *testing.T) {
 			f := newFake()
 			b := open(t, f.config(), nil)
-			deny(f, "POST", 0, time.Hour)
-			lock(t, b, 0, true)
+			deny(f, "POST", 0, 20*time.Second)
+			if name == "401" {
+				lock(t, b, 20*time.Second, false)
+			} else {
+				lock(t, b, 0, true)
+			}
 		})
+	}
+}
+
+func TestPluginThatHasNeverWorkedIsNoOutage(t *testing.T) {
+	f := newFake()
+	f.setRefuse(func(*http.Request) (*http.Response, error) {
+		return nil, errors.New("getting credentials: exec: executable login not found")
+	})
+	b, err := New(f.config(), "locks", nil)
+	is(t, err, nil)
+	defer b.Close(t.Context())
+	if _, err := b.Acquire(t.Context(), lease("k", "a")); err == nil || errors.Is(err, backend.ErrUnavailable) {
+		t.Errorf("got %v, want an error without a mark", err)
 	}
 }
 
@@ -442,6 +467,21 @@ func TestWatch(t *testing.T) {
 		}
 		time.Sleep(watchLinger + time.Millisecond)
 		is(t, stream.Err(), context.Canceled)
+	})
+	bubble(t, "waiters for many keys share one of all Leases", func(t *testing.T) {
+		f := newFake()
+		b := open(t, f.config(), nil)
+		ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
+		defer cancel()
+		var wg sync.WaitGroup
+		for i := range 5 * maxWatches {
+			key := acquire(t, b, strconv.Itoa(i)).Key
+			wg.Go(func() { _, _ = b.Wait(ctx, lease(key, "waiter")) })
+		}
+		wg.Wait()
+		if n := f.count("watch=true"); n != maxWatches+1 {
+			t.Errorf("%d watches, want %d", n, maxWatches+1)
+		}
 	})
 	bubble(t, "a failure is reported, and tried again after a while", func(t *testing.T) {
 		f := newFake()

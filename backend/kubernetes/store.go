@@ -25,7 +25,7 @@ type store struct {
 	denials denials
 
 	mu      sync.Mutex
-	watches map[string]*leaseWatch // by key
+	watches map[string]*leaseWatch // by the name of the Lease, or allLeases
 }
 
 var (
@@ -49,14 +49,13 @@ func (s *store) dated(e cas.Entry, date time.Time) cas.Entry {
 // Get names no resourceVersion, so the server reads from etcd and not from its cache.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	l, date, err := send[coordinationv1.Lease](ctx, s.client, key, s.leases("GET").Name(LeaseName(key)))
-	if s.denials.mayPass(err) {
+	if s.denials.mayPass(key, err) {
 		return cas.Entry{}, backend.Unavailable(mark(err))
 	}
-	if isMissing(err) {
+	if err = s.denials.mark(err); isMissing(err) {
 		return s.dated(cas.Entry{}, date), nil
-	}
-	if err != nil {
-		return cas.Entry{}, mark(err)
+	} else if err != nil {
+		return cas.Entry{}, err
 	}
 	e, err := entryOf(l)
 	return s.dated(e, date), err
@@ -77,9 +76,9 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	if isConflict(err) || isMissing(err) {
 		return "", cas.ErrConflict
 	}
-	if err = mark(err); err != nil {
+	if err = s.denials.mark(err); err != nil {
 		// The server checks a quota before it notices that the Lease exists. Without this, a full
-		// quota would fail the probe, and so stop new processes from using the existing Leases.
+		// quota would fail Check, and a call that has lost the race for a new Lease.
 		if version == "" && errors.Is(err, backend.ErrFull) {
 			if e, _ := s.Get(ctx, key); e.Version != "" {
 				return "", cas.ErrConflict
@@ -113,7 +112,7 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 	case isMissing(err):
 		return nil
 	default:
-		return mark(err)
+		return s.denials.mark(err)
 	}
 }
 
@@ -131,7 +130,7 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		page, date, err := send[coordinationv1.LeaseList](limited, s.client, "", r)
 		cancel()
 		if err != nil {
-			return mark(err)
+			return s.denials.mark(err)
 		}
 		if next == "" {
 			began = date

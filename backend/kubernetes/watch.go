@@ -15,19 +15,38 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// watchLinger is how long a watch outlasts its last waiter, since a waiter leaves it for each read.
-// It is also how long waiters poll after a watch has failed.
-const watchLinger = 5 * time.Second
+const (
+	// watchLinger is how long a watch outlasts its last waiter, since a waiter leaves it for each read.
+	// It is also how long waiters poll after a watch has failed.
+	watchLinger = 5 * time.Second
 
-// leaseWatch is one watch of a Lease, which this client's waiters for the key share. store.mu guards
-// its fields.
+	// maxWatches limits the watches of single Leases. Waiters for further keys share one of all Leases,
+	// which needs more rights and brings the changes of locks that nobody here wants.
+	maxWatches = 8
+	allLeases  = ""
+)
+
+// leaseWatch is one watch request, which this client's waiters share. store.mu guards its fields.
 type leaseWatch struct {
 	waiters int
 	idle    *time.Timer // ends the watch; runs while there are no waiters
+	leases  map[string]*leaseState
 
+	err   error         // why the watch has ended
+	ended chan struct{} // closed when err is set
+}
+
+// leaseState is what a watch has seen of a Lease.
+type leaseState struct {
 	last    event
-	err     error         // why the watch has ended
-	changed chan struct{} // closed and replaced when last or err changes
+	changed chan struct{} // closed and replaced when last changes
+}
+
+func (w *leaseWatch) stateOf(name string) *leaseState {
+	if w.leases[name] == nil {
+		w.leases[name] = &leaseState{changed: make(chan struct{})}
+	}
+	return w.leases[name]
 }
 
 // event is what waiters need to know about a state of the Lease.
@@ -47,42 +66,52 @@ func eventOf(kind watch.EventType, l *coordinationv1.Lease) event {
 }
 
 func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
-	w, err := s.join(key)
+	w, state, err := s.join(key)
 	if err != nil {
 		return err
 	}
 	defer s.leave(w)
 	for {
 		s.mu.Lock()
-		last, err, changed := w.last, w.err, w.changed
+		last, changed := state.last, state.changed
 		s.mu.Unlock()
-		if err != nil || last.version != version && (last.vacated || last.turn == waiter) {
-			return err
+		if last.version != version && (last.vacated || last.turn == waiter) {
+			return nil
 		}
 		select {
 		case <-changed:
+		case <-w.ended:
+			return w.err
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// join adds a waiter to the watch of key, which it starts if there is none.
-func (s *store) join(key string) (*leaseWatch, error) {
+// join adds a waiter to a watch that covers key, which it starts if there is none.
+func (s *store) join(key string) (*leaseWatch, *leaseState, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w := s.watches[key]
+	name := LeaseName(key)
+	watched := name
+	if s.watches[name] == nil && len(s.watches) >= maxWatches {
+		watched = allLeases
+	}
+	w := s.watches[watched]
 	if w == nil {
 		ctx, stop := context.WithCancel(s.life)
-		w = &leaseWatch{changed: make(chan struct{}), idle: time.AfterFunc(watchLinger, stop)}
-		if !s.start(func() { defer stop(); s.run(ctx, key, w) }) {
-			return nil, errClosed
+		w = &leaseWatch{leases: make(map[string]*leaseState), ended: make(chan struct{}), idle: time.AfterFunc(watchLinger, stop)}
+		if !s.start(func() { defer stop(); s.run(ctx, key, watched, w) }) {
+			return nil, nil, errClosed
 		}
-		s.watches[key] = w
+		s.watches[watched] = w
+	}
+	w.idle.Stop()
+	if w.err != nil {
+		return nil, nil, w.err
 	}
 	w.waiters++
-	w.idle.Stop()
-	return w, nil
+	return w, w.stateOf(name), nil
 }
 
 func (s *store) leave(w *leaseWatch) {
@@ -93,18 +122,26 @@ func (s *store) leave(w *leaseWatch) {
 	}
 }
 
-func (s *store) publish(w *leaseWatch, last event, err error) {
+func (s *store) publish(w *leaseWatch, kind watch.EventType, l *coordinationv1.Lease) {
+	last := eventOf(kind, l)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	close(w.changed)
-	w.last, w.err, w.changed = last, err, make(chan struct{})
+	state := w.stateOf(l.Name)
+	close(state.changed)
+	state.last, state.changed = last, make(chan struct{})
+	if kind == watch.Deleted {
+		delete(w.leases, l.Name) // its waiters return, and look again
+	}
 }
 
-// run is one watch, from its start until another may take its place.
-func (s *store) run(ctx context.Context, key string, w *leaseWatch) {
+// run is one watch, from its start until another may take its place. It was started for key.
+func (s *store) run(ctx context.Context, key, watched string, w *leaseWatch) {
 	began := time.Now()
-	err := s.follow(ctx, key, w)
-	s.publish(w, event{}, err)
+	err := s.follow(ctx, watched, w)
+	s.mu.Lock()
+	w.err = err
+	close(w.ended)
+	s.mu.Unlock()
 	if ctx.Err() == nil && err != io.EOF && s.opts.Report != nil {
 		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, mark(err)))
 	}
@@ -116,21 +153,25 @@ func (s *store) run(ctx context.Context, key string, w *leaseWatch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.idle.Stop()
-	delete(s.watches, key)
+	delete(s.watches, watched)
 }
 
-// follow publishes the states of the Lease until the watch ends, and returns why it did. The
+// follow publishes the states of the watched Leases until the watch ends, and returns why it did. The
 // ordinary end is io.EOF.
-func (s *store) follow(ctx context.Context, key string, w *leaseWatch) error {
+func (s *store) follow(ctx context.Context, watched string, w *leaseWatch) error {
 	if err := s.throttle.wait(ctx, ""); err != nil {
 		return err
 	}
 	// Version 0 begins with the state in the server's cache, so no change is missed. The version of
 	// the waiter's read would be refused with 410 Gone if the Lease has been unchanged for long.
+	r := s.leases("GET").Param("watch", "true").Param("resourceVersion", "0")
+	if watched == allLeases {
+		r = r.Param("labelSelector", formatLabel)
+	} else {
+		r = r.Param("fieldSelector", fields.OneTermEqualSelector("metadata.name", watched).String())
+	}
 	var header http.Header
-	stream, err := s.leases("GET").Param("watch", "true").Param("resourceVersion", "0").
-		Param("fieldSelector", fields.OneTermEqualSelector("metadata.name", LeaseName(key)).String()).
-		Watch(keepHeader(ctx, &header))
+	stream, err := r.Watch(keepHeader(ctx, &header))
 	if err != nil {
 		s.throttle.refused("", header, err)
 		return err
@@ -141,7 +182,7 @@ func (s *store) follow(ctx context.Context, key string, w *leaseWatch) error {
 		if !ok {
 			return apierrors.FromObject(e.Object)
 		}
-		s.publish(w, eventOf(e.Type, l), nil)
+		s.publish(w, e.Type, l)
 	}
 	return io.EOF
 }

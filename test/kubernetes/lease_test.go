@@ -189,7 +189,7 @@ func await(t *testing.T, reported <-chan error) error {
 }
 
 // testWatchWakes shows a wake-up without measuring its speed. A waiter that is not woken reads a
-// second after its last read, as its second read shows. So an earlier third one is due to the watch.
+// second after its last read, once it has settled down. So an earlier one after that is due to the watch.
 func testWatchWakes(t *testing.T, c cluster) {
 	holder := c.backend(t, kubernetes.Options{})
 	for key, free := range map[string]func(backend.Lease){
@@ -200,7 +200,7 @@ func testWatchWakes(t *testing.T, c cluster) {
 		var mu sync.Mutex
 		var reads []time.Time
 		waiter := open(t, c.through(func(r *http.Request) {
-			if r.Method == "GET" && strings.HasSuffix(r.URL.Path, key) {
+			if r.Method == "GET" && strings.HasSuffix(r.URL.Path, "/"+key) {
 				mu.Lock()
 				defer mu.Unlock()
 				reads = append(reads, time.Now())
@@ -223,12 +223,17 @@ func testWatchWakes(t *testing.T, c cluster) {
 				_, err := waiter.Wait(ctx, lease(key, "waiter"))
 				done <- err
 			}()
-			eventually(t, "the waiter reads again", func() bool { return len(seen()) >= first+2 })
+			var settled []time.Time
+			eventually(t, "the waiter pauses for a second", func() bool {
+				settled = seen()[first:]
+				n := len(settled)
+				return n >= 2 && settled[n-1].Sub(settled[n-2]) >= time.Second
+			})
 			free(held)
 			must(t, <-done)
-			all := seen()[first:]
+			after := seen()[first+len(settled):]
 			must(t, waiter.Release(ctx, lease(key, "waiter")))
-			return len(all) == 3 && all[1].Sub(all[0]) >= time.Second && all[2].Sub(all[1]) < time.Second
+			return len(after) > 0 && after[len(after)-1].Sub(settled[len(settled)-1]) < time.Second
 		})
 	}
 }

@@ -1,0 +1,61 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// check is Backend.Check. It runs the self-test of package cas, which locks do without, since the
+// API server is known to keep conditions. A Role that names its Leases forbids that test, so then
+// it asks the server whether the user may lock any of them.
+func (s *store) check(ctx context.Context) error {
+	tested, err := cas.New(s, &cas.Options{Timeout: s.opts.Timeout, Retain: -1})
+	if err != nil {
+		return err
+	}
+	err = tested.Check(ctx)
+	if apierrors.IsForbidden(err) && !errors.Is(err, backend.ErrFull) && s.mayLockNamedLease(ctx) {
+		return nil
+	}
+	if e, ok := err.(*backend.Error); ok {
+		return e.Err // the caller names the verb and the node
+	}
+	return err
+}
+
+func (s *store) mayLockNamedLease(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
+	defer cancel()
+	question, _ := json.Marshal(authorizationv1.SelfSubjectRulesReview{Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: s.namespace}})
+	r := s.rest.Post().AbsPath("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews").
+		SetHeader("Content-Type", "application/json").Body(question).MaxRetries(0)
+	review, _, err := send[authorizationv1.SelfSubjectRulesReview](ctx, s.client, "", r)
+	return err == nil && allowNamedLease(review.Status.ResourceRules)
+}
+
+// allowNamedLease reports whether rules name a Lease that the user may get and patch. It need not
+// be allowed to create it: a chart may have done that.
+func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
+	has := func(list []string, item string) bool {
+		return slices.Contains(list, item) || slices.Contains(list, "*")
+	}
+	allow := func(verb, name string) bool {
+		return slices.ContainsFunc(rules, func(r authorizationv1.ResourceRule) bool {
+			return has(r.APIGroups, coordinationv1.GroupName) && has(r.Resources, "leases") && has(r.Verbs, verb) &&
+				(len(r.ResourceNames) == 0 || slices.Contains(r.ResourceNames, name))
+		})
+	}
+	return slices.ContainsFunc(rules, func(r authorizationv1.ResourceRule) bool {
+		return has(r.APIGroups, coordinationv1.GroupName) &&
+			slices.ContainsFunc(r.ResourceNames, func(name string) bool { return allow("get", name) && allow("patch", name) })
+	})
+}
