@@ -13,7 +13,7 @@ import (
 
 // The README's program runs unchanged, except for the server's address.
 func TestFirstProgramOnAServer(t *testing.T) {
-	const file, address = "first/main.go", "localhost:6379"
+	const file, address = "first/main.go", "localhost:6379" // never dialled
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
