@@ -7,7 +7,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -137,6 +140,9 @@ func testManyWaiters(t *testing.T, s *site) {
 			return err == nil && state.Waiting > 0
 		})
 	}
+	if streams := w.streams.Load(); streams > n/3 { // one is begun anew if its waiter was away for long
+		t.Errorf("%d waiters have begun %d streams", n, streams)
+	}
 	if s.streams != nil {
 		if streams := s.streams(t); streams > n/10 {
 			t.Errorf("the server has %d streams for %d waiters", streams, n)
@@ -178,4 +184,70 @@ func testTokensFollowClock(t *testing.T, s *site) {
 	if token < before.UnixMicro() || token > after.Add(time.Second).UnixMicro() {
 		t.Errorf("got the token %d between %d and %d µs", token, before.UnixMicro(), after.UnixMicro())
 	}
+}
+
+// leadsAfter checks that a standby in Lead outlasts a disturbance, and leads when the lock is free.
+// disturb returns when the standby has met it, or when ended reports that Lead has returned.
+func leadsAfter(t *testing.T, leader, standby backend.Backend, key string, disturb func(ended func() bool)) {
+	t.Helper()
+	locks := session(t, leader, mutex.Options{})
+	held, err := locks.Mutex(key).Hold(t.Context())
+	must(t, err)
+	ended, candidate := make(chan error, 1), session(t, standby, mutex.Options{}).Mutex(key)
+	go func() { ended <- candidate.Lead(t.Context(), func(context.Context) error { return nil }) }()
+	await(t, "standby", func() bool {
+		state, err := locks.Inspect(t.Context(), key)
+		return err == nil && state.Waiting > 0 || len(ended) > 0
+	})
+	disturb(func() bool { return len(ended) > 0 })
+	must(t, held.Unlock(t.Context()))
+	if err := <-ended; err != nil {
+		t.Errorf("Lead returned %v, want it to wait and lead", err)
+	}
+}
+
+// getsByPolling checks that a client which can't be woken gets a lock that another releases.
+func getsByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
+	t.Helper()
+	held, err := session(t, holder, mutex.Options{}).Mutex(key).Hold(t.Context())
+	must(t, err)
+	m, ended := session(t, waiter, mutex.Options{}).Mutex(key), make(chan error, 1)
+	go func() { ended <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
+	select {
+	case err := <-ended:
+		t.Fatalf("Do returned %v while the lock was held", err)
+	case <-time.After(time.Second): // after a stall it has not waited, which proves less and is no failure
+	}
+	must(t, held.Unlock(t.Context()))
+	must(t, <-ended)
+}
+
+// conflictsEnd checks that a try gives up on a store that refuses each write as a conflict, although
+// the record does not change.
+func conflictsEnd(t *testing.T, b backend.Backend, key string, writes *atomic.Int64) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	_, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: rand.Text(), TTL: longTerm})
+	if err == nil || ctx.Err() != nil || errors.Is(err, backend.ErrHeld) || writes.Load() == 0 || writes.Load() > 30 {
+		t.Errorf("got %v after %d writes, want an error after a few", err, writes.Load())
+	}
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// replyTo is what a server that refuses r would send.
+func replyTo(r *http.Request, status int, contentType, body string) (*http.Response, error) {
+	if r.Body != nil {
+		r.Body.Close()
+	}
+	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", contentType)
+	w.WriteHeader(status)
+	w.WriteString(body)
+	reply := w.Result()
+	reply.Request = r
+	return reply, nil
 }

@@ -3,8 +3,14 @@
 package stores
 
 import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
 	"log/slog"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -14,7 +20,13 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-var redisCells = []cell{}
+var bothRedis = []string{"Redis", "Quorum"}
+
+var redisCells = []cell{
+	{credentialsChange, bothRedis, "a token expires", testRedisTokenExpires},
+	{wakingForbidden, bothRedis, "no channels", testRedisWithoutChannels},
+	{formerPrimary, []string{"Redis"}, "switchover", testRedisSwitchover},
+}
 
 // redisSite starts n servers, on which the user app has all rights.
 func redisSite(t *testing.T, n int) *site {
@@ -25,7 +37,7 @@ func redisSite(t *testing.T, n int) *site {
 		addrs, urls[i] = append(addrs, addr), "redis://app@"+addr
 		redisDo(t, addr, "ACL", "SETUSER", "app", "on", ">"+password, "~*", "&*", "+@all")
 	}
-	s := &site{url: strings.Join(urls, " "), env: []string{"DMUTEX_PASSWORD=" + password}, redis: addrs, connections: n * 12}
+	s := &site{url: strings.Join(urls, " "), env: []string{"DMUTEX_PASSWORD=" + password}, redis: addrs, connections: n * 24}
 	s.open = func(t *testing.T, c client) backend.Backend {
 		return openRedis(t, addrs, c, func(o *goredis.Options) { o.Username, o.Password = "app", passwordOf(c) })
 	}
@@ -64,4 +76,72 @@ func openRedis(t *testing.T, addrs []string, c client, login func(*goredis.Optio
 	must(t, err)
 	closeAtEnd(t, b)
 	return b
+}
+
+// The server ends the connections, and for a while the provider fails, and then has only the old token.
+func testRedisTokenExpires(t *testing.T, s *site) {
+	for _, addr := range s.redis {
+		redisDo(t, addr, "ACL", "SETUSER", "token", "on", ">old", "~*", "&*", "+@all")
+	}
+	var expired atomic.Bool
+	var fetches atomic.Int64
+	lapse := int64(6 * len(s.redis))
+	standby := openRedis(t, s.redis, client{wire: new(wire), timeout: patience}, func(o *goredis.Options) {
+		o.CredentialsProviderContext = func(context.Context) (string, string, error) {
+			switch {
+			case !expired.Load():
+			case fetches.Add(1) > lapse:
+				return "token", "new", nil
+			case fetches.Load() <= lapse/2:
+				return "", "", errors.New("no token now")
+			}
+			return "token", "old", nil
+		}
+	})
+	leadsAfter(t, s.connect(t, client{}), standby, "token-expires", func(ended func() bool) {
+		expired.Store(true)
+		for _, addr := range s.redis {
+			redisDo(t, addr, "ACL", "SETUSER", "token", "<old", ">new")
+			redisDo(t, addr, "CLIENT", "KILL", "USER", "token")
+		}
+		await(t, "new token", func() bool { return fetches.Load() > lapse || ended() })
+	})
+}
+
+func testRedisWithoutChannels(t *testing.T, s *site) {
+	for _, addr := range s.redis {
+		redisDo(t, addr, "ACL", "SETUSER", "deaf", "on", ">deaf", "~*", "resetchannels", "+@all")
+	}
+	open := func() backend.Backend {
+		return openRedis(t, s.redis, client{wire: new(wire), timeout: patience}, func(o *goredis.Options) { o.Username, o.Password = "deaf", "deaf" })
+	}
+	getsByPolling(t, open(), open(), "no-channels")
+}
+
+// The name of the server leads to the new primary, and the former one keeps its connections.
+func testRedisSwitchover(t *testing.T, _ *site) {
+	urls := startRedis(t, 2)
+	former, next := strings.TrimPrefix(urls[0], "redis://"), strings.TrimPrefix(urls[1], "redis://")
+	var name atomic.Pointer[string]
+	name.Store(&former)
+	b := openRedis(t, []string{former}, client{wire: new(wire), timeout: patience}, func(o *goredis.Options) {
+		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, *name.Load())
+		}
+	})
+	acquire := func(i int) error {
+		_, err := b.Acquire(t.Context(), backend.Lease{Key: fmt.Sprint(i), Owner: rand.Text(), TTL: longTerm})
+		return err
+	}
+	each(t, 64, acquire) // this fills the pool
+	host, port, _ := net.SplitHostPort(next)
+	redisDo(t, former, "REPLICAOF", host, port)
+	name.Store(&next)
+	must(t, untilAnswered(t, func() error {
+		err := acquire(64)
+		if err != nil && !strings.Contains(err.Error(), "LOADING") { // which passes, on any connection
+			t.Errorf("the first try after the switchover failed: %v", err)
+		}
+		return err
+	}))
 }

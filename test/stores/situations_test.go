@@ -58,12 +58,13 @@ var (
 	leastRights         = &situation{"only the rights of the other lock", otherLock, nil}
 	ownSettings         = &situation{"the settings of its own tools", configured, nil}
 	tokensFollowClock   = &situation{"tokens follow the clock", 0, testTokensFollowClock}
+	moving              = &situation{"a move without downtime", 0, testMove}
 )
 
 var situations = []*situation{
 	secondTable, splitStatements, formerPrimary, looking, besideOtherLock, wrongPassword, credentialsChange, certificatesRenewed,
 	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUse, wakingForbidden, endlessConflicts, leastRights,
-	ownSettings, tokensFollowClock,
+	ownSettings, tokensFollowClock, moving,
 }
 
 // column is a store in the table.

@@ -14,6 +14,7 @@ import (
 type wire struct {
 	bytes   atomic.Int64 // sent and received
 	dropped atomic.Int64 // writes to connections that are silent
+	streams atomic.Int64 // lasting requests that were begun, if the store's column counts them here
 	refused atomic.Int64 // attempts to connect while the wire is down
 
 	mu         sync.Mutex
