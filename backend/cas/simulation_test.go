@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -28,8 +29,8 @@ var (
 func TestSimulation(t *testing.T) {
 	n := *seeds
 	if n == 0 {
-		if n = 150; testing.Short() {
-			n = 4
+		if n = uint64(effort.Rounds(150)); testing.Short() {
+			n = 2
 		}
 	}
 	var total tally
@@ -41,15 +42,13 @@ func TestSimulation(t *testing.T) {
 		total.add(w.tally)
 	}
 	t.Logf("%+v", total)
-	if n >= 12 && min(total.holds, total.lost, total.late, total.repeated, total.swept, total.deleted, total.transfers, total.kills) == 0 {
+	if n >= 12 && min(total.holds, total.lost, total.late, total.repeated, total.swept, total.deleted, total.transfers, total.kills, total.gaveUp) == 0 {
 		t.Errorf("something never happened: %+v", total)
 	}
 }
 
 func TestSimulationFindsPlantedFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not checked with -short")
-	}
+	effort.Long(t, "that the simulation finds planted faults")
 	for name, test := range map[string]struct {
 		law   string
 		plant func(*server)
@@ -82,11 +81,11 @@ const (
 	simRetain  = time.Minute
 )
 
-type tally struct{ holds, lost, late, repeated, swept, deleted, transfers, kills int }
+type tally struct{ holds, lost, late, repeated, swept, deleted, transfers, kills, gaveUp int }
 
 func (t *tally) add(o tally) {
 	*t = tally{t.holds + o.holds, t.lost + o.lost, t.late + o.late, t.repeated + o.repeated,
-		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills}
+		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills, t.gaveUp + o.gaveUp}
 }
 
 // world is one run.
@@ -145,6 +144,7 @@ func simulate(t *testing.T, seed uint64, plant func(*server)) (w *world) {
 		}
 		w.inFlight.Wait()
 		w.checkProgress()
+		w.checkFairness()
 		w.checkHolds()
 		w.swept = w.server.deletes
 	})
@@ -249,9 +249,15 @@ func (w *world) route(ctx context.Context, r request) error {
 	return nil
 }
 
+// start returns a process at a random distance from the store.
 func (w *world) start(o mutex.Options) (*client, *mutex.Session) {
+	oneWay := []time.Duration{0, 0, 10 * ms, 50 * ms}[w.pick(4)]
 	c := connect(w.t, w.server, w.full, &cas.Options{Retain: simRetain, Timeout: 2 * time.Second, Poll: 20 * time.Millisecond})
-	c.setRoute(w.route)
+	c.setRoute(func(ctx context.Context, r request) error {
+		time.Sleep(oneWay)
+		defer time.Sleep(oneWay)
+		return w.route(ctx, r)
+	})
 	o.TTL, o.Report = simTTL, func(string, error) {}
 	s, err := mutex.NewSession(c, &o)
 	if err != nil {
@@ -305,6 +311,8 @@ func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 		return
 	case 1, 2, 3:
 		lock = s.Mutex(key).TryHold
+	case 4, 5, 6, 7:
+		lock = w.impatient(lock)
 	}
 	h, err := lock(ctx)
 	if err != nil {
@@ -327,6 +335,19 @@ func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 	}
 }
 
+// impatient makes lock give up within two seconds, at a deadline or by a cancellation.
+func (w *world) impatient(lock func(context.Context) (*mutex.Hold, error)) func(context.Context) (*mutex.Hold, error) {
+	return func(ctx context.Context) (*mutex.Hold, error) {
+		ctx, cancel := []func(time.Duration) patience{deadline, cancelledAfter}[w.pick(2)](10*ms + w.below(2*time.Second))(ctx)
+		defer cancel()
+		h, err := lock(ctx)
+		if err != nil && ctx.Err() != nil {
+			w.note(func() { w.gaveUp++ })
+		}
+		return h, err
+	}
+}
+
 // use relies on a hold for a while, or until it is lost.
 func (w *world) use(h *mutex.Hold, asked time.Time) {
 	x := &held{key: h.Key(), token: h.Token(), asked: asked, granted: time.Now()}
@@ -341,7 +362,7 @@ func (w *world) use(h *mutex.Hold, asked time.Time) {
 // checkProgress checks that all clients get a lock when the faults are over.
 func (w *world) checkProgress() {
 	w.note(func() { w.calm = true })
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // each dead waiter costs a turn
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
 	for range simClients {
@@ -360,6 +381,37 @@ func (w *world) checkProgress() {
 		})
 	}
 	wg.Wait()
+}
+
+// checkFairness checks, without faults, that a patient process gets a key that impatient ones keep
+// busy, and keeps it for two terms.
+func (w *world) checkFairness() {
+	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	for range 2 * simClients {
+		wg.Go(func() {
+			c, s := w.start(mutex.Options{})
+			defer w.stop(c, s)
+			for ctx.Err() == nil {
+				if h, err := w.impatient(s.Mutex("k0").Hold)(ctx); err == nil {
+					_ = h.Unlock(ctx)
+				}
+			}
+		})
+	}
+	c, s := w.start(mutex.Options{})
+	defer w.stop(c, s)
+	time.Sleep(time.Second)
+	h, err := s.Mutex("k0").Hold(ctx)
+	if err == nil {
+		time.Sleep(2 * simTTL)
+		err = h.Unlock(ctx)
+	}
+	if err != nil {
+		w.breach("fairness: %v", err)
+	}
 }
 
 func (w *world) checkHolds() {
