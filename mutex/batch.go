@@ -38,7 +38,7 @@ type batch struct {
 // makes one request that only tries, with the given route, and waits for nothing before that. The
 // context of that request has to end with the one that try gets.
 func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Context, i int, via route)) {
-	if n == 1 || !backend.CanBatch(s.backend) {
+	if n == 1 || !s.stack.CanBatch() {
 		parallel.Each(ctx, n, func(ctx context.Context, i int) { try(ctx, i, nil) })
 		return
 	}
@@ -81,7 +81,7 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 			}
 		})()
 	}
-	results, err := backend.AcquireBatch(ctx, b.s.backend, wants)
+	results, err := b.s.stack.AcquireBatch(ctx, wants)
 	for i, e := range joined {
 		if caller.Err() != nil {
 			<-e.ctx.Done() // or the call could take the caller's error for one of the backend

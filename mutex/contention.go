@@ -30,10 +30,7 @@ const (
 // A grant does not say whether Wait found the key free. So some Locks of a streak still begin with
 // an Acquire, and the streak ends if that succeeds.
 type contention struct {
-	// Enabled only on backends with batches. A type that embeds a backend may override Acquire, for
-	// example to refuse some keys, and a Lock that begins with Wait would bypass it. backend.CanBatch
-	// is false for such a type.
-	enabled bool
+	enabled bool // by backend.Stack.MayWaitFirst
 
 	mu      sync.Mutex
 	streaks map[string]streak

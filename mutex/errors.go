@@ -93,24 +93,6 @@ func unanswered(op, key string, ctx context.Context, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", errUnknown, err)}
 }
 
-// hideContextError keeps a time-out of the backend from being taken for the end of the caller's
-// context.
-func hideContextError(err error) error {
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-		return hiddenContextError{err}
-	}
-	return err
-}
-
-// hiddenContextError matches all that its error matches, except the errors of package context.
-type hiddenContextError struct{ error }
-
-func (e hiddenContextError) As(target any) bool { return errors.As(e.error, target) }
-
-func (e hiddenContextError) Is(target error) bool {
-	return target != context.Canceled && target != context.DeadlineExceeded && errors.Is(e.error, target)
-}
-
 func isInvalid(err error) bool { return is[*backend.InvalidError](err) }
 
 func is[T error](err error) bool {

@@ -132,7 +132,7 @@ func (c *groupCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) 
 func (c *groupCall) lockMore(ctx context.Context) {
 	rest := c.keys[len(c.parts):]
 	var keys []string
-	if !c.singly && backend.CanBatch(c.s.backend) {
+	if !c.singly && c.s.stack.CanBatch() {
 		for len(keys) < min(c.size, len(rest)) && !c.s.gates.state(rest[len(keys)]).inUse {
 			keys = rest[:len(keys)+1]
 		}

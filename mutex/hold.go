@@ -125,7 +125,7 @@ func (h *Hold) Unlock(ctx context.Context) error { return h.k.unlock(ctx, h, tim
 // stays locked for the time of travel unless it is released: after Unlock, the session tries that until
 // it is closed. The error is errors.ErrUnsupported if the backend can't transfer (backend.Transferrer).
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, until time.Time, err error) {
-	if !backend.CanTransfer(h.k.s.backend) {
+	if !h.k.s.stack.CanTransfer() {
 		return "", until, withKey("export", h.Key(), errors.ErrUnsupported)
 	}
 	lease, until, err := h.k.export(ctx, h, travel.Truncate(time.Millisecond))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -44,7 +45,7 @@ func transfer(c *lockCall, from backend.Lease) (*Hold, error) {
 		if err := c.cancelled(); err != nil {
 			return nil, err
 		}
-		got, err := backend.Transfer(ctx, c.s.backend, from, c.want)
+		got, err := c.s.stack.Transfer(bypass.WithReport(ctx, c.s.opts.Report), from, c.want)
 		if err == nil {
 			return c.acceptGrant(ctx, c.termOf(got))
 		}

@@ -25,7 +25,7 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if s.closed() {
 		return backend.Inspection{}, withKey("inspect", key, ErrClosed)
 	}
-	seen, err := backend.Inspect(ctx, s.backend, key)
+	seen, err := s.stack.Inspect(ctx, key)
 	return seen, withKey("inspect", key, err)
 }
 
@@ -65,6 +65,6 @@ func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if s.closed() {
 		return nil, withKey("list", prefix, ErrClosed)
 	}
-	all, err := backend.List(ctx, s.backend, prefix)
+	all, err := s.stack.List(ctx, prefix)
 	return all, withKey("list", prefix, err)
 }

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -684,7 +686,7 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	err = k.call(ctx, bound, OpRenew, k.hold, func(ctx context.Context) error {
 		var parkErr error
 		if park > 0 {
-			parkErr = backend.Park(ctx, k.s.backend, t.lease, park, by)
+			parkErr = k.s.stack.Park(bypass.WithReport(ctx, k.s.opts.Report), t.lease, park, by)
 			if errors.Is(parkErr, errors.ErrUnsupported) {
 				parkErr = nil
 			} else if parked = parkErr == nil; parked || !mustRenew || errors.Is(parkErr, ErrLost) || ctx.Err() != nil {
@@ -739,6 +741,10 @@ func (k *keeper) extended(e extension, err error) {
 	default:
 		k.failures, k.renewErr = 0, nil
 		k.s.outage.end() // a release would prove nothing: a backend may answer it without a server
+	}
+	if k.state == minHolding && err == nil && !e.parked && e.park > k.opts.maxTTL && !k.s.unparked.Swap(true) {
+		k.reports = append(k.reports, fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a "+
+			"layer over it can't park: keep the program running, or make the layer with backend.NewLayer", k.opts.maxTTL))
 	}
 	if e.parked {
 		k.parkEnd = clock.Moment{At: t.start.At + e.park, Suspended: t.start.Suspended}
@@ -898,7 +904,7 @@ func (k *keeper) describe(ctx context.Context, h *Hold) {
 	lease, by := k.term.lease, k.description()
 	lease.Token, k.describeAt, k.described = h.token, 0, true
 	var err error
-	k.withoutLock(func() { err = backend.Describe(ctx, k.s.backend, lease, by) })
+	k.withoutLock(func() { err = k.s.stack.Describe(ctx, lease, by) })
 	switch now := k.s.clock.Now(); {
 	case errors.Is(err, errors.ErrUnsupported):
 		k.s.anonymous.Store(true)
@@ -966,7 +972,7 @@ func (k *keeper) call(ctx, bound context.Context, op Op, h *Hold, verb func(cont
 	if err = verb(octx); err != nil && !errors.Is(err, ErrLost) && bound.Err() != nil {
 		return unanswered(string(op), k.key, ctx, err)
 	}
-	return withKey(string(op), k.key, hideContextError(err))
+	return withKey(string(op), k.key, mask.Context(err))
 }
 
 // withoutLock runs f while mu is unlocked.

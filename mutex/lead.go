@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -146,7 +147,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 				f(leader)
 			}
 		case timedOut || mayPass(err):
-			outage.Report(hideContextError(err))
+			outage.Report(mask.Context(err))
 		default:
 			return err
 		}

@@ -10,8 +10,10 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -305,7 +307,7 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 	c.startTerm()
 	wasInQueue := c.inQueue
 	c.inQueue = true
-	got, err := c.s.waiter.Wait(ctx, c.want)
+	got, err := c.s.waiter.Wait(bypass.WithReport(ctx, c.s.opts.Report), c.want)
 	if err != nil {
 		c.contended = c.contended || got.Key != ""
 		if backend.Unsent(err) {
@@ -359,14 +361,14 @@ func (c *lockCall) callerError(err error) error {
 		why, err = ErrClosed, ErrClosed // not the cancellation that Close has caused
 	}
 	if why == nil {
-		return withKey("lock", c.key, hideContextError(err))
+		return withKey("lock", c.key, mask.Context(err))
 	}
 	all := []error{why, err}
 	if errors.Is(err, why) {
 		all = all[1:] // err already includes it
 	}
 	if why != ErrClosed && c.lastFailure != nil && !errors.Is(err, c.lastFailure) {
-		all = append(all, hideContextError(c.lastFailure)) // the server's last error
+		all = append(all, mask.Context(c.lastFailure)) // the server's last error
 	}
 	if cause := context.Cause(c.ctx); why != ErrClosed && !errors.Is(why, cause) {
 		all = append(all, cause)

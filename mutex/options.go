@@ -34,7 +34,7 @@ type Options struct {
 	//
 	// Unlock and Close park the lease (backend.Parker), so the program may end after them. On a
 	// backend that can't park, the session renews the lease instead, and after the program has ended
-	// the key stays locked for the backend's largest term at most.
+	// the key stays locked for the backend's largest term at most. Report is told of that once.
 	MinHold time.Duration
 
 	// RenewEvery is the interval between renewals. Jitter shortens it by up to 10 %. At least 1 ms
@@ -87,6 +87,7 @@ type Options struct {
 	//     has to try again;
 	//   - of Lead and Follow, that the server is unavailable or the leader has lost its lock;
 	//   - that MinHold may end early, or has done so;
+	//   - that a call has bypassed a layer, with a wrong result (backend.Resolve);
 	//   - that another process uses another n for a Semaphore;
 	//   - whatever is given to a Reporter.
 	//

@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -112,7 +113,7 @@ func (c *lockCall) waitOutOutage(ctx context.Context, err error) error {
 	}
 	timedOut := context.Cause(ctx) == errPatience
 	if timedOut {
-		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, hideContextError(cmp.Or(c.lastFailure, err)))}
+		err = &backend.Error{Op: "acquire", Key: c.key, Err: fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, errUnknown, mask.Context(cmp.Or(c.lastFailure, err)))}
 	}
 	temporary := errors.Is(err, backend.ErrUnavailable)
 	now := c.s.clock.Elapsed()

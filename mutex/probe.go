@@ -42,7 +42,7 @@ const (
 
 func newProber(m *Semaphore, size *sizeWatch) prober {
 	p := prober{Semaphore: m, size: size}
-	if m.n > fewSlots && backend.CanBatch(m.s.backend) {
+	if m.n > fewSlots && m.s.stack.CanBatch() {
 		p.state = probesOn
 	}
 	return p
@@ -130,5 +130,5 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(s.open, cancel)()
-	return backend.Probe(ctx, s.backend, keys)
+	return s.stack.Probe(ctx, keys)
 }

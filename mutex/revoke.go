@@ -36,7 +36,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		s.awaitHandOver(ctx, key)
 	}
 	for again := false; ; again = true {
-		left, err := backend.Revoke(ctx, s.backend, key, token)
+		left, err := s.stack.Revoke(ctx, key, token)
 		switch {
 		case again && errors.Is(err, ErrLost):
 			return nil

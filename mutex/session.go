@@ -20,6 +20,7 @@ import (
 // Session manages all locks of a process on one backend. Its methods may be called concurrently.
 type Session struct {
 	backend  backend.Backend
+	stack    *backend.Stack // for the optional calls
 	waiter   backend.Waiter // nil if the backend has none
 	observer Observer       // nil if the backend has none
 	opts     *settings
@@ -35,6 +36,7 @@ type Session struct {
 	leaps      leapWatch
 	sizes      sizeWatches
 	anonymous  atomic.Bool // the backend takes no descriptions of holders
+	unparked   atomic.Bool // Report knows that a MinHold depends on renewals
 
 	renewals, releases, descriptions parallel.Queue
 
@@ -67,8 +69,8 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	s.leaps = leapWatch{gates: &s.gates, every: max(leapCheck, opts.TTL/40)}
 	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
 	s.ownerFor = func(string) string { return newOwner() }
-	s.waiter, _ = backend.As[backend.Waiter](b)
-	s.contention.enabled = backend.CanBatch(b)
+	s.stack = backend.Resolve(b)
+	s.waiter, s.contention.enabled = s.stack.Waiter(), s.stack.MayWaitFirst()
 	s.observer, _ = backend.As[Observer](b)
 	s.open, s.beginClosing = context.WithCancel(context.Background())
 	s.background, s.stopBackground = context.WithCancel(context.Background())
