@@ -1,0 +1,83 @@
+package backend_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// A layer that logs each call.
+func ExampleNewLayer_log() {
+	logTo := func(log func(...any) (int, error)) backend.Middleware {
+		return backend.NewLayer(backend.Hooks{
+			Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+				reply, err := c.Next(ctx)
+				log(c, err)
+				return reply, err
+			},
+		})
+	}
+
+	s, _ := mutex.NewSession(backend.Wrap(memory.New(nil), logTo(fmt.Println)), nil)
+	defer s.Close(context.Background())
+	s.Mutex("report").Do(context.Background(), func(context.Context) error { return nil })
+	fmt.Println("faults:", conformance.CheckLayer(logTo(func(...any) (int, error) { return 0, nil })))
+	// Output:
+	// acquire ["report"] <nil>
+	// release ["report"] <nil>
+	// faults: []
+}
+
+// A layer that gives a tenant its own keys, as Prefix does.
+func ExampleNewLayer_prefix() {
+	acme := backend.NewLayer(backend.Hooks{
+		Key:   func(key string) string { return "acme/" + key },
+		Unkey: func(stored string) (string, bool) { return strings.CutPrefix(stored, "acme/") },
+	})
+
+	ctx, store := context.Background(), memory.New(nil)
+	s, _ := mutex.NewSession(backend.Wrap(store, acme), nil)
+	defer s.Close(ctx)
+	s.Mutex("report").Hold(ctx)
+	locks, _ := store.List(ctx, "")
+	fmt.Println(locks[0].Key)
+	fmt.Println("faults:", conformance.CheckLayer(acme))
+	// Output:
+	// acme/report
+	// faults: []
+}
+
+// A layer that refuses some keys.
+func ExampleNewLayer_refuse() {
+	errReserved := errors.New("the key is reserved")
+	reserved := func(key string) bool { return strings.HasPrefix(key, "system/") }
+	guard := backend.NewLayer(backend.Hooks{
+		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if c.Op == backend.OpAcquire && slices.ContainsFunc(c.Keys(), reserved) {
+				return backend.Reply{}, errReserved
+			}
+			return c.Next(ctx)
+		},
+	})
+
+	s, _ := mutex.NewSession(backend.Wrap(memory.New(nil), guard), nil)
+	defer s.Close(context.Background())
+	fmt.Println(s.All("report", "system/clock").Do(context.Background(), func(context.Context, *mutex.Holds) error { return nil }))
+	fmt.Println("faults:", conformance.CheckLayer(guard, "system/clock"))
+	// Output:
+	// acquire "system/clock": the key is reserved
+	// faults: []
+}
+
+func ExampleResolve() {
+	s := backend.Resolve(backend.Wrap(memory.New(nil), backend.Prefix("shop/")))
+	fmt.Println(s.Waiter() != nil, s.CanBatch(), s.CanTransfer())
+	// Output: true true true
+}

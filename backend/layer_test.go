@@ -1,0 +1,115 @@
+package backend_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/backendtest"
+)
+
+func around(f func(context.Context, backend.Call) (backend.Reply, error)) backend.Middleware {
+	return backend.NewLayer(backend.Hooks{Around: f})
+}
+
+func TestAroundSeesEveryCallWithTheCallersKeys(t *testing.T) {
+	seen := map[string]bool{}
+	faults := conformance.CheckLayer(backend.NewLayer(backend.Hooks{
+		Key:   func(key string) string { return key + "@acme" },
+		Unkey: func(stored string) (string, bool) { return strings.CutSuffix(stored, "@acme") },
+		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if seen[fmt.Sprint(c.Op, " ", c.Wait, c.Batch)] = true; strings.Contains(c.String(), "acme") {
+				t.Errorf("Around sees %v", c)
+			}
+			return c.Next(ctx)
+		},
+	}))
+	if len(faults) > 0 || len(seen) != 12 {
+		t.Errorf("got the faults %v and the calls %v, want none and all 12", faults, seen)
+	}
+}
+
+func TestOurLayersPassTheCheck(t *testing.T) {
+	for name, layer := range ourLayers(t) {
+		for _, f := range conformance.CheckLayer(layer) {
+			if !f.Missing || name != "passthrough" && name+f.Method != "fencingRevoke" {
+				t.Errorf("%s: %v", name, f)
+			}
+		}
+	}
+}
+
+func TestAroundCannotConfirmWhatTheBackendHasNot(t *testing.T) {
+	for name, layer := range map[string]backend.Middleware{
+		"no call": around(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, nil }),
+		"no error": around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			r, _ := c.Next(ctx)
+			return r, nil
+		}),
+	} {
+		if err := layer(memory.New(nil)).Renew(t.Context(), leasesOf("o", "free")[0]); err == nil {
+			t.Errorf("%s: a lease that was never granted is renewed", name)
+		}
+	}
+}
+
+func TestErrorOfAroundForABatch(t *testing.T) {
+	errOwn, wants := errors.New("the layer's own"), leasesOf("o", "a", "b")
+	before := around(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, errOwn })
+	if _, err := backend.AcquireBatch(t.Context(), before(memory.New(nil)), wants); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("before Next: got %v, want the batch declined", err)
+	}
+	after := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		r, _ := c.Next(ctx)
+		return r, errOwn
+	})
+	if got, err := backend.AcquireBatch(t.Context(), after(memory.New(nil)), wants); err != nil || len(got) != 2 || got[1].Err != errOwn {
+		t.Errorf("after Next: got %v, %v; want the error for each lease, since they were granted", got, err)
+	}
+}
+
+func TestLayerOffersNoMoreThanItsBackend(t *testing.T) {
+	s := backend.Resolve(backend.NewLayer(backend.Hooks{})(backendtest.New(memory.New(nil))))
+	if s.Waiter() != nil || s.CanBatch() || s.CanTransfer() || s.MayWaitFirst() {
+		t.Errorf("got Waiter %v, batches %v, Transfer %v; want none", s.Waiter(), s.CanBatch(), s.CanTransfer())
+	}
+}
+
+func TestListThroughKeyIsSortedAndFiltered(t *testing.T) {
+	m := memory.New(nil)
+	b := backend.NewLayer(backend.Hooks{
+		Key:   func(key string) string { return key + "~" },
+		Unkey: func(stored string) (string, bool) { return strings.CutSuffix(stored, "~") },
+	})(m)
+	backend.AcquireBatch(t.Context(), b, leasesOf("o", "a", "ab", "b"))
+	m.Acquire(t.Context(), leasesOf("o", "another")[0])
+	all, err := backend.List(t.Context(), b, "a")
+	if err != nil || !slices.EqualFunc(all, []string{"a", "ab"}, func(l backend.Listing, key string) bool { return l.Key == key }) {
+		t.Errorf("got %v, %v; want a and ab", all, err)
+	}
+}
+
+type granting struct{}
+
+func (granting) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) { return l, nil }
+func (granting) Renew(context.Context, backend.Lease) error                        { return nil }
+func (granting) Release(context.Context, backend.Lease) error                      { return nil }
+
+func TestLayersAllocateNothingButKeys(t *testing.T) {
+	ctx, l := t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Minute}
+	layers := ourLayers(t)
+	layers["around"] = around(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(ctx) })
+	for name, want := range map[string]float64{"around": 0, "retry": 0, "log": 0, "telemetry": 0, "prefix": 2} {
+		b := layers[name](granting{})
+		if got := testing.AllocsPerRun(100, func() { b.Acquire(ctx, l); b.Release(ctx, l) }); got != want {
+			t.Errorf("%s: %v allocations for a cycle, want %v", name, got, want)
+		}
+	}
+}
