@@ -744,7 +744,7 @@ func (k *keeper) extended(e extension, err error) {
 	}
 	if k.state == minHolding && err == nil && !e.parked && e.park > k.opts.maxTTL && !k.s.unparked.Swap(true) {
 		k.reports = append(k.reports, fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a "+
-			"layer over it can't park: keep the program running, or make the layer with backend.NewLayer", k.opts.maxTTL))
+			"layer over it can't park (%w): keep the program running, or make the layer with backend.NewLayer", k.opts.maxTTL, errors.ErrUnsupported))
 	}
 	if e.parked {
 		k.parkEnd = clock.Moment{At: t.start.At + e.park, Suspended: t.start.Suspended}
