@@ -269,7 +269,7 @@ func batchEmbedded(t *trial) {
 		backend.Backend
 		backend.Batcher
 	}
-	if layer := (&struct{ both }{raw(t.b).(both)}); backend.CanBatch(layer) {
+	if layer := (&struct{ both }{raw(t.b).(both)}); backend.Resolve(layer).CanBatch() {
 		t.Errorf("Batches returns true for a type that embeds the backend, want true only if self is the receiver")
 	}
 }
@@ -286,7 +286,7 @@ func batchCancel(t *trial) {
 			t.undo(t.b, wants[i])
 			t.about(wants[i], t.free)
 		}
-		if _, err := backend.Probe(ctx, raw(t.b), []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
+		if _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Probe: %v, want %v", err, want)
 		}
 	}
@@ -299,7 +299,7 @@ func (t *trial) probeUntil(keys []string, want string, right func([]backend.Stam
 		began := time.Now()
 		var stamps []backend.Stamp
 		err := t.persist(func() (err error) {
-			stamps, err = backend.Probe(t.ctx, raw(t.peer), keys)
+			stamps, err = backend.Resolve(raw(t.peer)).Probe(t.ctx, keys)
 			return err
 		})
 		switch {
@@ -393,7 +393,7 @@ func batchLate(t *trial) {
 	}
 	ctx, cancel = context.WithTimeout(t.ctx, briefly)
 	defer cancel()
-	err := t.returns("Probe", func() error { _, err := backend.Probe(ctx, raw(t.b), []string{t.key}); return err }, deliver)
+	err := t.returns("Probe", func() error { _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
 	if !errors.Is(err, errors.ErrUnsupported) {
 		t.answersNothing("Probe that nobody answers", t.b, err)
 	}

@@ -108,7 +108,7 @@ func benchHandOver(b *testing.B, h Harness) {
 	} else {
 		clients = append(clients, clients[0])
 	}
-	if _, ok := backend.As[backend.Waiter](clients[0]); !ok {
+	if backend.Resolve(clients[0]).Waiter() == nil {
 		b.Skip("not measured: the backend has no Waiter")
 	}
 	key := benchKey()
@@ -135,7 +135,7 @@ func benchHandOver(b *testing.B, h Harness) {
 }
 
 func waitFor(ctx context.Context, c backend.Backend, key string) (backend.Lease, error) {
-	w, _ := backend.As[backend.Waiter](c)
+	w := backend.Resolve(c).Waiter()
 	var ticket string
 	for {
 		want := attempt(c, key)

@@ -281,13 +281,13 @@ func (n needs) missing(t *trial) (why string, applies bool) {
 		return "the backend has no Describer", false
 	case n&revoking != 0 && !t.revokes():
 		return "the backend has no Revoker", false
-	case n&transferring != 0 && !backend.CanTransfer(raw(t.b)):
+	case n&transferring != 0 && !backend.Resolve(raw(t.b)).CanTransfer():
 		return "the backend has no Transferrer", false
 	case n&parking != 0 && !t.parks():
 		return "the backend has no Parker", false
 	case n&listing != 0 && !t.lists():
 		return "the backend has no Lister", false
-	case n&batching != 0 && !backend.CanBatch(raw(t.b)):
+	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
 		return "the backend has no Batcher", false
 	case n&expiry != 0 && t.h.NoExpiry:
 		return "the harness says that the backend has NoExpiry", true

@@ -20,7 +20,7 @@ func (t *trial) inspects() bool {
 }
 
 func (t *trial) describes() bool {
-	err := backend.Describe(t.ctx, raw(t.b), t.lease(long), backend.Holder{})
+	err := backend.Resolve(raw(t.b)).Describe(t.ctx, t.lease(long), backend.Holder{})
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
@@ -64,7 +64,7 @@ func inspectHeld(t *trial) {
 func inspectHolder(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	by := backend.Holder{Host: "host", PID: 7, Process: "program", Label: "label", Since: held.Start.UTC().Truncate(time.Millisecond)}
-	describe := func() error { return backend.Describe(t.ctx, raw(t.b), held, by) }
+	describe := func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, by) }
 	if err := t.persist(describe); err != nil {
 		t.Fatalf("Describe by the holder: %v, want nil", err)
 	}

@@ -74,8 +74,7 @@ var layerChecks = []struct {
 
 const layerKey, otherLayerKey = "conformance/a", "conformance/b"
 
-// layerTrial is one check on a store of its own. It begins with layerKey held through b. Its calls
-// are not those of a backend.Stack, which would make up for some faults.
+// layerTrial is one check on a store of its own. It begins with layerKey held through b.
 type layerTrial struct {
 	ctx     context.Context
 	store   *memory.Backend
@@ -88,13 +87,17 @@ type layerTrial struct {
 }
 
 func runLayerCheck(layer backend.Middleware, refused []string, check func(*layerTrial) error) (err error) {
+	var bypassed atomic.Bool // a backend.Stack then says that the method is unsupported
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("it panics: %v", p)
+		} else if bypassed.Load() {
+			err = errors.New("it bypasses the layer, and a Renew through the layer contradicts its answer")
 		}
 	}()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+	ctx = bypass.WithReport(ctx, func(string, error) { bypassed.Store(true) })
 	t := &layerTrial{ctx: ctx, store: memory.New(nil), refused: refused}
 	link := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if t.down.Swap(false) {
@@ -263,7 +266,7 @@ func (t *layerTrial) wait() error {
 }
 
 func (t *layerTrial) batch() error {
-	if !backend.CanBatch(t.peer) {
+	if !backend.Resolve(t.peer).CanBatch() {
 		return errors.ErrUnsupported
 	}
 	return t.takes(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -281,20 +284,20 @@ func (t *layerTrial) batch() error {
 }
 
 func (t *layerTrial) probe() error {
-	stamps, err := backend.Probe(t.ctx, t.peer, []string{otherLayerKey, layerKey})
+	stamps, err := backend.Resolve(t.peer).Probe(t.ctx, []string{otherLayerKey, layerKey})
 	return require(len(stamps) == 2 && stamps[0] == 0 && stamps[1] != 0, err, "a free and a held key have the stamps %v", stamps)
 }
 
 func (t *layerTrial) park() error {
-	err := backend.Park(t.ctx, t.b, t.held, time.Hour, backend.Holder{})
+	err := backend.Resolve(t.b).Park(t.ctx, t.held, time.Hour, backend.Holder{})
 	return require(t.state().Parked, err, "the store has not parked %q", t.stored)
 }
 
 func (t *layerTrial) transfer() error {
-	if !backend.CanTransfer(t.peer) {
+	if !backend.Resolve(t.peer).CanTransfer() {
 		return errors.ErrUnsupported
 	}
-	return t.successor(backend.Transfer(t.ctx, t.peer, t.held, layerLease(layerKey)))
+	return t.successor(backend.Resolve(t.peer).Transfer(t.ctx, t.held, layerLease(layerKey)))
 }
 
 func (t *layerTrial) inspect() error {
@@ -304,7 +307,7 @@ func (t *layerTrial) inspect() error {
 }
 
 func (t *layerTrial) describe() error {
-	err := backend.Describe(t.ctx, t.b, t.held, backend.Holder{Label: "conformance"})
+	err := backend.Resolve(t.b).Describe(t.ctx, t.held, backend.Holder{Label: "conformance"})
 	return require(t.state().Holder != nil, err, "the store has no description for %q", t.stored)
 }
 

@@ -52,7 +52,7 @@ func (t *trial) list(prefix string) map[string]backend.Inspection {
 
 // describe describes a hold with its key as the label, so that a result shows whose it is.
 func (t *trial) describe(held backend.Lease) error {
-	return t.persist(func() error { return backend.Describe(t.ctx, raw(t.b), held, holderOf(held)) })
+	return t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, holderOf(held)) })
 }
 
 func holderOf(held backend.Lease) backend.Holder {

@@ -31,14 +31,14 @@ var parker = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "pa
 
 // parks reports whether the backend offers Park.
 func (t *trial) parks() bool {
-	return !errors.Is(backend.Park(t.ctx, raw(t.b), t.lease(long), backend.MinTTL, parker), errors.ErrUnsupported)
+	return !errors.Is(backend.Resolve(raw(t.b)).Park(t.ctx, t.lease(long), backend.MinTTL, parker), errors.ErrUnsupported)
 }
 
 // tryPark parks a lease, and returns until when the key is certain to stay locked.
 func (t *trial) tryPark(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
 	held.Start = time.Now()
 	t.faultOf("a park for "+d.String()+" is asked for by", held.Owner)
-	err = t.persist(func() error { return backend.Park(t.ctx, raw(b), held, d, parker) })
+	err = t.persist(func() error { return backend.Resolve(raw(b)).Park(t.ctx, held, d, parker) })
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 

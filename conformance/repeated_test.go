@@ -13,14 +13,14 @@ import (
 )
 
 // releasingTwice sends a Release again if the first copy has worked, as after a slow answer.
-type releasingTwice struct{ backend.Passthrough }
+type releasingTwice struct{ *backend.Stack }
 
 func (b releasingTwice) Release(ctx context.Context, held backend.Lease) error {
-	if err := b.Backend.Release(ctx, held); err != nil {
+	if err := b.Stack.Release(ctx, held); err != nil {
 		return err
 	}
 	time.Sleep(time.Microsecond) // a waiter takes the key
-	if err := b.Backend.Release(context.WithoutCancel(ctx), held); err != nil {
+	if err := b.Stack.Release(context.WithoutCancel(ctx), held); err != nil {
 		return sentAgain{err}
 	}
 	return nil
@@ -34,6 +34,6 @@ func (e sentAgain) SentAgain() bool { return true }
 func TestRepeatedReleaseMayFindTheNextOwner(t *testing.T) {
 	effort.Long(t, "the suite with calls that are repeated")
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
-		return releasingTwice{backend.Passthrough{Backend: memory.New(nil)}}
+		return releasingTwice{backend.Resolve(memory.New(nil))}
 	}})
 }

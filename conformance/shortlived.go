@@ -35,7 +35,7 @@ func (t *trial) shortLived() *shortLived {
 	t.Helper()
 	m := &shortLived{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
-	m.ctx, m.cancel = context.WithCancel(t.TB.Context())
+	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
 	t.atEnd = append(t.atEnd, func() { m.hasEnded() }) // if the case does not come so far
 	m.run(func() { m.b = &recorded{t.h.New(m), "short-lived", &t.history} })
 	return m

@@ -16,7 +16,7 @@ var transferChecks = []check{
 func (t *trial) transfer(from, to backend.Lease) (got backend.Lease, err error) {
 	t.note(to)
 	err = t.persist(func() (err error) {
-		got, err = backend.Transfer(t.ctx, raw(t.peer), from, to)
+		got, err = backend.Resolve(raw(t.peer)).Transfer(t.ctx, from, to)
 		return err
 	})
 	return got, err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 const (
@@ -95,7 +96,7 @@ func (t *trial) startBudget() {
 	if !t.virtual && !t.h.deadline.IsZero() {
 		limit = min(limit, time.Until(t.h.deadline))
 	}
-	t.ctx, t.cancel = context.WithTimeout(t.TB.Context(), limit)
+	t.ctx, t.cancel = context.WithTimeout(bypass.Trust(t.TB.Context()), limit)
 }
 
 // play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
@@ -173,8 +174,8 @@ func (t *trial) note(l backend.Lease) {
 
 // waiter is the Waiter of a client, nil if it has none.
 func (t *trial) waiter(b backend.Backend) backend.Waiter {
-	w, ok := backend.As[backend.Waiter](b)
-	if r, is := b.(*recorded); is && ok {
+	w := backend.Resolve(raw(b)).Waiter()
+	if r, is := b.(*recorded); is && w != nil {
 		return recordedWaiter{r, w}
 	}
 	return w

@@ -38,6 +38,13 @@ func Inherited[T any](v any) (from any, ok bool) {
 }
 
 type reportKey struct{}
+type trustKey struct{}
+
+// Trust returns a context whose calls are not checked, so that the conformance suite sees each fault.
+func Trust(ctx context.Context) context.Context { return context.WithValue(ctx, trustKey{}, true) }
+
+// Trusted reports whether ctx comes from Trust.
+func Trusted(ctx context.Context) bool { return ctx.Value(trustKey{}) != nil }
 
 // WithReport returns a context through which Report reaches f, from below any layers and quorums.
 func WithReport(ctx context.Context, f func(key string, err error)) context.Context {
