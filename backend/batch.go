@@ -13,11 +13,10 @@ const (
 	MaxProbe = 1024 // keys in one Probe
 )
 
-// Batcher is an optional interface of a Backend, for many keys in one request. Call [AcquireBatch]
-// and [Probe], which check the arguments.
+// Batcher is an optional interface of a Backend, for many keys in one request.
 //
 // Unlike other optional calls, a batch never skips a layer: it is used only if the backend and
-// every layer over it offer it themselves. [Passthrough] does not.
+// every layer over it offer it themselves.
 //
 // Where batches are offered, and only there, a Lock of a contended key may begin with [Waiter.Wait].
 // So a Batcher that refuses some calls of Acquire has to refuse them in a Wait of its own too.
@@ -51,7 +50,7 @@ type Batcher interface {
 	Probe(ctx context.Context, keys []string) ([]Stamp, error)
 }
 
-// Result is what Acquire returns for one lease of a batch.
+// Result is the answer of Acquire for one lease of a batch.
 type Result struct {
 	Lease Lease
 	Err   error
@@ -61,20 +60,20 @@ type Result struct {
 // retry it, since that would delay the other results. The caller should retry it with Acquire.
 var ErrPostponed = errors.New("the lease is to be repeated outside its batch")
 
-// Stamp is what Probe sees of a key: zero if it is free, and another value if it is held, parked or
+// Stamp is the state of a key in a Probe: zero if it is free, and another value if it is held, parked or
 // revoked. The value changes when another owner gets the key, and rarely otherwise, so a waiter can
 // tell which keys change hands. A hold's token is a good stamp. A stamp never reveals an owner.
 type Stamp uint64
 
-// CanBatch is [Stack.CanBatch] for one call.
+// Deprecated: Use [Resolve] and [Stack.CanBatch].
 func CanBatch(b Backend) bool { return (&Stack{top: b}).CanBatch() }
 
-// AcquireBatch is [Stack.AcquireBatch] for one call.
+// Deprecated: Use [Resolve] and [Stack.AcquireBatch].
 func AcquireBatch(ctx context.Context, b Backend, wants []Lease) ([]Result, error) {
 	return (&Stack{top: b}).AcquireBatch(ctx, wants)
 }
 
-// Probe is [Stack.Probe] for one call.
+// Deprecated: Use [Resolve] and [Stack.Probe].
 func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
 	return (&Stack{top: b}).Probe(ctx, keys)
 }

@@ -19,10 +19,10 @@
 //   - [Parker] keeps a key locked without renewals. Without it, package mutex renews the lease.
 //   - [Batcher] acquires or probes many keys in one request. Without it, package mutex makes a call
 //     for each key.
-//   - [Inspector], [Describer] and [Lister] tell an operator who holds what. Without them,
-//     [Inspect], [Describe] and [List] return errors.ErrUnsupported.
+//   - [Inspector], [Describer] and [Lister] tell an operator who holds what. Without them, those
+//     calls return errors.ErrUnsupported.
 //   - [Revoker] takes a key from a holder that hangs, and [Transferrer] gives it to another
-//     process. Without them, [Revoke] and [Transfer] return errors.ErrUnsupported.
+//     process. Without them, those calls return errors.ErrUnsupported.
 //   - [Namer] names the server. Without it, telemetry has no metrics per node.
 //   - [Closer] ends the backend's goroutines. Without it, [Close] does nothing.
 //
@@ -38,13 +38,8 @@
 //
 // # Writing a layer
 //
-// A layer is a backend around a backend: a [Middleware] makes one, and [Wrap] stacks them. [Prefix]
-// is an example.
-//
-// A layer that changes neither keys, owners nor tokens embeds [Passthrough]. Any other layer has an
-// Unwrap method, offers Wait if the backend below it does, and implements each optional interface
-// that is to work through it. A layer that repeats calls returns a [RepeatedError]. Batches
-// pass only a layer that implements [Batcher] itself.
+// A layer is a backend around a backend. [NewLayer] makes one from a function that maps keys and one
+// that is called around every call, and [Wrap] stacks layers. [Resolve] finds what a stack offers.
 //
 // # Only for quorums
 //

@@ -53,7 +53,8 @@ type RepeatedError interface {
 	error
 
 	// SentAgain reports whether an earlier attempt may have reached the server. Then the call is
-	// not [Unsent], and a Release that returned ErrLost may have freed the key.
+	// not [Unsent], and a Release that returned ErrLost may have freed the key. Unlock then reports no
+	// loss, so a Release whose first attempt got ErrLost must not say so.
 	SentAgain() bool
 }
 
@@ -66,7 +67,7 @@ type Error struct {
 	Err  error  // ErrHeld, ErrLost or the cause, marked as ErrUnavailable if it is likely to pass
 
 	Unsent bool          // no server has received the call or ever will, so there is nothing to release
-	For    time.Duration // with ErrUnavailable, how long that lasts at least; zero if unknown
+	For    time.Duration // with ErrUnavailable, the least time that it lasts; zero if unknown
 }
 
 func (e *Error) Error() string {

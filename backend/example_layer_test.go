@@ -81,3 +81,8 @@ func ExampleResolve() {
 	fmt.Println(s.Waiter() != nil, s.CanBatch(), s.CanTransfer())
 	// Output: true true true
 }
+
+func ExampleLease_Started() {
+	fmt.Println(backend.Lease{}.Started().Start.IsZero())
+	// Output: false
+}

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// Inspector is an optional interface of a Backend. It tells an operator who holds a key. Call
-// [Inspect], which finds it below layers.
+// Inspector is an optional interface of a Backend. It tells an operator who holds a key.
 type Inspector interface {
 	// Inspect returns the state of a key. It changes nothing, and neither takes nor reveals an owner.
 	// The state may have changed by the time the answer arrives, so no lock may depend on it.
@@ -39,12 +38,11 @@ type Holder struct {
 	Host    string    `json:"host,omitempty"`
 	PID     int       `json:"pid,omitempty"`
 	Process string    `json:"process,omitempty"` // the name of its program
-	Label   string    `json:"label,omitempty"`   // what the program calls itself, or its job
+	Label   string    `json:"label,omitempty"`   // a name that the program has chosen, or its job
 	Since   time.Time `json:"since,omitzero"`    // when the hold began, by the holder's clock
 }
 
-// Describer is an optional interface of a Backend that has an Inspector. Holders use it to say who
-// they are. Call [Describe], which finds it below layers.
+// Describer is an optional interface of a Backend that has an Inspector. It records who holds a key.
 type Describer interface {
 	// Describe stores who holds a lease, and its token. Inspect reports both while held.Owner holds
 	// the key, but a backend may forget them DescribedFor after the call, so the holder repeats it.
@@ -55,7 +53,7 @@ type Describer interface {
 	Describe(ctx context.Context, held Lease, by Holder) error
 }
 
-// DescribedFor is how long a backend keeps a description.
+// DescribedFor is the time for which a backend keeps a description.
 const DescribedFor = 2 * time.Minute
 
 // Inspect is [Stack.Inspect] for one call.
@@ -63,7 +61,7 @@ func Inspect(ctx context.Context, b Backend, key string) (Inspection, error) {
 	return unchecked(b).Inspect(ctx, key)
 }
 
-// Describe is [Stack.Describe] for one call.
+// Deprecated: Use [Resolve] and [Stack.Describe].
 func Describe(ctx context.Context, b Backend, held Lease, by Holder) error {
 	return unchecked(b).Describe(ctx, held, by)
 }

@@ -5,8 +5,7 @@ import (
 	"errors"
 )
 
-// Lister is an optional interface of a Backend, which tells an operator what is locked. Call
-// [List], which finds it below layers.
+// Lister is an optional interface of a Backend, which tells an operator what is locked.
 type Lister interface {
 	// List returns the keys that begin with prefix and are held, parked or revoked, sorted by
 	// their bytes, each once and with what Inspect says of it. The prefix is plain text, not a

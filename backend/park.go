@@ -11,8 +11,7 @@ const MaxPark = 31 * 24 * time.Hour
 
 // Parker is an optional interface of a Backend. It keeps a key locked for a long time without
 // renewals, while nobody works under the lock: after a cron job, or while a hold travels to
-// another process. Call [Park], which finds it below layers. Without it, package mutex renews the
-// lease instead, for terms of at most [MaxTTLOf].
+// another process. Without it, package mutex renews the lease, for terms of at most [MaxTTLOf].
 type Parker interface {
 	// Park keeps the key locked by held.Owner for at least d, counted from before the call, in
 	// one step and only while that owner has the key. It never shortens a term or an earlier
@@ -36,7 +35,7 @@ type Parker interface {
 	Park(ctx context.Context, held Lease, d time.Duration, by Holder) error
 }
 
-// Park is [Stack.Park] for one call, whose answer no Renew checks.
+// Deprecated: Use [Resolve] and [Stack.Park], which checks a call that may bypass a layer.
 func Park(ctx context.Context, b Backend, held Lease, d time.Duration, by Holder) error {
 	return unchecked(b).Park(ctx, held, d, by)
 }

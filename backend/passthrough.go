@@ -5,14 +5,10 @@ import (
 	"time"
 )
 
-// Passthrough is a layer that passes every call on to its Backend. A layer that changes neither
-// keys, owners nor tokens embeds it and overrides the methods it cares about. Inspect, Describe,
-// Revoke, Transfer, Park and List then work through the layer wherever the backend has them, and
-// return errors.ErrUnsupported elsewhere.
+// Passthrough is a layer that passes on every call but Wait and batches. It is for embedding in a
+// layer that changes neither keys, owners nor tokens.
 //
-// Passthrough has no Wait, since a layer may offer that only over a [Waiter]. [As] finds the
-// inner one, whose grants bypass the layer. It is no [Batcher] either, since a batch would bypass
-// the Acquire of the layer that embeds it.
+// Deprecated: Use [NewLayer], whose layers see every call.
 type Passthrough struct{ Backend }
 
 // Unwrap returns the Backend.

@@ -6,8 +6,7 @@ import (
 )
 
 // Revoker is an optional interface of a Backend. It takes a key from a holder that hangs, and lets
-// nobody else have it while that holder may still rely on it. Call [Revoke], which finds it below
-// layers, or mutex.Session.Revoke, which also waits until the key is free.
+// nobody else have it while that holder may still rely on it.
 type Revoker interface {
 	// Revoke takes the key from the hold with that token, in one step, and keeps it locked for the
 	// rest of the holder's term. It ends a park. The holder's next Renew returns ErrLost, and no

@@ -3,7 +3,7 @@ package backend
 import "context"
 
 // Transferrer is an optional interface of a Backend. It gives a lease to another owner, so that a
-// hold can continue in another process. Call [Transfer], which finds it below layers.
+// hold can continue in another process.
 type Transferrer interface {
 	// Transfer makes to.Owner the holder, in one step and only while from.Owner holds the key. It
 	// returns to with the TTL and the Token of the grant, as Acquire does. The token is larger than
@@ -18,12 +18,12 @@ type Transferrer interface {
 	Transfer(ctx context.Context, from, to Lease) (Lease, error)
 }
 
-// Transfer is [Stack.Transfer] for one call, whose answer no Renew checks.
+// Deprecated: Use [Resolve] and [Stack.Transfer], which checks a call that may bypass a layer.
 func Transfer(ctx context.Context, b Backend, from, to Lease) (Lease, error) {
 	return unchecked(b).Transfer(ctx, from, to)
 }
 
-// CanTransfer is [Stack.CanTransfer] for one call.
+// Deprecated: Use [Resolve] and [Stack.CanTransfer].
 func CanTransfer(b Backend) bool { return unchecked(b).CanTransfer() }
 
 // ValidateTransfer returns an *InvalidError unless from and to are valid leases of one key with

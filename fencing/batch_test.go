@@ -14,11 +14,12 @@ import (
 func TestBatchGetsTokensOfTheSourceInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(slow{fencing.NewCounter(1000), time.Second})(memory.New(nil))
-		got, err := backend.AcquireBatch(t.Context(), b, []backend.Lease{
+		got, err := backend.Resolve(b).AcquireBatch(t.Context(), []backend.Lease{
 			{Key: "a", Owner: "1", TTL: 3 * time.Second},
-			{Key: "b", Owner: "2", TTL: time.Second}, // it ends during its draw
+			{Key: "b", Owner: "2", TTL: time.Second},
 			{Key: "c", Owner: "3", TTL: 3 * time.Second},
 		})
+
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +37,7 @@ func TestBatchGetsTokensOfTheSourceInTime(t *testing.T) {
 func TestNoBatchOverABackendWithout(t *testing.T) {
 	b := fencing.Middleware(fencing.NewCounter(0))(bareWaiter())
 	_, err := b.(backend.Batcher).AcquireBatch(t.Context(), []backend.Lease{{Key: "a", Owner: "1", TTL: time.Minute}})
-	if backend.CanBatch(b) || !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("got CanBatch %v and %v, want no batches", backend.CanBatch(b), err)
+	if backend.Resolve(b).CanBatch() || !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("got CanBatch %v and %v, want no batches", backend.Resolve(b).CanBatch(), err)
 	}
 }

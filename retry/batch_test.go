@@ -66,7 +66,7 @@ func TestBatchIsRepeatedUntilALeaseHasAnAnswer(t *testing.T) {
 				for i, key := range []string{"free", "lost", "held"} {
 					wants = append(wants, backend.Lease{Key: key, Owner: fmt.Sprint(i), TTL: 3500 * time.Millisecond})
 				}
-				results, err := backend.AcquireBatch(ctx, retry.Middleware(retry.Constant(time.Second))(b), wants)
+				results, err := backend.Resolve(retry.Middleware(retry.Constant(time.Second))(b)).AcquireBatch(ctx, wants)
 				var got []string
 				for _, r := range results {
 					got = append(got, outcomeOf(r))

@@ -37,7 +37,7 @@ func TestBatchIsMeasuredAsOneCall(t *testing.T) {
 		if _, err := s.Acquire(t.Context(), backend.Lease{Key: "l", Owner: "other", TTL: time.Second}); err != nil {
 			t.Fatal(err)
 		}
-		got, err := backend.AcquireBatch(t.Context(), backend.Wrap(s, telemetry.Log(nil), r.tel.Middleware), twoLeases)
+		got, err := backend.Resolve(backend.Wrap(s, telemetry.Log(nil), r.tel.Middleware)).AcquireBatch(t.Context(), twoLeases)
 		if err != nil || got[0].Err != nil || !errors.Is(got[1].Err, backend.ErrHeld) {
 			t.Fatalf("got %+v and %v, want a grant and a refusal", got, err)
 		}
@@ -64,13 +64,13 @@ func TestEachKeyOfAGroupHasItsAttempt(t *testing.T) {
 func TestDeclinedBatchIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		_, err := backend.AcquireBatch(t.Context(), r.tel.Middleware(&batchingServer{memory.New(nil), true}), twoLeases)
+		_, err := backend.Resolve(r.tel.Middleware(&batchingServer{memory.New(nil), true})).AcquireBatch(t.Context(), twoLeases)
 		if !errors.Is(err, errors.ErrUnsupported) {
 			t.Fatalf("got %v, want errors.ErrUnsupported", err)
 		}
 		r.wantSpans("acquire batch: 0s, unsupported, keys 2, node a")
 		r.wantMetrics()
-		if backend.CanBatch(r.tel.Middleware(newServer("a"))) || backend.CanBatch(telemetry.Log(nil)(newServer("a"))) {
+		if backend.Resolve(r.tel.Middleware(newServer("a"))).CanBatch() || backend.Resolve(telemetry.Log(nil)(newServer("a"))).CanBatch() {
 			t.Error("a layer offers batches over a backend that has none")
 		}
 	})

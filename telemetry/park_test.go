@@ -24,7 +24,7 @@ func TestParkIsMeasuredLikeARenewal(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := backend.Park(t.Context(), b, held, time.Hour, backend.Holder{}); err != nil {
+		if err := backend.Resolve(b).Park(t.Context(), held, time.Hour, backend.Holder{}); err != nil {
 			t.Fatal(err)
 		}
 		r.wantSpans("park attempt: 0s, ok, token 1, node a")
@@ -37,7 +37,7 @@ func TestAnUnsupportedParkIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		held := backend.Lease{Key: "k", Owner: "secret", TTL: time.Second, Token: 1}
-		err := backend.Park(t.Context(), r.tel.Middleware(newServer("a")), held, time.Hour, backend.Holder{})
+		err := backend.Resolve(r.tel.Middleware(newServer("a"))).Park(t.Context(), held, time.Hour, backend.Holder{})
 		if !errors.Is(err, errors.ErrUnsupported) {
 			t.Fatalf("got %v, want errors.ErrUnsupported", err)
 		}

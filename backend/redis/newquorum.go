@@ -157,7 +157,7 @@ func (q *Quorum) Acquire(ctx context.Context, want backend.Lease) (backend.Lease
 
 // Batches reports whether self is q, and all nodes offer batches.
 func (q *Quorum) Batches(self backend.Backend) bool {
-	return self == backend.Backend(q) && backend.CanBatch(q.Backend)
+	return self == backend.Backend(q) && q.Backend.Batches(q.Backend)
 }
 
 // AcquireBatch is an Acquire of each lease, with one request to each server.

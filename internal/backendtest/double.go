@@ -41,7 +41,7 @@ func (c Call) To(ctx context.Context, b backend.Backend) (backend.Lease, error) 
 	case Renew:
 		return backend.Lease{}, b.Renew(ctx, c.Lease)
 	case Park:
-		return backend.Lease{}, backend.Park(ctx, b, c.Lease, c.For, c.By)
+		return backend.Lease{}, backend.Resolve(b).Park(ctx, c.Lease, c.For, c.By)
 	default:
 		return backend.Lease{}, b.Release(ctx, c.Lease)
 	}
@@ -216,12 +216,15 @@ type Full struct {
 	rest
 }
 
-// rest keeps the methods of a Passthrough one level below those that Full takes from the Double.
-type rest struct{ backend.Passthrough }
+// rest keeps the methods of a Stack one level below those that Full takes from the Double.
+type rest struct{ *backend.Stack }
+
+// Batches is false, since a batch would miss the hooks.
+func (Full) Batches(backend.Backend) bool { return false }
 
 // WithAll returns d with every optional interface.
 func WithAll(d *Double) Full {
-	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, rest: rest{backend.Passthrough{Backend: d.Inner}}}
+	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, rest: rest{backend.Resolve(d.Inner)}}
 }
 
 // Layer is a Double below which backend.As finds what else Inner offers. Calls of what it
