@@ -60,7 +60,7 @@ func (d Dialect) String() string {
 	return cmp.Or(dialects[d].name, "Dialect("+strconv.Itoa(int(d))+")")
 }
 
-const channel = "distmutex" // for all tables: its payloads are waiters, which are unique
+const channel = "distmutex" // for all tables: a wake-up for another table only costs a read
 
 // recordColumn reads enough of the record of the row l to see that it is too large.
 var recordColumn = "substr(l.record, 1, " + strconv.Itoa(cas.MaxRecord+1) + ")"

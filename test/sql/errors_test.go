@@ -86,7 +86,7 @@ func testPostgreSQLErrors(t *testing.T, d *database) {
 
 	// A test can't fill the disk, so a trigger raises the server's error.
 	execute(t, db, "CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'",
-		"CREATE TRIGGER no_space BEFORE UPDATE ON "+o.Table+" EXECUTE FUNCTION no_space()")
+		"CREATE TRIGGER no_space BEFORE UPDATE ON "+o.Table+" EXECUTE PROCEDURE no_space()")
 	is(t, d.try(t, d.dsn, o), backend.ErrFull)
 }
 

@@ -89,6 +89,9 @@ func testIsolation(t *testing.T, d *database) {
 		d, variants = served(d.dialect, sqltest.PgBouncer(t, pg), pg), []string{""}
 	}
 	for _, params := range variants {
+		if strings.HasPrefix(d.version, "MariaDB 10.") {
+			params = strings.Replace(params, "transaction_isolation", "tx_isolation", 1)
+		}
 		table := newTable()
 		var inside atomic.Int32
 		var wg sync.WaitGroup
@@ -124,6 +127,9 @@ func testClose(t *testing.T, d *database) {
 	waited := make(chan error)
 	go func() {
 		_, err := b.Wait(t.Context(), lease("k", "b"))
+		if err == nil { // a hint that keeps the waiter's place
+			_, err = b.Acquire(t.Context(), lease("k", "b"))
+		}
 		waited <- err
 	}()
 	awaitWaiters(t, b, "k", 1)

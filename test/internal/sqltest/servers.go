@@ -103,7 +103,7 @@ func MySQL(t testing.TB, options ...string) *Server {
 		bootstrap.Stdin = strings.NewReader(systemTables(t, base))
 		s.output(t, bootstrap)
 	} else {
-		s.Version, common = version("MySQL", out), append(common, "--mysqlx=OFF")
+		s.Version, common = version("MySQL", out), append(common, "--loose-mysqlx=OFF")
 		s.output(t, command("--initialize-insecure"))
 	}
 	s.command = func(port string) *exec.Cmd {
