@@ -18,7 +18,7 @@ type Options struct {
 	// Name names the store in errors.
 	Name string
 
-	// Timeout limits each Get, Swap and Delete. One that takes longer fails with
+	// Timeout limits each call of the store except Scan and Watch. One that takes longer fails with
 	// backend.ErrUnavailable. The default is 5 s.
 	Timeout time.Duration
 
@@ -28,9 +28,9 @@ type Options struct {
 	Poll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
-	// counts as used for one more TTL. When a client writes a record, it removes unused ones in
-	// the background, unless any client has done so within Retain. The default is 10 minutes. If
-	// it is negative, records are kept for ever.
+	// counts as used for one more TTL. Clients that write remove unused records in the
+	// background, once in each Retain and one client at a time. The default is 10 minutes. If it is
+	// negative, records are kept for ever.
 	//
 	// The tokens of a key whose record was removed continue from the store's clock. So they rise
 	// unless that clock is set back by more than Retain.

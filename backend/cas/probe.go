@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -75,7 +74,7 @@ func (b *Backend) probeOnce(ctx context.Context) error {
 	}
 	if s.version == "" {
 		if b.opts.Retain > 0 {
-			s.Sweep = s.begin(b.opts.Retain) // a new store has nothing to sweep
+			s.skipPass(b.opts.Retain)
 		}
 		if err = c.write(ctx, s); errors.Is(err, ErrConflict) {
 			s, err = c.read(ctx)
@@ -87,7 +86,7 @@ func (b *Backend) probeOnce(ctx context.Context) error {
 			return fmt.Errorf("%w: it created no record, or returned no version for it", ErrUnsafe)
 		}
 	}
-	b.delaySweep(s.left.sweep)
+	b.delaySweep(s.untilShift())
 
 	// Whether this write succeeds or loses against another client's, old is out of date after it.
 	old := *s
@@ -108,18 +107,11 @@ func (b *Backend) probeOnce(ctx context.Context) error {
 		case err == nil:
 			return fmt.Errorf("%w: %s", ErrUnsafe, wrong.what)
 		case errors.Is(err, ErrConflict):
-		case ctx.Err() != nil, errors.Is(backend.WrapError(ctx, "", "", "", err), backend.ErrUnavailable), errors.Is(err, backend.ErrFull):
+		case ctx.Err() != nil, isUnavailable(ctx, err), errors.Is(err, backend.ErrFull):
 			return err
 		default:
 			return fmt.Errorf("a Swap with a wrong version must return cas.ErrConflict, but the store returned: %w", err)
 		}
 	}
 	return nil
-}
-
-// delaySweep notes that no sweep is due for d.
-func (b *Backend) delaySweep(d time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.nextSweep = time.Now().Add(d)
 }

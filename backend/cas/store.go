@@ -4,9 +4,11 @@
 // A [Store] has two methods. From them, [New] provides leases, tokens, a queue of waiters, and
 // Inspect, Describe, Revoke, Transfer and Park. A store can offer more:
 //
-//	Watcher   waiters are woken; without it they poll
-//	Scanner   List
-//	Deleter   with Scanner, unused records are removed
+//	Watcher                  waiters are woken; without it they poll
+//	Scanner or Pager         List
+//	Deleter or BatchDeleter  with one of those, unused records are removed
+//
+// Package conformance checks a store against the rules in these comments.
 //
 // Lock and Unlock of a free key take three requests together, a renewal two, and a refused
 // TryLock one.
@@ -87,12 +89,52 @@ type Scanner interface {
 	Scan(ctx context.Context, prefix string, visit func(key string, e Entry) error) error
 }
 
-// Deleter is an optional interface of a Store. If a store is a Scanner and a Deleter, and has a
-// clock, the backend removes unused records (see [Options].Retain).
+// Pager is an optional interface of a Store, which the backend prefers to [Scanner]. Where a scan
+// takes longer than processes live, it lets each of them continue the sweep of the last.
+type Pager interface {
+	// Page returns some of the records that q selects. The pages from the empty cursor to the last
+	// have all of them, except those that are created or deleted meanwhile.
+	Page(ctx context.Context, q PageQuery) (Page, error)
+}
+
+// PageQuery selects records.
+type PageQuery struct {
+	Prefix string // of their keys
+
+	// Cursor is empty, or the Next of a page with the same Prefix and Owned. Another client may
+	// have read that page, and its records may be deleted. If Page fails for a cursor, with an
+	// error that is not marked as unavailable, the next sweep begins without one.
+	Cursor string
+
+	// Owned lets the store leave out the records of free keys, if it can filter cheaply. Those
+	// begin with {"format":1, and don't contain "owner" (with the quotes), and have no foreign holder.
+	Owned bool
+}
+
+// Page is a part of the records that a PageQuery selects. It may be empty before the last.
+type Page struct {
+	Entries map[string]Entry // by key
+	Next    string           // the next page's cursor, of at most MaxCursor bytes; empty on the last page
+}
+
+// MaxCursor is the size of the longest cursor, in bytes.
+const MaxCursor = 2 << 10
+
+// Deleter is an optional interface of a Store. If a store is also a Scanner or a Pager, and has a
+// clock, the backend removes unused records (see [Options].Retain). It sends eight Deletes at once,
+// and up to 1024 while it is behind and the store answers quickly.
 type Deleter interface {
 	// Delete removes the record of key if it still has the given version, in one atomic step.
 	// Otherwise it returns ErrConflict, or nil if there is no record.
 	Delete(ctx context.Context, key, version string) error
+}
+
+// BatchDeleter is an optional interface of a Store, which the backend prefers to [Deleter].
+type BatchDeleter interface {
+	// DeleteBatch gets 1 to 1024 keys, each with a version that it has had. It removes each record
+	// that still has that version, in an atomic step for each, and returns how many it has removed.
+	// The other keys are no error.
+	DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, err error)
 }
 
 var (

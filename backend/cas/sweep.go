@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
+
+// This file decides when a client sweeps. doc/dev/sweep.md has the design.
+
+// closeGrace is how long Close lets a sweep go on.
+const closeGrace = time.Second
 
 // sweeper is the state of a Backend's sweeps.
 type sweeper struct {
@@ -19,51 +23,65 @@ type sweeper struct {
 	closed    bool
 	nextSweep time.Time
 	refusals  int           // sweeps in a row that could not read or write the control record
-	sweeping  chan struct{} // closed when the last sweep has ended; nil before the first
-	stopSweep context.CancelFunc
+	sweeping  *runningSweep // the last one; nil before the first
+}
+
+type runningSweep struct {
+	cancel  context.CancelFunc
+	closing chan time.Time // receives the time at which Close will cancel
+	done    chan struct{}
 }
 
 // startSweep removes unused records in the background, if that is due. It is called after each
 // write, since the records of a burst of keys must go even if no new key follows.
 func (b *Backend) startSweep() {
-	scanner, scans := b.store.(Scanner)
-	deleter, deletes := b.store.(Deleter)
-	if !scans || !deletes || b.opts.Retain < 0 {
+	_, deletes := b.store.(Deleter)
+	_, batches := b.store.(BatchDeleter)
+	if !b.scans() || !deletes && !batches || b.opts.Retain < 0 {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed || time.Now().Before(b.nextSweep) {
+	if b.closed || time.Now().Before(b.nextSweep) || b.sweeping != nil && !b.sweeping.ended() {
 		return
 	}
-	if b.sweeping != nil {
-		select {
-		case <-b.sweeping:
-		default:
-			return
-		}
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), b.opts.Retain)
-	done := make(chan struct{})
-	b.nextSweep, b.sweeping, b.stopSweep = time.Now().Add(b.opts.Retain), done, cancel
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &runningSweep{cancel, make(chan time.Time, 1), make(chan struct{})}
+	b.nextSweep, b.sweeping = time.Now().Add(b.opts.Retain), r
 	go func() {
-		defer close(done)
+		defer close(r.done)
 		defer cancel()
-		old, err := b.claimSweep(ctx)
+		sh, err := b.claimShift(ctx)
 		if b.backOffSweeps(err) {
 			return
 		}
-		if old != "" {
-			err = b.sweep(ctx, scanner, deleter, old)
+		if sh != nil {
+			err = sh.run(ctx, r.closing)
 		}
-		if err != nil && !errors.Is(ctx.Err(), context.Canceled) && b.opts.Report != nil {
+		if err != nil && ctx.Err() == nil && b.opts.Report != nil {
 			b.opts.Report(b.call("sweep", controlKey).fail(ctx, err))
 		}
 	}()
 }
 
-// backOffSweeps doubles the pause after each failure to claim a sweep, since the control record may
-// be forbidden for good. It reports whether err only repeats the last sweep's failure.
+func (r *runningSweep) ended() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// delaySweep notes that no sweep is due for d.
+func (b *Backend) delaySweep(d time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.nextSweep = time.Now().Add(d)
+}
+
+// backOffSweeps doubles the pause after each failure to claim a shift, since the control record may
+// be forbidden for good. It reports whether err only repeats the last failure.
 func (b *Backend) backOffSweeps(err error) (repeated bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -76,61 +94,9 @@ func (b *Backend) backOffSweeps(err error) (repeated bool) {
 	return b.refusals > 1
 }
 
-// claimSweep starts the period of a sweep, and returns the version that the control record had
-// before. That is empty if this client is not to sweep.
-func (b *Backend) claimSweep(ctx context.Context) (old string, _ error) {
-	c := b.call("sweep", controlKey)
-	s, err := c.read(ctx)
-	if err != nil || s.earliest.IsZero() {
-		return "", err
-	}
-	if s.left.sweep > 0 {
-		b.delaySweep(s.left.sweep)
-		return "", nil
-	}
-	old, s.Sweep = s.version, s.begin(b.opts.Retain)
-	if err := c.write(ctx, s); err != nil {
-		return "", ignoreConflict(err)
-	}
-	return old, nil
-}
-
-// sweep removes the records that were unused for Options.Retain.
-func (b *Backend) sweep(ctx context.Context, scanner Scanner, deleter Deleter, old string) error {
-	remove := func(key, version string) error {
-		return b.request(ctx, func(ctx context.Context) error { return deleter.Delete(ctx, key, version) })
-	}
-	// A Delete that ignores its condition could free a lock that was just taken.
-	if err := remove(controlKey, old); !errors.Is(err, ErrConflict) {
-		return cmp.Or(err, fmt.Errorf("%w: it deleted a record by a version that was out of date, so no records are removed", ErrUnsafe))
-	}
-
-	var unreadable error
-	err := scanner.Scan(ctx, "", func(key string, e Entry) error {
-		r, err := parse(e.Data)
-		if err != nil {
-			unreadable = cmp.Or(unreadable, inRecord(key, err))
-			return nil
-		}
-		last, known := r.lastUse()
-		if !known || e.Earliest.IsZero() || last >= e.Earliest.Add(-b.opts.Retain).UnixMicro() {
-			return nil
-		}
-		return ignoreConflict(remove(key, e.Version))
-	})
-	return cmp.Or(err, unreadable)
-}
-
-func ignoreConflict(err error) error {
-	if errors.Is(err, ErrConflict) {
-		return nil
-	}
-	return err
-}
-
-// Close implements [backend.Closer]. It gives a removal of unused records one more second, so that
-// short-lived programs make progress with it, and starts no other. Then it closes the store, if
-// that is a backend.Closer.
+// Close implements [backend.Closer]. If this client is removing unused records, it goes on for up
+// to a second, so that short-lived programs make progress, and leaves the rest to the next client.
+// Then it closes the store, if that is a backend.Closer.
 func (b *Backend) Close(ctx context.Context) error {
 	err := b.endSweep(ctx)
 	if c, ok := b.store.(backend.Closer); ok {
@@ -139,25 +105,33 @@ func (b *Backend) Close(ctx context.Context) error {
 	return err
 }
 
-// endSweep stops the sweep within a second, and prevents further ones.
+// endSweep stops the sweep within closeGrace, and prevents further ones.
 func (b *Backend) endSweep(ctx context.Context) error {
 	b.mu.Lock()
+	r, first := b.sweeping, !b.closed
 	b.closed = true
-	done, stop := b.sweeping, b.stopSweep
 	b.mu.Unlock()
-	if done == nil {
+	if r == nil {
 		return nil
 	}
-	defer stop()
-	defer time.AfterFunc(time.Second, stop).Stop()
+	if first {
+		r.closing <- time.Now().Add(closeGrace)
+	}
+	defer r.cancel()
+	defer time.AfterFunc(closeGrace, r.cancel).Stop()
 	select {
-	case <-done:
+	case <-r.done:
 	case <-ctx.Done():
 	}
-	select {
-	case <-done:
+	if r.ended() {
 		return nil
-	default:
-		return ctx.Err()
 	}
+	return ctx.Err()
+}
+
+func ignoreConflict(err error) error {
+	if errors.Is(err, ErrConflict) {
+		return nil
+	}
+	return err
 }

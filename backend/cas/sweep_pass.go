@@ -1,0 +1,74 @@
+package cas
+
+import (
+	"encoding/base64"
+	"fmt"
+	"time"
+)
+
+// pass is the progress of one scan of all records, on which clients work in shifts. It is stored in
+// the stamp of the control record's period Sweep, since format 1 allows no new field.
+type pass struct {
+	shift  string    // a random text that names the last shift
+	began  time.Time // by the store's clock
+	until  time.Time // by the store's clock: no other shift begins before; zero if the pass is complete
+	width  int       // the number of Deletes that are sent at once
+	cursor string    // of a Pager: the records before it are done
+}
+
+const passFormat = "%s %d %d %d %s"
+
+func (p pass) complete() bool { return p.until.IsZero() }
+
+func (p pass) stamp() string {
+	var until int64
+	if !p.complete() {
+		until = p.until.UnixMicro()
+	}
+	return fmt.Sprintf(passFormat, p.shift, p.began.UnixMicro(), until, p.width, "/"+base64.RawURLEncoding.EncodeToString([]byte(p.cursor)))
+}
+
+// pass returns false if the control record has no pass, as after an earlier version has swept.
+func (s *state) pass() (p pass, ok bool) {
+	var began, until int64
+	var encoded string
+	if _, err := fmt.Sscanf(s.Sweep.Stamp, passFormat, &p.shift, &began, &until, &p.width, &encoded); err != nil {
+		return pass{}, false
+	}
+	cursor, err := base64.RawURLEncoding.DecodeString(encoded[1:])
+	p.began, p.cursor, p.width = time.UnixMicro(began), string(cursor), min(max(p.width, minWidth), maxWidth)
+	if until != 0 {
+		p.until = time.UnixMicro(until)
+	}
+	return p, err == nil
+}
+
+// setPass stores p. The next pass is due one Retain after a complete one began. The period of an
+// incomplete one only keeps earlier versions from claiming a sweep, which would drop its cursor.
+func (s *state) setPass(p pass, retain time.Duration) {
+	if p.complete() {
+		retain = max(retain-s.age(p), time.Millisecond)
+	}
+	s.Sweep = s.begin(retain)
+	s.Sweep.Stamp = p.stamp()
+}
+
+// skipPass postpones the first pass of a new store, which has nothing to sweep.
+func (s *state) skipPass(retain time.Duration) {
+	s.setPass(pass{shift: newStamp(), began: s.earliest}, retain)
+}
+
+func (s *state) age(p pass) time.Duration { return max(s.earliest.Sub(p.began), 0) }
+
+// untilShift returns how long no client is to begin a shift. The period of an earlier version does
+// not count, since that version may have done little in it.
+func (s *state) untilShift() time.Duration {
+	switch p, ok := s.pass(); {
+	case !ok:
+		return 0
+	case p.complete():
+		return s.left.sweep
+	default:
+		return min(p.until.Sub(s.earliest), s.left.sweep)
+	}
+}

@@ -1,0 +1,310 @@
+package cas_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// pagedLink is a Pager and a BatchDeleter, and neither a Scanner nor a Deleter.
+type pagedLink struct{ *link }
+
+func (l pagedLink) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
+	return send(ctx, l.link, "scan", q.Cursor, func(s *server) (cas.Page, error) {
+		page := cas.Page{Entries: map[string]cas.Entry{}}
+		for _, key := range slices.Sorted(maps.Keys(s.rows)) {
+			if len(page.Entries) == 10 {
+				page.Next = key
+				break
+			}
+			if key >= q.Cursor && strings.HasPrefix(key, q.Prefix) && (!q.Owned || strings.Contains(string(s.rows[key].Data), `"owner"`)) {
+				page.Entries[key] = s.entry(key)
+			}
+		}
+		return page, nil
+	})
+}
+
+func (l pagedLink) DeleteBatch(ctx context.Context, versions map[string]string) (int, error) {
+	return send(ctx, l.link, "delete", "", func(s *server) (deleted int, _ error) {
+		for key, version := range versions {
+			if s.matches("delete", key, version) {
+				delete(s.rows, key)
+				deleted++
+			}
+		}
+		return deleted, nil
+	})
+}
+
+func paged(t *testing.T, s *server, o *cas.Options) *client {
+	l := &link{server: s}
+	b, err := cas.New(pagedLink{l}, o)
+	is(t, "New", err, nil)
+	t.Cleanup(func() { is(t, "Close", b.Close(context.Background()), nil) })
+	return &client{b, l}
+}
+
+// fill adds n records that were last used at a time.
+func (s *server) fill(prefix string, n int, used time.Time) {
+	s.with(func() {
+		for i := range n {
+			s.put(fmt.Sprintf("%s%05d", prefix, i), fmt.Appendf(nil, `{"format":1,"nonce":"N","token":%d}`, used.UnixMicro()))
+		}
+	})
+}
+
+// having counts the records whose keys have a prefix.
+func (s *server) having(prefix string) (n int) {
+	s.with(func() {
+		for key := range s.rows {
+			if strings.HasPrefix(key, prefix) {
+				n++
+			}
+		}
+	})
+	return n
+}
+
+// distant is a route with a round trip.
+func distant(roundTrip time.Duration) func(context.Context, request) error {
+	return func(ctx context.Context, r request) error {
+		if sleep.For(ctx, roundTrip/2) {
+			r.apply()
+			sleep.For(ctx, roundTrip/2)
+		}
+		return ctx.Err()
+	}
+}
+
+// due returns a server on which a sweep is due, with n unused records whose keys begin with "old".
+func due(t *testing.T, n int) *server {
+	s := checked(t, newServer(exact)).server
+	s.fill("old", n, time.Now())
+	time.Sleep(time.Hour)
+	return s
+}
+
+func TestSweepKeepsUpFromFarAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(exact)
+		c := connect(t, s, true, &cas.Options{Retain: time.Minute})
+		c.setRoute(distant(time.Second))
+		const perRound = 200 // 40 a second, five times what the first round of a pass deletes
+		for round := range 80 {
+			next := time.After(5 * time.Second)
+			s.fill(fmt.Sprint("name ", round, " "), perRound, time.Now())
+			acquire(t, c, lease("k", "a", time.Minute))
+			if n := s.having("name"); n > 3*12*perRound {
+				t.Fatalf("%d records after %d s, more than three times Retain has made", n, 5*round)
+			}
+			<-next
+		}
+	})
+}
+
+func TestSweepDoesNotCrowdOutLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 3000)
+		c := connect(t, s, true, &cas.Options{Retain: time.Minute})
+		connection := make(chan struct{}, 1)
+		c.setRoute(func(ctx context.Context, r request) error {
+			connection <- struct{}{}
+			defer func() { <-connection }()
+			return distant(10*time.Millisecond)(ctx, r)
+		})
+		held := acquire(t, c, lease("k", "a", time.Minute))
+		for began := time.Now(); s.having("old") > 0; time.Sleep(time.Second) {
+			asked := time.Now()
+			is(t, "Renew", c.Renew(t.Context(), held), nil)
+			if took := time.Since(asked); took > time.Second || time.Since(began) > time.Minute {
+				t.Fatalf("a Renew took %v, %v into the sweep", took, time.Since(began))
+			}
+		}
+	})
+}
+
+func TestShortJobsShareAPass(t *testing.T) {
+	for _, ending := range []string{"Close", "exit"} {
+		bubble(t, ending, func(t *testing.T) {
+			s := due(t, 200)
+			s.fill("busy", 400, time.Now().Add(time.Hour)) // no job lives long enough to read past these
+			var scans atomic.Int64
+			job := func() {
+				var exited atomic.Bool
+				c := paged(t, s, nil)
+				c.setRoute(func(ctx context.Context, r request) error {
+					if exited.Load() {
+						return errDown
+					}
+					if r.op == "scan" {
+						scans.Add(1)
+					}
+					return distant(50*time.Millisecond)(ctx, r)
+				})
+				use(t, c, "k")
+				if ending == "exit" {
+					time.Sleep(500 * time.Millisecond)
+					exited.Store(true)
+				}
+				began := time.Now()
+				is(t, "Close", c.Close(t.Context()), nil)
+				if took := time.Since(began); took > time.Second {
+					t.Errorf("Close took %v", took)
+				}
+			}
+			for range map[string]int{"Close": 8, "exit": 90}[ending] {
+				job()
+			}
+			if n := s.having("old"); n > 0 {
+				t.Errorf("%d unused records are left", n)
+			}
+			scans.Store(0)
+			if job(); scans.Load() > 0 {
+				t.Error("a job has scanned after the pass")
+			}
+		})
+	}
+}
+
+func TestShortJobsWidenTheirRounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 1000)
+		for range 8 { // each has time for one round
+			c := connect(t, s, true, nil)
+			c.setRoute(distant(200 * time.Millisecond))
+			use(t, c, "k")
+			is(t, "Close", c.Close(t.Context()), nil)
+			time.Sleep(5 * time.Second)
+		}
+		if n := s.having("old"); n > 0 {
+			t.Errorf("%d unused records are left", n)
+		}
+	})
+}
+
+func TestOneClientSweepsAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 300)
+		var scanners sync.Map
+		var wg sync.WaitGroup
+		for i := range 3 {
+			c := paged(t, s, nil)
+			c.setRoute(func(ctx context.Context, r request) error {
+				if r.op == "scan" {
+					scanners.Store(i, true)
+					time.Sleep(time.Second)
+				}
+				return distant(10*time.Millisecond)(ctx, r)
+			})
+			wg.Go(func() {
+				for range 40 {
+					is(t, "Release", c.Release(t.Context(), acquire(t, c, lease(fmt.Sprint(i), "a", time.Second))), nil)
+					time.Sleep(time.Second)
+				}
+			})
+		}
+		wg.Wait()
+		n := 0
+		for range scanners.Range {
+			n++
+		}
+		if left := s.having("old"); n != 1 || left > 0 {
+			t.Errorf("%d clients have left %d unused records, want 1 and 0", n, left)
+		}
+	})
+}
+
+func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 20)
+		s.put(cas.ControlKey, fmt.Appendf(nil, `{"format":1,"nonce":"N","token":1,"sweep":{"stamp":"J4TLQ6YVA2GFXE7B","length_ms":600000,"ends_us":%d}}`,
+			time.Now().Add(10*time.Minute).UnixMicro()))
+		if use(t, checked(t, s), "k"); s.having("old") > 0 {
+			t.Error("the unused records are left")
+		}
+	})
+}
+
+func TestSweepAfterAnError(t *testing.T) {
+	forbidden := errors.New("forbidden")
+	for name, test := range map[string]struct {
+		err     error
+		reports int // in the first five minutes
+		resumes bool
+	}{
+		"unavailable": {errDown, 12, true},
+		"lasting":     {forbidden, 1, false},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			s, reports := due(t, 20), 0
+			c := paged(t, s, &cas.Options{Report: func(err error) { reports++; is(t, "Report", err, test.err) }})
+			restore := c.reroute(func(_ context.Context, r request) error {
+				if r.op == "scan" {
+					return test.err
+				}
+				r.apply()
+				return nil
+			})
+			work := func(d time.Duration) {
+				for range d / time.Second {
+					use(t, c, "k")
+					time.Sleep(time.Second)
+				}
+			}
+			if work(5 * time.Minute); reports == 0 || reports > test.reports {
+				t.Errorf("%d reports, want 1 to %d", reports, test.reports)
+			}
+			restore()
+			if work(4 * time.Minute); (s.having("old") == 0) != test.resumes {
+				t.Errorf("%d unused records before the next pass", s.having("old"))
+			}
+			if work(2 * time.Minute); s.having("old") > 0 {
+				t.Error("the next pass has left unused records")
+			}
+		})
+	}
+}
+
+func TestNoSweepWithAnUnconditionalDeleteBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 20)
+		s.accepts = func(op, _, _ string) bool { return op == "delete" }
+		var reported error
+		use(t, paged(t, s, &cas.Options{Report: func(err error) { reported = err }}), "k")
+		if is(t, "Report", reported, cas.ErrUnsafe); s.having("old") != 20 {
+			t.Error("records were removed")
+		}
+	})
+}
+
+func TestListAsksOnlyForOwnedRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := paged(t, newServer(exact), nil)
+		c.server.fill("old", 200, time.Now())
+		for i := range 15 {
+			acquire(t, c, lease(fmt.Sprint("held ", i), "a", time.Minute))
+		}
+		pages := 0
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.apply(); r.op == "scan" {
+				pages++
+			}
+			return nil
+		})
+		if all, err := c.List(t.Context(), ""); err != nil || len(all) != 15 || pages != 2 {
+			t.Errorf("got %d locks in %d pages and %v, want 15 in 2", len(all), pages, err)
+		}
+	})
+}
