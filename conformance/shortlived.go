@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // shortLived is a client that ends before its case does. It is also the testing.TB that the client

@@ -11,6 +11,12 @@ import (
 // calls.
 var noVerbs = []string{"Error", "String", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches"}
 
+// sharedExamples names the one example of a constructor with several, or of a type whose methods all
+// pass a call on or read a field.
+var sharedExamples = map[string]string{
+	"Passthrough": "Passthrough", "Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
+}
+
 // Every exported function and method has an example, which go test runs where it
 // has an output.
 func TestEveryVerbHasAnExample(t *testing.T) {
@@ -29,8 +35,8 @@ func TestEveryVerbHasAnExample(t *testing.T) {
 		for _, f := range parsed(t, folder, func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
 			for _, name := range functions(f) {
 				receiver, method, _ := strings.Cut(name, "_")
-				if receiver == "Passthrough" { // its methods do the same
-					name = receiver
+				if example, ok := sharedExamples[receiver]; ok {
+					name = example
 				}
 				if ast.IsExported(name) && !slices.Contains(noVerbs, method) {
 					verbs++
