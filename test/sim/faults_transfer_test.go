@@ -11,7 +11,7 @@ const (
 var transfers = []fault{
 	{"an import keeps the giver's owner", sim.Tokens, 300, []edit{
 		{importGo, "Owner: newOwner()", "Owner: from.Owner"},
-		{importGo, "backend.Transfer(ctx, c.s.backend, from, c.want)", "c.s.backend.Acquire(ctx, c.want)"},
+		{importGo, "c.s.stack.Transfer(bypass.WithReport(ctx, c.s.opts.Report), from, c.want)", "c.s.backend.Acquire(bypass.WithReport(ctx, c.s.opts.Report), c.want)"},
 	}},
 	{"the importer has the giver's token", sim.Tokens, 300, []edit{
 		{transferGo, "max(to.Token, from.Token+1)", "0"},
