@@ -65,19 +65,6 @@ var ErrPostponed = errors.New("the lease is to be repeated outside its batch")
 // tell which keys change hands. A hold's token is a good stamp. A stamp never reveals an owner.
 type Stamp uint64
 
-// Deprecated: Use [Resolve] and [Stack.CanBatch].
-func CanBatch(b Backend) bool { return (&Stack{top: b}).CanBatch() }
-
-// Deprecated: Use [Resolve] and [Stack.AcquireBatch].
-func AcquireBatch(ctx context.Context, b Backend, wants []Lease) ([]Result, error) {
-	return (&Stack{top: b}).AcquireBatch(ctx, wants)
-}
-
-// Deprecated: Use [Resolve] and [Stack.Probe].
-func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
-	return (&Stack{top: b}).Probe(ctx, keys)
-}
-
 // ValidateBatch returns an *InvalidError unless there are 1 to MaxBatch leases with different keys.
 // It does not validate the leases, since each has a result of its own.
 func ValidateBatch(wants []Lease) error {

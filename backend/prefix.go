@@ -138,23 +138,15 @@ func (e *renamedError) Unwrap() error { return e.err }
 
 // As returns copies of the two error types that have a key, with the caller's key.
 func (e *renamedError) As(target any) bool {
-	switch target := target.(type) {
-	case **Error:
-		if !errors.As(e.err, target) {
-			return false
-		}
-		named := **target
-		named.Key = e.to
-		*target = &named
-	case **QuorumError:
-		if !errors.As(e.err, target) {
-			return false
-		}
-		named := **target
-		named.Key = e.to
-		*target = &named
-	default:
-		return false
+	return asCopy(e.err, target, func(c *Error) { c.Key = e.to }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.to })
+}
+
+// asCopy is errors.As for a target of type **E, which gets a changed copy.
+func asCopy[E any](err error, target any, change func(*E)) bool {
+	found, ok := target.(**E)
+	if ok = ok && errors.As(err, target); ok {
+		*found = new(**found)
+		change(*found)
 	}
-	return true
+	return ok
 }

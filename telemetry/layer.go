@@ -43,9 +43,14 @@ var errPanicked = errors.New("the backend panicked")
 
 // around measures the calls that have a verb. A batch is one attempt, under its first key.
 func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, err error) {
-	v := verbOf(of)
-	if v == nil {
+	v := verbs[of.Op]
+	switch {
+	case v == nil:
 		return of.Next(ctx)
+	case of.Wait:
+		v = wait
+	case of.Batch:
+		v = batch
 	}
 	ctx, c := l.call(ctx, v, of)
 	err = errPanicked
@@ -69,23 +74,7 @@ var (
 	batch   = &verb{"acquire", "acquire batch", ""}
 )
 
-func verbOf(c backend.Call) *verb {
-	switch {
-	case c.Wait:
-		return wait
-	case c.Op == backend.OpAcquire && c.Batch:
-		return batch
-	case c.Op == backend.OpAcquire:
-		return acquire
-	case c.Op == backend.OpRenew:
-		return renew
-	case c.Op == backend.OpPark:
-		return park
-	case c.Op == backend.OpRelease:
-		return release
-	}
-	return nil
-}
+var verbs = map[backend.Op]*verb{backend.OpAcquire: acquire, backend.OpRenew: renew, backend.OpPark: park, backend.OpRelease: release}
 
 // call is one call of the backend. Its span and begun are zero unless it is measured.
 type call struct {

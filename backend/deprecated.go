@@ -43,3 +43,34 @@ func (p Passthrough) Park(ctx context.Context, held Lease, d time.Duration, by H
 func (p Passthrough) List(ctx context.Context, prefix string) ([]Listing, error) {
 	return List(ctx, p.Backend, prefix)
 }
+
+// Deprecated: Use [Resolve] and [Stack.CanBatch].
+func CanBatch(b Backend) bool { return (&Stack{top: b}).CanBatch() }
+
+// Deprecated: Use [Resolve] and [Stack.AcquireBatch].
+func AcquireBatch(ctx context.Context, b Backend, wants []Lease) ([]Result, error) {
+	return (&Stack{top: b}).AcquireBatch(ctx, wants)
+}
+
+// Deprecated: Use [Resolve] and [Stack.Probe].
+func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
+	return (&Stack{top: b}).Probe(ctx, keys)
+}
+
+// Deprecated: Use [Resolve] and [Stack.Park], which checks a call that may bypass a layer.
+func Park(ctx context.Context, b Backend, held Lease, d time.Duration, by Holder) error {
+	return unchecked(b).Park(ctx, held, d, by)
+}
+
+// Deprecated: Use [Resolve] and [Stack.Transfer], which checks a call that may bypass a layer.
+func Transfer(ctx context.Context, b Backend, from, to Lease) (Lease, error) {
+	return unchecked(b).Transfer(ctx, from, to)
+}
+
+// Deprecated: Use [Resolve] and [Stack.CanTransfer].
+func CanTransfer(b Backend) bool { return unchecked(b).CanTransfer() }
+
+// Deprecated: Use [Resolve] and [Stack.Describe].
+func Describe(ctx context.Context, b Backend, held Lease, by Holder) error {
+	return unchecked(b).Describe(ctx, held, by)
+}
