@@ -17,8 +17,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
+
+var commonCells = []cell{{manyHolds, nil, "session", testManyHoldsOfASession}}
 
 // each runs f for 0 to n-1 at the same time, and fails the test at the first error.
 func each(t *testing.T, n int, f func(i int) error) {
@@ -102,11 +105,33 @@ func (s *site) checkConnections(t *testing.T, w *wire) {
 	}
 }
 
+// Each step waits for the one before, so a slow machine can't fall behind with renewals.
 func testManyHolds(t *testing.T, s *site) {
+	w := new(wire)
+	b, leases := s.connect(t, client{wire: w}), make([]backend.Lease, 1000)
+	for i := range leases {
+		leases[i] = backend.Lease{Key: fmt.Sprint("shard-", i), Owner: rand.Text(), TTL: longTerm}
+	}
+	for _, step := range []func(*backend.Lease) error{
+		func(l *backend.Lease) error {
+			got, err := b.Acquire(t.Context(), *l)
+			l.Token = got.Token
+			return err
+		},
+		func(l *backend.Lease) error { return b.Renew(t.Context(), *l) },
+		func(l *backend.Lease) error { return b.Release(t.Context(), *l) },
+	} {
+		each(t, len(leases), func(i int) error { return untilAnswered(t, func() error { return step(&leases[i]) }) })
+	}
+	s.checkConnections(t, w)
+}
+
+func testManyHoldsOfASession(t *testing.T, s *site) {
+	effort.Long(t, "that a session keeps up with the renewals of 1,000 holds")
 	w := new(wire)
 	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{RenewEvery: 20 * time.Second})
 	each(t, 1000, func(i int) error {
-		h, err := locks.Mutex(fmt.Sprint("shard-", i)).Hold(t.Context())
+		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
 		if err != nil {
 			return err
 		}
@@ -134,12 +159,14 @@ func testManyWaiters(t *testing.T, s *site) {
 	for i := range n {
 		g.Go(func() error { return waiters.Mutex(key(i)).Do(t.Context(), func(context.Context) error { return nil }) })
 	}
-	for i := range n {
-		await(t, "waiter for "+key(i), func() bool {
-			state, err := holder.Inspect(t.Context(), key(i))
-			return err == nil && state.Waiting > 0
-		})
-	}
+	each(t, n, func(i int) error {
+		for end := time.Now().Add(2 * patience); time.Now().Before(end); time.Sleep(time.Second) {
+			if state, err := holder.Inspect(t.Context(), key(i)); err == nil && state.Waiting > 0 {
+				return nil
+			}
+		}
+		return fmt.Errorf("nobody waits for %s", key(i))
+	})
 	if streams := w.streams.Load(); streams > n/3 { // one is begun anew if its waiter was away for long
 		t.Errorf("%d waiters have begun %d streams", n, streams)
 	}

@@ -100,7 +100,7 @@ func (s *situation) cellsOn(c column) (found []cell) {
 	if s.test != nil && s.occursOn(c) {
 		found = append(found, cell{name: "common", test: s.test})
 	}
-	for _, x := range slices.Concat(redisCells, sqlCells, kubernetesCells, etcdCells, s3Cells, commandCells) {
+	for _, x := range slices.Concat(commonCells, redisCells, sqlCells, kubernetesCells, etcdCells, s3Cells, commandCells) {
 		if x.row == s && (slices.Contains(x.on, c.name) || x.on == nil && s.occursOn(c)) {
 			found = append(found, x)
 		}
@@ -189,7 +189,9 @@ func TestSituations(t *testing.T) {
 			for _, row := range situations {
 				for _, x := range row.cellsOn(c) {
 					t.Run(row.name+"/"+x.name, func(t *testing.T) {
-						t.Parallel()
+						if row != manyHolds && row != manyWaiters { // these keep the server busy, so they run first and alone
+							t.Parallel()
+						}
 						x.test(t, site)
 					})
 				}
