@@ -3,6 +3,7 @@ package move_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -248,5 +249,23 @@ func TestOneStoreIsDown(t *testing.T) {
 		f.isFree(f.alone)
 		time.AfterFunc(5*time.Second, func() { down.Store(false) })
 		is(t, m.Do(t.Context(), func(context.Context) error { return nil }), nil)
+	})
+}
+
+// A quorum refuses an owner whose Transfer has failed, so it must not be asked for one in vain.
+func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
+		is(t, err, nil)
+		t.Cleanup(func() { is(t, q.Close(context.Background()), nil) })
+		f.stores[slices.Index(f.stores[:], f.other)] = q
+
+		h, err := f.session(f.alone).Mutex("k").Hold(t.Context())
+		is(t, err, nil)
+		credential, _, err := h.Export(t.Context(), time.Hour)
+		is(t, err, nil)
+		_, err = f.moving().Import(t.Context(), credential)
+		is(t, err, nil)
+		is(t, f.session(q).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
 	})
 }

@@ -27,28 +27,34 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	to = to.Started()
 	from.Ticket, to.Ticket = "", ""
 
-	var got [2]backend.Lease
-	var errs [2]error
-	got[0], errs[0] = b.sides[0].Transfer(ctx, from, to)
-	if errors.Is(errs[0], backend.ErrLost) {
-		if err := b.checkNoRival(ctx, to.Key, errs[0]); err != nil {
-			return backend.Lease{}, err
-		}
-	} else if errs[0] != nil {
-		return backend.Lease{}, errs[0]
+	// A Transfer that fails spends its new owner, so look first for a store that lacks the lease.
+	seen, errs := b.inspect(ctx, to.Key)
+	if err := worst(errs); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		return backend.Lease{}, err
 	}
-	got[1], errs[1] = b.sides[1].Transfer(ctx, from, to)
-	if errs[1] != nil && !errors.Is(errs[1], backend.ErrLost) {
-		return backend.Lease{}, sent{errs[1]}
-	} else if errs[0] != nil && errs[1] != nil {
-		return backend.Lease{}, errs[0]
-	}
+	lacks := func(i int) bool { return errs[i] == nil && !seen[i].Held && seen[1-i].Held }
 
-	for i, s := range b.sides {
-		if errs[i] == nil {
+	var got [2]backend.Lease
+	var err error
+	for i, s := range b.sides { // the old store decides between two importers
+		if lacks(i) {
 			continue
 		}
-		var err error
+		got[i], err = s.Transfer(ctx, from, to)
+		switch {
+		case err == nil:
+		case i == 0 || lacks(0):
+			return backend.Lease{}, err
+		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
+			return backend.Lease{}, b.sides[0].undo(ctx, to, err)
+		default:
+			return backend.Lease{}, sent{err}
+		}
+	}
+	for i, s := range b.sides {
+		if !lacks(i) {
+			continue
+		}
 		if got[i], err = s.Acquire(ctx, to); err != nil {
 			return backend.Lease{}, notHeld(ctx, to.Key, err)
 		}
@@ -58,23 +64,6 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, notHeld(ctx, to.Key, err)
 	}
 	return both, nil
-}
-
-// checkNoRival is called when the old store has answered a Transfer with lost. If it has given the
-// lease to another importer, this one must leave the new store alone, or each would get one store.
-func (b *Backend) checkNoRival(ctx context.Context, key string, lost error) error {
-	seen, errs := b.inspect(ctx, key)
-	switch {
-	case errors.Is(errs[0], errors.ErrUnsupported):
-		return lost
-	case errs[0] != nil:
-		return errs[0]
-	case !seen[0].Held:
-		return nil
-	case errs[1] == nil && seen[1].Parked && !seen[0].Parked: // the rival is halfway, or only an attempt
-		return backend.WrapError(ctx, "transfer", key, "", errInTheWay)
-	}
-	return lost
 }
 
 // notHeld returns the error of a Transfer that has one store, and whose Acquire in the other has failed.
