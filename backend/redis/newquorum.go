@@ -169,10 +169,22 @@ func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]bac
 	return results, err
 }
 
+// QuarantineError is the error of a Quorum's Acquire while servers that are new, or may have lost
+// locks, are quarantined.
+type QuarantineError struct {
+	Err error // what the nodes have answered
+}
+
+func (e *QuarantineError) Error() string {
+	return e.Err.Error() + " (if the servers are new, call DeclareNew, and they count at once)"
+}
+
+func (e *QuarantineError) Unwrap() error { return e.Err }
+
 func explainQuarantine(err error) error {
 	u, uncounted := errors.AsType[*quorum.UncountedError](err)
 	if uncounted && u.Reason == quorum.Recovering && backend.UnavailableFor(err) > 0 {
-		err = fmt.Errorf("%w (if the servers are new, call DeclareNew, and they count at once)", err)
+		return &QuarantineError{err}
 	}
 	return err
 }

@@ -83,11 +83,16 @@ func OpenQuorum(ctx context.Context, o *Options, urls ...string) (*Quorum, error
 	return q, nil
 }
 
-func (o *Options) tlsConfig() *tls.Config {
-	if o == nil {
+// tlsSource returns nil if the program has no TLS settings.
+func (o *Options) tlsSource() client.TLSSource {
+	switch {
+	case o == nil || o.TLS == nil && o.GetTLS == nil:
 		return nil
+	case o.GetTLS != nil:
+		return o.GetTLS
 	}
-	return o.TLS
+	fixed := o.TLS.Clone()
+	return func() *tls.Config { return fixed }
 }
 
 // openOne makes a backend for a client that was made from url.
@@ -111,7 +116,7 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 func (b *Backend) own(url string, o *Options) {
 	b.server.Own()
 	if b.server.hasScripts {
-		b.server.DedicateConn(url, o.tlsConfig())
+		b.server.DedicateConn(url, o.tlsSource())
 	}
 }
 
@@ -179,7 +184,7 @@ func clientsFor(urls []string, o *Options) (clients []goredis.UniversalClient, e
 		return nil, &backend.InvalidError{Field: "urls", Reason: "is empty"}
 	}
 	for i, u := range urls {
-		c, err := client.FromURL(u, o.tlsConfig())
+		c, err := client.FromURL(u, o.tlsSource())
 		if err != nil {
 			return clients, &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: err.Error()}
 		}

@@ -86,6 +86,10 @@ type Options struct {
 	// must then begin with rediss. New and NewQuorum ignore it, since their clients exist already.
 	TLS *tls.Config
 
+	// GetTLS replaces TLS for a program whose certificates or authorities are renewed while it runs.
+	// It is called for each new connection, possibly by several goroutines at once.
+	GetTLS func() *tls.Config
+
 	// Quorum and the fields below it apply to NewQuorum, and to Open with several URLs.
 	Quorum quorum.Options
 

@@ -5,7 +5,6 @@ package client
 
 import (
 	"context"
-	"crypto/tls"
 	"fmt"
 	"maps"
 	"slices"
@@ -51,7 +50,7 @@ func (c *Client) Own() {
 // DedicateConn adds a connection for uncontended calls, if url leads to one server. The
 // connection is closed when the context of its call ends, so a request that was sent on it
 // may arrive later than the next one.
-func (c *Client) DedicateConn(url string, base *tls.Config) {
+func (c *Client) DedicateConn(url string, base TLSSource) {
 	if c.pipelines != nil {
 		c.pipelines.dedicated = &dedicatedConn{options: func() *goredis.Options {
 			o, _ := serverOptions(strings.TrimSpace(url), base) // valid, since FromURL made the client of it

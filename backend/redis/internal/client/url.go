@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -43,9 +44,9 @@ func noNotices() *maintnotifications.Config {
 }
 
 // FromURL makes a client with settings that suit locks, unless the URL has others. If base is not
-// nil, the URL has to ask for TLS, which then uses a copy of base. No error contains any part of
+// nil, the URL has to ask for TLS, and each connection uses a copy of its result. No error contains any part of
 // the URL.
-func FromURL(rawURL string, base *tls.Config) (c goredis.UniversalClient, err error) {
+func FromURL(rawURL string, base TLSSource) (c goredis.UniversalClient, err error) {
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
 		if recover() != nil { // go-redis panics at options that are out of bounds
@@ -73,7 +74,7 @@ func FromURL(rawURL string, base *tls.Config) (c goredis.UniversalClient, err er
 	return nil, errScheme
 }
 
-func serverFor(rawURL string, base *tls.Config) (goredis.UniversalClient, error) {
+func serverFor(rawURL string, base TLSSource) (goredis.UniversalClient, error) {
 	o, err := serverOptions(rawURL, base)
 	if err != nil {
 		return nil, err
@@ -81,7 +82,7 @@ func serverFor(rawURL string, base *tls.Config) (goredis.UniversalClient, error)
 	return goredis.NewClient(o), nil
 }
 
-func serverOptions(rawURL string, base *tls.Config) (*goredis.Options, error) {
+func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Opaque != "" || u.Fragment != "" || misread(u, rawURL) {
 		return nil, errNoURL
@@ -97,8 +98,7 @@ func serverOptions(rawURL string, base *tls.Config) (*goredis.Options, error) {
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	// One pool serves single commands and pipelines, so that either finds the other's connection.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
-	o.TLSConfig = merge(o.TLSConfig, base)
-	o.Dialer = Dialer(o.DialTimeout, o.TLSConfig)
+	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
 	o.MaintNotificationsConfig = noNotices()
 	return o, nil
 }
@@ -121,7 +121,7 @@ func suit(dial, read *time.Duration) {
 	}
 }
 
-func clusterFor(scheme, rest string, base *tls.Config) (goredis.UniversalClient, error) {
+func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, error) {
 	u, err := several(scheme, rest, "6379")
 	switch {
 	case err != nil:
@@ -138,8 +138,7 @@ func clusterFor(scheme, rest string, base *tls.Config) (goredis.UniversalClient,
 	}
 	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
 	suit(&o.DialTimeout, &o.ReadTimeout)
-	o.TLSConfig = merge(anyHost(o.TLSConfig), base)
-	o.Dialer = Dialer(o.DialTimeout, o.TLSConfig, hostsOf(o.Addrs)...)
+	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
 	o.MaintNotificationsConfig = noNotices()
 	// All commands name their keys. With policies, go-redis would send COMMAND before each of them
 	// for as long as the user may not.
@@ -147,7 +146,7 @@ func clusterFor(scheme, rest string, base *tls.Config) (goredis.UniversalClient,
 	return goredis.NewClusterClient(o), nil
 }
 
-func primaryFor(scheme, rest string, base *tls.Config) (goredis.UniversalClient, error) {
+func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, error) {
 	u, err := several(scheme, rest, "26379")
 	if err != nil {
 		return nil, err
@@ -174,8 +173,7 @@ func primaryFor(scheme, rest string, base *tls.Config) (goredis.UniversalClient,
 	}
 	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
 	suit(&o.DialTimeout, &o.ReadTimeout)
-	o.TLSConfig = merge(anyHost(o.TLSConfig), base)
-	o.Dialer = Dialer(o.DialTimeout, o.TLSConfig, hostsOf(o.SentinelAddrs)...)
+	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	return failover{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
 }
 
@@ -228,6 +226,19 @@ func hostsOf(addrs []string) (hosts []string) {
 		hosts = append(hosts, host)
 	}
 	return hosts
+}
+
+// TLSSource returns the program's TLS settings for a new connection.
+type TLSSource func() *tls.Config
+
+// apply returns the TLS settings and the dialer of a client. base may be nil.
+func (base TLSSource) apply(fromURL *tls.Config, timeout time.Duration, hosts ...string) (*tls.Config, func(context.Context, string, string) (net.Conn, error)) {
+	if base == nil {
+		return fromURL, Dialer(timeout, fromURL, hosts...)
+	}
+	return merge(fromURL, base()), func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return Dialer(timeout, merge(fromURL, base()), hosts...)(ctx, network, addr)
+	}
 }
 
 // merge returns a copy of base with the settings of a URL, or those alone if base is nil.

@@ -11,7 +11,7 @@ var (
 	ErrReplica  = errors.New("the server is a replica and takes no locks: connect to its primary")
 	ErrEviction = errors.New("the server may evict locks")
 
-	errKeepsScripts = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey, unless Options.Unguarded is set")
+	errKeepsScripts = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
 )
 
 // Info is a server's reply to INFO.

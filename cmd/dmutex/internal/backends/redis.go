@@ -25,7 +25,7 @@ func (c redisServers) options(log *slog.Logger) (o *redis.Options, urls []string
 	}
 	o = &redis.Options{Logger: log}
 	if c.certs != nil {
-		o.TLS = c.certs.TLSConfig()
+		o.GetTLS = c.certs.TLSConfig
 	}
 	return o, urls
 }

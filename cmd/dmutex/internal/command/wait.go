@@ -74,7 +74,11 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 	if o.Patience = r.patience; o.Patience == 0 {
 		o.Patience = -1 // zero would mean the default
 	}
-	o.Report = func(_ string, err error) { say(explain(err)) }
+	o.Report = func(_ string, err error) {
+		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
+			say(explain(err))
+		}
+	}
 	config, err := resolve(r.backend)
 	if err != nil {
 		return nil, err

@@ -42,8 +42,9 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 		s.block(Broken, "%v%s", refusal, cure(refusal))
 		return s.found
 	}
-	if o.TLSConfig != nil && options.TLS != nil {
-		o.TLSConfig.RootCAs, o.TLSConfig.Certificates = options.TLS.RootCAs, options.TLS.Certificates
+	if o.TLSConfig != nil && options.GetTLS != nil {
+		own := options.GetTLS()
+		o.TLSConfig.RootCAs, o.TLSConfig.Certificates = own.RootCAs, own.Certificates
 	}
 	o.DialTimeout, o.ReadTimeout, o.MaxRetries, o.DialerRetries = time.Second, time.Second, -1, 1
 	s.client = goredis.NewClient(o)
