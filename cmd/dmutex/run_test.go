@@ -11,11 +11,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	s := server(t)
+	nobody := "redis://" + redistest.Unused(t)
 	file := filepath.Join(t.TempDir(), "plain")
 	if err := os.WriteFile(file, []byte("text"), 0o644); err != nil {
 		t.Fatal(err)
@@ -54,9 +57,9 @@ func TestExitCodes(t *testing.T) {
 		"no such store":         {run([]string{"--backend", "ftp://h"}, "a", "--", "true"), 64, "begins with one of redis://"},
 		"a password for all":    {run([]string{"--backend", "redis://u:secret@h"}, "a", "--", "true"), 64, "put the URL into DMUTEX_BACKEND"},
 		"a wrong URL":           {run([]string{"--backend", "redis://h:port"}, "a", "--", "true"), 64, "--backend: the URL is not"},
-		"nobody there":          {run([]string{"--backend", "redis://127.0.0.1:1"}, "--patience", "0", "a", "--", "true"), 69, "true was not run: "},
-		"nobody there, -n":      {run([]string{"--backend", "redis://127.0.0.1:1"}, "--patience", "0", "-n", "a", "--", "true"), 69, "refused"},
-		"nobody there, -w":      {run([]string{"--backend", "redis://127.0.0.1:1"}, "-w", "100ms", "a", "--", "true"), 69, "refused"},
+		"nobody there":          {run([]string{"--backend", nobody}, "--patience", "0", "a", "--", "true"), 69, "true was not run: "},
+		"nobody there, -n":      {run([]string{"--backend", nobody}, "--patience", "0", "-n", "a", "--", "true"), 69, "refused"},
+		"nobody there, -w":      {run([]string{"--backend", nobody}, "-w", "100ms", "a", "--", "true"), 69, "refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -55,7 +55,7 @@ func TestStatusSaysWhoHasALock(t *testing.T) {
 		})
 	}
 	start(t, append([]string{"status"}, at(s)...)...).want(64, "name a lock")
-	start(t, "status", "--backend", "redis://127.0.0.1:1", "a").want(69, "refused")
+	start(t, "status", "--backend", "redis://"+redistest.Unused(t), "a").want(69, "refused")
 }
 
 func TestRevokedLockStopsTheCommand(t *testing.T) {

@@ -47,6 +47,12 @@ func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
 		"postgres://h/x?table=a&table=b":              "twice",
 		"postgres://h/x?table=a;b":                    `the table is "a;b"`,
 		"postgres://h/x?sslpassword=secret&sslmode=x": "sslmode is invalid",
+		"postgres://u:1?a=secret@h/x":                 "an @ after its host",
+		"postgres://h/x?gssencmode=require":           "can't encrypt with GSSAPI",
+		"postgres://h/x?sslcrl=revoked.pem":           "can't honour the parameter sslcrl",
+		"postgres://h/x?hostaddr=name":                "an IP address for each host",
+		"postgres://a,b/x?hostaddr=::1":               "an IP address for each host",
+		"postgres://h?ssl_min_protocol_version=1.3":   "are a range within",
 		"mysql://u:secret@h":                          "one database",
 		"mysql://u:secret/x":                          "one host",
 		"mysql://u:secret@tcp(h:3306)/x":              "one host",
@@ -120,9 +126,9 @@ func TestDatabasesAreNamedByTheirAddresses(t *testing.T) {
 	for url, want := range map[string]string{
 		"POSTGRES://u:p@a/x":           "a:6432",
 		"postgres://u:p@ss@a:1,b:2/x":  "a:1,b:2",
-		"postgres://[::1]:1?user=app":  "[::1]:1",
+		"postgres://[::1]:1?user=app":  "[::1]:1", // never dialled
 		"postgres:///x?host=/run/pg":   "/run/pg:6432",
-		"mysql://u:p@[::1]/x":          "[::1]:3306",
+		"mysql://u:p@[::1]/x":          "[::1]:3306", // never dialled
 		"mysql://u@/x?socket=/run/my":  "/run/my",
 		"sqlite:" + home + "/a+b%3F.c": filepath.Join(home, "a+b?.c"),
 	} {
