@@ -28,7 +28,9 @@ func release(t *testing.T, flags []string, stdin string) *process {
 }
 
 func TestAcquireAndRelease(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	flags := at(server(t))
 	credential := acquire(t, flags, "--for", "30", "a")
@@ -72,7 +74,9 @@ func TestAcquireKeepsNoLockThatNobodyCouldRelease(t *testing.T) {
 
 func TestAcquiredLockIsParkedAndCanBeRevoked(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	for kind, flags := range map[string][]string{"server": at(server(t)), "quorum": at(newQuorum(t)...)} {
 		t.Run(kind, func(t *testing.T) {
@@ -98,7 +102,9 @@ func TestAcquiredLockIsParkedAndCanBeRevoked(t *testing.T) {
 
 func TestLeftoversAreShownAndRevoked(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	servers := newQuorum(t)
 	proxy := redistest.NewProxy(t, servers[2].Addr)
 	flags := append(at(servers[:2]...), "--backend", "redis://"+proxy.Addr)

@@ -100,7 +100,9 @@ func TestPasswordApartFromTheURL(t *testing.T) {
 
 func TestPrivateAuthorityAndClientCertificate(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	ca := redistest.NewCA(t)
 	s, port := redistest.StartTLS(t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")
 	files := s.Client().ConfigGet(t.Context(), "tls-*-file").Val() // the server's certificate is good for clients too

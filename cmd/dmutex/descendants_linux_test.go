@@ -28,7 +28,9 @@ func scattered(t *testing.T) (argv []string, await func() []string) {
 }
 
 func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	begin := func(t *testing.T, flags []string) (*process, []string) {
 		argv, await := scattered(t)
 		p := start(t, run(flags, append([]string{"--ttl", "3s", "a"}, argv...)...)...)
@@ -100,7 +102,9 @@ func TestSignalsOfTheTerminalDoNotStopDmutex(t *testing.T) {
 }
 
 func TestRestOfAFailedJobMayFinishItsOutput(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	p := start(t, "run", "--backend", "file://"+t.TempDir(), "a", "--", "bash", "-c", "exec 2> >(sleep 0.05; cat >&2); echo last words >&2; exit 3")
 	p.want(3, "last words")
 }

@@ -10,7 +10,9 @@ import (
 )
 
 func TestDoctorSaysWhenCountersFillAServer(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	s := redistest.Start(t, f, 1)[0]

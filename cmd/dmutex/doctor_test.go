@@ -36,7 +36,9 @@ func onlyProblem(t *testing.T, report, line string) {
 }
 
 func TestDoctorNeedsOnlyTheRightsOfLocks(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := server(t)
 	rights := "on >pw ~* +evalsha +eval +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore +zpopmin +zrange +zrank +zrem +info"
@@ -47,7 +49,9 @@ func TestDoctorNeedsOnlyTheRightsOfLocks(t *testing.T) {
 }
 
 func TestDoctorLooksAtAServer(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	s := redistest.Start(t, f, 1)[0]
@@ -80,7 +84,9 @@ func TestDoctorLooksAtAServer(t *testing.T) {
 }
 
 func TestDoctorLooksAtAQuorum(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	servers := redistest.Start(t, f, 3)

@@ -16,7 +16,9 @@ import (
 const lateStop = "--kill-after=50ms"
 
 func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := server(t)
 	start(t, run(at(s), "-n", "--ttl", "2s", lateStop, "--min-hold", "1h", "a", "--", "sh", "-c", "exit 4")...).want(4, "")
@@ -42,7 +44,9 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 }
 
 func TestMinHoldKeepsDmutexRunningOnFileLocks(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	flags := []string{"--backend", "file://" + t.TempDir()}
 	file := filepath.Join(t.TempDir(), "pid")
 	first := start(t, run(flags, "--ttl", "2s", "--min-hold", "1h", "a", "--", "sh", "-c", "echo $$ >"+file+"; exit 4")...)
@@ -54,7 +58,9 @@ func TestMinHoldKeepsDmutexRunningOnFileLocks(t *testing.T) {
 }
 
 func TestLockLastsAsLongAsTheJob(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	p := start(t, run(at(s), append([]string{"--ttl", "3s", lateStop, "a"}, tree(file)...)...)...)

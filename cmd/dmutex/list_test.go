@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -37,8 +38,10 @@ func TestListOfFileLocks(t *testing.T) {
 }
 
 func TestListOnServers(t *testing.T) {
-	long(t)
-	t.Parallel()
+	effort.Long(t, "list on a server, a quorum and a cluster; test/stores checks the first two")
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	checkList(t, at(server(t)))

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -143,9 +144,7 @@ func (p *process) signal(s os.Signal) {
 // long skips a test that is too slow for -short.
 func long(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("not checked with -short")
-	}
+	effort.Full(t, "a slow test of dmutex")
 }
 
 // server starts a server for a test that needs no particular version.
@@ -174,9 +173,9 @@ func verb(t *testing.T, name string, flags []string, args ...string) *process {
 // await waits until the condition is true.
 func await(t *testing.T, what string, there func() bool) {
 	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !there(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !there(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("no %s after 30 s", what)
+			t.Fatalf("no %s after a minute", what)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -40,7 +41,10 @@ func (h host) die(t *testing.T) {
 // Three hosts have the same line in their crontabs. Each tick one of them runs the job, though a
 // lock server has died, and though the host that ran it last has.
 func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
-	t.Parallel()
+	effort.Long(t, "cron on a quorum that loses a server and a host; test/stores checks the job and a killed holder")
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	servers := redistest.Start(t, f, 3)
@@ -120,7 +124,9 @@ func declareNew(t *testing.T, urls []string) {
 
 func TestNewQuorumNamesTheCommandThatDeclaresIt(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, 3)

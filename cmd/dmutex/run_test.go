@@ -16,7 +16,9 @@ import (
 )
 
 func TestExitCodes(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	nobody := "redis://" + redistest.Unused(t)
 	file := filepath.Join(t.TempDir(), "plain")
@@ -90,7 +92,9 @@ func waitsInVain(t *testing.T, flags []string, wait time.Duration) {
 }
 
 func TestHeldLockSkipsTheCommandSilently(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	begun := filepath.Join(t.TempDir(), "begun")
 	holder := start(t, run(at(s), "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 60")...)

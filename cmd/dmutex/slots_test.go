@@ -13,7 +13,9 @@ import (
 )
 
 func TestSlotsAdmitAtMostN(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	for kind, flags := range map[string][]string{"server": at(s), "files": {"--backend", "file://" + t.TempDir()}} {
 		t.Run(kind, func(t *testing.T) {
@@ -44,7 +46,9 @@ func TestSlotsAdmitAtMostN(t *testing.T) {
 
 func TestSlotIsWaitedForLostAndParkedLikeALock(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsControl(t, redistest.Flavours()[0])
 	s := server(t)
 	flags := append(at(s), "--slots", "1")

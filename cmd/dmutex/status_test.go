@@ -15,7 +15,9 @@ import (
 )
 
 func TestStatusSaysWhoHasALock(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	for kind, flags := range map[string][]string{"server": at(s), "files": {"--backend", "file://" + t.TempDir()}} {
 		t.Run(kind, func(t *testing.T) {
@@ -59,7 +61,9 @@ func TestStatusSaysWhoHasALock(t *testing.T) {
 }
 
 func TestRevokedLockStopsTheCommand(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	p := start(t, run(at(s), append([]string{"--ttl", "2s", "a"}, tree(file)...)...)...)
@@ -84,7 +88,9 @@ func TestRevokedLockStopsTheCommand(t *testing.T) {
 
 // A program reads each line, also while the server is unavailable.
 func TestRevokeAndWatchPrintJSON(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	proxy := redistest.NewProxy(t, s.Addr)
 	watch := start(t, "watch", "--json", "--backend", "redis://"+proxy.Addr, "a")

@@ -38,7 +38,9 @@ func gone(t *testing.T, pids []string) {
 }
 
 func TestLockThatWasTakenAwayStopsAllAtOnce(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	p := start(t, run(at(s), append([]string{"--ttl", "3s", "a"}, tree(file)...)...)...)
@@ -51,7 +53,9 @@ func TestLockThatWasTakenAwayStopsAllAtOnce(t *testing.T) {
 // The server is gone, so nothing can be renewed: the command has ended before another can get the
 // lock, though it ignores the request to stop.
 func TestCommandHasStoppedWhenItsTermEnds(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	redistest.NeedsControl(t, redistest.Flavours()[0])
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
@@ -79,7 +83,9 @@ func TestCommandHasStoppedWhenItsTermEnds(t *testing.T) {
 }
 
 func TestMaxHoldStopsTheCommand(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	p := start(t, run(at(s), append([]string{"--ttl", "2s", lateStop, "--max-hold", "3s", "a"}, tree(file)...)...)...)

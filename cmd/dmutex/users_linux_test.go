@@ -45,7 +45,9 @@ func startAsStranger(t *testing.T, dir string, env []string, args ...string) *pr
 // As with sudo, the job becomes a user whom dmutex may not signal.
 func TestJobOfAnotherUserIsNeverSaidToBeStopped(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	dir, s := publicFolder(t), server(t)
 	setpriv, err := exec.LookPath("setpriv")
 	if err != nil {

@@ -113,7 +113,8 @@ func testKilledHolder(t *testing.T, h host) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := host{t, h.dir, h.env}
-			holder, token, expires := h.hold(name, "--ttl", "6s", "killed-"+name)
+			// The job has to start within the term, which a stall must not use up.
+			holder, token, expires := h.hold(name, "--ttl", "10s", "--kill-after", "50ms", "killed-"+name)
 			holder.kill()
 			next, at, _ := strings.Cut(take(h, "killed-"+name), " ")
 			if number(t, next) <= token {
@@ -182,7 +183,7 @@ func testAcquireAndRelease(t *testing.T, h host) {
 func testWatchAndRevoke(t *testing.T, h host) {
 	watch := h.watch("stuck")
 	watch.shows("stuck  free")
-	holder, token, _ := h.hold("holder", "--ttl", "9s", "stuck")
+	holder, token, _ := h.hold("holder", "--ttl", "12s", "--kill-after", "50ms", "stuck")
 	watch.shows("stuck  held, by sh")
 	matches(t, h.ask("list", "stuck"), fmt.Sprintf(`\nstuck +held .* %d +sh \(process %d\)`, token, holder.Process.Pid))
 	matches(t, h.ok("revoke", "stuck"), "^stuck  revoked; it was held, by sh")

@@ -1,0 +1,68 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"testing"
+	"time"
+)
+
+// stall is the shortest pause of the machine that can make a test with a term of two seconds fail.
+const stall = 400 * time.Millisecond
+
+var notChecked = regexp.MustCompile(`(?m)not checked.*$`)
+
+// ranApart is for a parallel test that needs real terms, or a command that gives a server only a
+// second. A stall of the machine rightly changes what dmutex does there. So the test runs in a
+// process of its own, and again if it fails during a stall. ranApart returns false in that process,
+// and the caller goes on; otherwise the caller returns.
+func ranApart(t *testing.T) bool {
+	const variable = "DMUTEX_TEST_APART"
+	if os.Getenv(variable) != "" {
+		return false
+	}
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out []byte
+	for range 4 {
+		test := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.parallel=8", "-test.timeout=10m", fmt.Sprint("-test.short=", testing.Short()))
+		test.Env, test.WaitDelay = append(os.Environ(), variable+"=1", "GORACE=atexit_sleep_ms=0"), time.Second
+		longest := longestPause(func() { out, err = test.CombinedOutput() })
+		switch {
+		case test.ProcessState != nil && test.ProcessState.Success():
+			if skipped := notChecked.Find(out); skipped != nil {
+				t.Skipf("%s", skipped)
+			}
+			return true
+		case longest < stall:
+			t.Fatalf("%v\n%s", err, out)
+		}
+		t.Logf("repeated after a stall of %v", longest)
+	}
+	t.Skipf("not checked: the machine stalled during each try. The last one ended so:\n%s", out)
+	return true
+}
+
+// longestPause calls f, and returns the longest time for which this process did not run meanwhile.
+func longestPause(f func()) (longest time.Duration) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	for last := time.Now(); ; last = time.Now() {
+		select {
+		case <-done:
+			return max(longest, time.Since(last))
+		case <-time.After(20 * time.Millisecond):
+			longest = max(longest, time.Since(last))
+		}
+	}
+}
