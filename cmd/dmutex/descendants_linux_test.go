@@ -71,7 +71,9 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 
 func TestChildFromBeforeExecIsNotPartOfTheJob(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s, file := server(t), filepath.Join(t.TempDir(), "pid")
 	p := host{[]string{"PATH=/usr/bin:/bin"}}.cron(t, fmt.Sprintf(
 		`sleep 600 >/dev/null 2>&1 & echo $! >%s; exec %s run --ttl 2s --backend redis://%s a -- sh -c 'echo >%[1]s.begun; exec sleep 600'`, file, program, s.Addr))

@@ -184,7 +184,9 @@ func TestCtrlZStopsTheCommandAndFgContinuesIt(t *testing.T) {
 
 // A stopped job does not keep the lock for ever, and does nothing more when it has lost it.
 func TestStoppedCommandLosesTheLock(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	sh := startShell(t)
 	sh.enter("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
@@ -205,7 +207,9 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 // The job and the pager both use the terminal, as they would without dmutex.
 func TestPipelineSharesTheTerminal(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	const pipeline = `dmutex run --ttl 2s ` + lateStop + ` a -- sh -c 'echo; sleep 3; echo na""me? >&2; read x; echo it is $x' | ` +
 		`(read x; echo ke""y?; read key </dev/tty; echo pager got $key; cat)`
@@ -251,7 +255,9 @@ func TestCtrlCAndCtrlZInAPipeline(t *testing.T) {
 // The terminal stops only one process group, and a shell continues the whole of a pipeline at once.
 func TestSuspendedPipelineDoesNothingWithoutItsLock(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	sh := startShell(t)
@@ -267,7 +273,9 @@ func TestSuspendedPipelineDoesNothingWithoutItsLock(t *testing.T) {
 
 func TestTerminalIsToldWhoHasTheLock(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	s := server(t)
 	holder := start(t, run(at(s), "a", "--", "sleep", "600")...)
 	await(t, "name of the holder", func() bool {
@@ -374,7 +382,9 @@ func TestCtrlCThatTheCommandHandlesStopsItsSteps(t *testing.T) {
 
 func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 	long(t)
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	sh := shellWithLocks(t)
 	job, jobPID := sleeper(t)
 	sh.enter("dmutex run outer -- " + script(t, "dmutex run --backend redis://"+server(t).Addr+" --ttl 2s inner -- "+job+"; echo code $?") + "\n")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -14,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
@@ -114,12 +116,15 @@ func (c *renewingClient) Do(request *http.Request) (*http.Response, error) {
 }
 
 // discreetCredentials hides the SDK's error about the output of a credential_process, which may quote it.
+// It also says where credentials were looked for.
 type discreetCredentials struct{ aws.CredentialsProvider }
 
 func (d discreetCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	credentials, err := d.CredentialsProvider.Retrieve(ctx)
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok && strings.Contains(err.Error(), "process output") {
 		err = errors.New("the profile's credential_process did not print credentials in the JSON format of AWS")
+	} else if err != nil && aws.IsCredentialsProvider(d.CredentialsProvider, (*ec2rolecreds.Provider)(nil)) { // the end of the SDK's chain
+		err = fmt.Errorf("there are no credentials in AWS_ACCESS_KEY_ID, AWS_PROFILE or ~/.aws, and the machine has none: %w", err)
 	}
 	return credentials, err
 }

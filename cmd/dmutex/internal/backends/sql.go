@@ -74,7 +74,17 @@ func (d *database) newBackend(log *slog.Logger, noCreate bool) (Backend, error) 
 func (d *database) examine(ctx context.Context, _ string) []doctor.Finding {
 	db := d.pool()
 	defer db.Close()
-	return doctor.SQL(ctx, doctor.Database{DB: db, Dialect: d.dialect, Name: d.name, Table: d.table, Listen: d.listen})
+	return doctor.SQL(ctx, doctor.Database{
+		DB: db, Dialect: d.dialect, Name: d.name, Table: d.table, Listen: d.listen,
+		Check: func(ctx context.Context) error {
+			b, err := sqldb.New(db, d.dialect, &sqldb.Options{Table: d.table, Name: d.name})
+			if err != nil {
+				return err
+			}
+			defer b.Close(ctx)
+			return b.Check(ctx)
+		},
+	})
 }
 
 // pooledBackend is a backend that owns its pool.

@@ -87,7 +87,6 @@ func printReport(w io.Writer, report doctor.Report, asJSON bool) error {
 	}
 	var b strings.Builder
 	for _, f := range report {
-		f.Text = reword(f.Text)
 		if asJSON {
 			if err := text.WriteJSON(&b, f); err != nil {
 				return err

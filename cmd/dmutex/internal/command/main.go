@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"runtime/debug"
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/text"
 )
 
 // Main runs dmutex with the arguments of a process, and returns its exit code.
@@ -25,13 +28,16 @@ func Main(args []string) int {
 		e = &exit{code: codeUsage, err: fmt.Errorf("%w (dmutex help says more)", err)}
 	}
 	if e.err != nil {
-		say(explain(e.err))
+		say(explain.Error(e.err))
 	}
 	if e.last != nil {
 		e.last()
 	}
 	return e.code
 }
+
+// say prints one line on stderr. The message may contain text from other processes.
+func say(message string) { fmt.Fprintln(os.Stderr, "dmutex:", text.Escape(message)) }
 
 func root(args []string) *cli.Command {
 	c := &cli.Command{

@@ -18,6 +18,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/supervise"
 	"github.com/distmutex/distmutex/mutex"
@@ -76,7 +77,7 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 	}
 	o.Report = func(_ string, err error) {
 		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
-			say(explain(err))
+			say(explain.Error(err))
 		}
 	}
 	config, err := resolve(r.backend)
@@ -186,7 +187,7 @@ func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Si
 		return err
 	}
 	endWait()
-	r.log().Info("not acquired", "lock", r.name, "error", explain(refusal))
+	r.log().Info("not acquired", "lock", r.name, "error", explain.Error(refusal))
 	switch {
 	case interrupted != nil, deadlocked != nil:
 		return cmp.Or(interrupted, deadlocked)
@@ -283,7 +284,7 @@ func (r *request) watchHolders(ctx context.Context, s *session) error {
 			now += st.identity()
 		}
 		if err != nil {
-			now, who = "unknown", explain(err)
+			now, who = "unknown", explain.Error(err)
 		}
 		if tell && now != told {
 			told = now

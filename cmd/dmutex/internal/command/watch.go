@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
 func watchCommand() *cli.Command {
@@ -31,7 +32,7 @@ func watchCommand() *cli.Command {
 				for last := ""; !readerGone(os.Stdout); time.Sleep(time.Second) {
 					st, err := inspect(ctx, s, c.Args().First())
 					if errors.Is(err, backend.ErrUnavailable) && last != "" {
-						st.Error = explain(err)
+						st.Error = explain.Error(err)
 					} else if err != nil {
 						return err
 					}

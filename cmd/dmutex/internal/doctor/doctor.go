@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -50,7 +51,18 @@ func (r Report) AllowsTrial() bool {
 }
 
 func (r *Report) add(v Verdict, format string, args ...any) {
-	*r = append(*r, Finding{Verdict: v, Text: fmt.Sprintf(format, args...)})
+	*r = append(*r, Finding{Verdict: v, Text: describe(format, args)})
+}
+
+// describe is fmt.Sprintf with errors in an operator's words.
+func describe(format string, args []any) string {
+	args = slices.Clone(args)
+	for i, arg := range args {
+		if err, ok := arg.(error); ok {
+			args[i] = explain.Error(err)
+		}
+	}
+	return fmt.Sprintf(format, args...)
 }
 
 // TryLocks takes a lock, has a second session wait for it, and releases it.
@@ -137,7 +149,7 @@ func (r *Report) AddRefusal(err error) {
 		if e, ok := errors.AsType[*quorum.UncountedError](err); ok {
 			quarantined, longest = append(quarantined, node.Node), max(longest, e.Left)
 		} else {
-			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: node.Err.Error() + cure(err), blocking: true})
+			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: explain.Error(node.Err) + cure(err), blocking: true})
 		}
 	}
 	if len(quarantined) > 0 {

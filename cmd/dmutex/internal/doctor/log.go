@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
 // Log collects what a backend logs, as findings.
@@ -25,7 +27,11 @@ func (l *Log) Handle(_ context.Context, r slog.Record) error {
 		case "server", "node":
 			f.Server = a.Value.String()
 		case "error":
-			f.Text += ": " + a.Value.String()
+			cause := a.Value.String()
+			if err, ok := a.Value.Any().(error); ok {
+				cause = explain.Error(err)
+			}
+			f.Text += ": " + cause
 		}
 		return true
 	})

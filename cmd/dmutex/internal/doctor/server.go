@@ -23,7 +23,7 @@ type notes struct {
 }
 
 func (n *notes) add(v Verdict, format string, args ...any) {
-	n.found = append(n.found, Finding{Server: n.name, Verdict: v, Text: fmt.Sprintf(format, args...)})
+	n.found = append(n.found, Finding{Server: n.name, Verdict: v, Text: describe(format, args)})
 }
 
 // block adds a finding that explains why the server grants no locks.

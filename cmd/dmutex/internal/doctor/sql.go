@@ -19,8 +19,9 @@ type Database struct {
 	DB      *sql.DB
 	Dialect sqldb.Dialect
 	Name    string
-	Table   string           // one that sqldb.Schema accepts
-	Listen  sqldb.ListenFunc // only for PostgreSQL
+	Table   string                      // one that sqldb.Schema accepts
+	Listen  sqldb.ListenFunc            // only for PostgreSQL
+	Check   func(context.Context) error // the backend's, which creates a missing table
 }
 
 // SQL checks a database. It creates a missing table, as the first lock would.
@@ -79,9 +80,13 @@ func (d *database) table(ctx context.Context) bool {
 	table := d.quotedTable()
 	read := "SELECT name, version, record FROM " + table + " WHERE 1 = 0"
 	if err := d.exec(ctx, read); isMissingTable(err) {
-		create, _ := sqldb.Schema(d.Dialect, d.Table)
-		if err := d.exec(ctx, create); err != nil && d.exec(ctx, read) != nil { // another process may have been faster
-			d.block(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, err, create)
+		// The backend knows where a table belongs, and when a second one would split the locks.
+		if err := d.Check(ctx); errors.Is(err, sqldb.ErrSearchPath) {
+			d.block(Broken, "%v", err)
+			return false
+		} else if err != nil && d.exec(ctx, read) != nil {
+			create, _ := sqldb.Schema(d.Dialect, d.Table)
+			d.block(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, answer(err), create)
 			return false
 		}
 	}
@@ -110,6 +115,20 @@ func (d *database) table(ctx context.Context) bool {
 		return false
 	}
 	return true
+}
+
+// answer returns the database's own error in err, or else err.
+func answer(err error) error {
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return e
+	}
+	if e, ok := errors.AsType[*mysql.MySQLError](err); ok {
+		return e
+	}
+	if e, ok := errors.AsType[*sqlite.Error](err); ok {
+		return e
+	}
+	return err
 }
 
 func isMissingTable(err error) bool {

@@ -1,0 +1,130 @@
+// Package explain words errors for an operator, who has flags and URLs where the library's messages
+// name Go's types and options.
+package explain
+
+import (
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/sqldb"
+)
+
+// Error returns the message of err, with what an operator can do about it.
+func Error(err error) string {
+	message, joined := err.Error(), false
+	var advice []string
+	walk(err, func(e error) {
+		if own := reword(e); own != "" {
+			message = strings.Replace(message, e.Error(), own, 1)
+		}
+		if a := advise(e); a != "" && !slices.Contains(advice, a) {
+			advice = append(advice, a)
+		}
+		joined = joined || len(causes(e)) > 1
+	})
+	if joined { // errors.Join has a line for each error, and pgx indents them
+		message = strings.NewReplacer("\n\t", " ", "\n", "; ").Replace(message)
+		message = strings.ReplaceAll(message, " \t", " ")
+	}
+	// The clients of etcd and Kubernetes keep only the text of these two causes.
+	if strings.Contains(message, x509.UnknownAuthorityError{}.Error()) {
+		advice = append(advice, "name the authority with --cacert")
+	}
+	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // it may be a token
+		message = before + "getting credentials: the kubeconfig's plugin did not print an ExecCredential"
+	}
+	if len(advice) > 0 {
+		message += " (" + strings.Join(advice, "; ") + ")"
+	}
+	return message
+}
+
+// walk visits err, and then each of its causes.
+func walk(err error, visit func(error)) {
+	if err == nil {
+		return
+	}
+	visit(err)
+	for _, cause := range causes(err) {
+		walk(cause, visit)
+	}
+}
+
+// causes returns the errors that err wraps directly. Some may be nil.
+func causes(err error) []error {
+	switch e := err.(type) {
+	case *backend.QuorumError: // its Unwrap leaves some out
+		return e.Nodes
+	case interface{ Unwrap() []error }:
+		return e.Unwrap()
+	}
+	return []error{errors.Unwrap(err)}
+}
+
+// fields has the operator's words for the fields of a *backend.InvalidError.
+var fields = map[string]string{
+	"Key": "name of a lock", "TTL": "--ttl", "MinHold": "--min-hold", "MaxHold": "--max-hold",
+	"Semaphore": "--slots", "park": "time to keep the lock", "nodes": "list of servers",
+}
+
+// reword returns another message for err itself if the library's is for a programmer, or else "".
+func reword(err error) string {
+	switch e := err.(type) {
+	case *backend.InvalidError:
+		if e.Field == "Credential" {
+			return "invalid credential: it is not what dmutex acquire printed"
+		}
+		return (&backend.InvalidError{Field: cmp.Or(fields[e.Field], e.Field), Reason: e.Reason}).Error()
+	case *redis.QuarantineError:
+		return e.Err.Error()
+	}
+	// An error that wraps one of these adds advice for a programmer, and perhaps the server's answer.
+	for _, sentinel := range []error{redis.ErrClientCertificate, sqldb.ErrNoTable} {
+		if all := causes(err); len(all) > 1 && all[0] == sentinel {
+			return fmt.Sprintf("%v: %v", sentinel, all[1])
+		}
+	}
+	return ""
+}
+
+// advise returns what an operator can do about err itself, or "".
+func advise(err error) string {
+	const region = "name the bucket's region with ?region= or AWS_REGION"
+	switch e := err.(type) {
+	case *redis.QuarantineError: // by now the servers have been used, so it is too late to declare them new
+		return "wait for that; to spare new servers the quarantine, run dmutex declare-new before their first use"
+	case *quorum.LeftoverError:
+		return fmt.Sprintf("to do that, run dmutex revoke --token %d", e.Token)
+	case smithy.APIError:
+		if e.ErrorCode() == "AuthorizationHeaderMalformed" {
+			return region
+		}
+	case *smithyhttp.ResponseError:
+		if e.Response != nil && e.Response.Response != nil && e.Response.StatusCode == http.StatusMovedPermanently {
+			return region
+		}
+	}
+	switch err {
+	case redis.ErrClientCertificate:
+		return "name one with --cert and --key"
+	case sqldb.ErrNoTable:
+		return "dmutex doctor prints the statement that creates it"
+	case sqldb.ErrSearchPath:
+		return "in the URL, write ?table=schema.name"
+	case rpctypes.ErrUserEmpty:
+		return "name a user in the URL or in ETCDCTL_USER"
+	}
+	return ""
+}

@@ -1,0 +1,55 @@
+package explain
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"testing"
+
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/sqldb"
+)
+
+// The messages for programmers are made up here, since no result may depend on their words.
+func TestErrorsAreWordedByTheirTypes(t *testing.T) {
+	cause := errors.New("refused")
+	noCertificate := func(node string) error {
+		return &backend.Error{Op: "acquire", Key: "a", Node: node, Err: fmt.Errorf("%w, so edit your program: %w", redis.ErrClientCertificate, cause)}
+	}
+	leftover := &quorum.LeftoverError{Token: 7}
+	moved := &smithyhttp.ResponseError{Response: &smithyhttp.Response{Response: &http.Response{StatusCode: http.StatusMovedPermanently}}, Err: cause}
+	malformed := &smithy.GenericAPIError{Code: "AuthorizationHeaderMalformed"}
+	const region = " (name the bucket's region with ?region= or AWS_REGION)"
+	for _, c := range []struct {
+		err  error
+		want string
+	}{
+		{errors.New("call DeclareNew\nor revoke the token"), "call DeclareNew\nor revoke the token"},
+		{fmt.Errorf("not run: %w", &backend.InvalidError{Field: "TTL", Reason: "is long"}), "not run: invalid --ttl: it is long"},
+		{&backend.InvalidError{Field: "Credential", Reason: "is no Hold"}, "invalid credential: it is not what dmutex acquire printed"},
+		{&redis.QuarantineError{Err: cause}, "refused (wait for that; to spare new servers the quarantine, run dmutex declare-new before their first use)"},
+		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7)"},
+		{
+			&backend.QuorumError{Op: "acquire", Key: "a", Need: 2, Nodes: []error{noCertificate("x"), nil, noCertificate("z")}},
+			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x: %v: refused; z: %[1]v: refused (name one with --cert and --key)`, redis.ErrClientCertificate),
+		},
+		{fmt.Errorf("%w: see a function: %w", sqldb.ErrNoTable, cause), sqldb.ErrNoTable.Error() + ": refused (dmutex doctor prints the statement that creates it)"},
+		{sqldb.ErrSearchPath, sqldb.ErrSearchPath.Error() + " (in the URL, write ?table=schema.name)"},
+		{fmt.Errorf("login: %w", rpctypes.ErrUserEmpty), "login: etcdserver: user name is empty (name a user in the URL or in ETCDCTL_USER)"},
+		{fmt.Errorf("grpc: %v", x509.UnknownAuthorityError{}), "grpc: x509: certificate signed by unknown authority (name the authority with --cacert)"},
+		{moved, moved.Error() + region},
+		{malformed, malformed.Error() + region},
+		{errors.Join(cause, errors.New("hosts:\n\ta\n\t\tb")), "refused; hosts: a b"},
+	} {
+		if got := Error(c.err); got != c.want {
+			t.Errorf("got  %q\nwant %q", got, c.want)
+		}
+	}
+}
