@@ -65,6 +65,7 @@ func TestAcquireKeepsNoLockThatNobodyCouldRelease(t *testing.T) {
 	long(t)
 	t.Parallel()
 	verb(t, "acquire", []string{"--backend", "file://" + t.TempDir()}, "--for", "5s", "a").want(64, "ends with its process")
+	verb(t, "acquire", []string{"--backend", "file://" + t.TempDir(), "--move-to", "sqlite:" + t.TempDir() + "/locks.db"}, "--for", "5s", "a").want(64, "ends with its process")
 
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := server(t)

@@ -213,3 +213,52 @@ func testRoleForOneLease(t *testing.T, s *site) {
 	h.doctor(0, `unknown +lets this user take only some Leases \(nightly\)`)
 	matches(t, h.ask("doctor", "--lock", "nightly"), "healthy +a lock was taken")
 }
+
+// Hosts that use the old store, both or the new one work side by side. Each store has its own password.
+func TestMoveWithDmutex(t *testing.T) {
+	long(t)
+	t.Parallel()
+	quorum := func(t *testing.T) *site { return redisSite(t, 3) }
+	for name, sites := range map[string][2]func(*testing.T) *site{
+		"from a quorum to PostgreSQL": {quorum, postgreSQLSite},
+		"from SQLite to a quorum":     {sqliteSite, quorum},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			from, to := sites[0](t), sites[1](t)
+			if to.sql != nil {
+				execute(t, to.sql.Open(t), "ALTER USER app PASSWORD 'other-"+password+"'")
+			}
+			config := "backend = " + to.url + "\npassword = '" + map[bool]string{true: "other-"}[to.sql != nil] + password + "'\n"
+			old := from.host(t)
+			both := old.with("DMUTEX_MOVE_TO=" + old.write("new.conf", config))
+			moved := newHost(t, "")
+			onlyNew := func(args ...string) *process {
+				return moved.start(slices.Concat(args[:1], []string{"--config", moved.write("new.conf", config)}, args[1:])...)
+			}
+
+			credential := old.ok("acquire", "--for", "1h", "before")
+			missing := map[bool]string{true: "the table distmutex_locks"}[to.sql != nil]
+			matches(t, both.askSaying(missing, "status", "before"), "^before  held")
+			both.start("run", "-n", "before", "--", "true").want(75, "")
+			both.with("DMUTEX_CREDENTIAL=" + credential).ok("release")
+			both.doctor(0, "store +healthy +a lock was taken", "healthy +a lock was taken")
+
+			token := number(t, both.ok("run", "--min-hold", "1h", "during", "--", "sh", "-c", "echo $DMUTEX_TOKEN"))
+			old.start("run", "-n", "during", "--", "true").want(75, "")
+			onlyNew("run", "-n", "during", "--", "true").want(75, "")
+			matches(t, both.ask("list", "during"), fmt.Sprintf(`^NAME .*\nduring +parked .* %d +sh .*\n$`, token))
+			matches(t, both.ok("revoke", "during"), "^during  revoked")
+			if next := number(t, onlyNew("run", "during", "--", "sh", "-c", "echo $DMUTEX_TOKEN").want(0, "")); next <= token {
+				t.Errorf("got token %d in the new store after %d", next, token)
+			}
+
+			watch := both.watch("after")
+			onlyNew("acquire", "--for", "1h", "after").want(0, "")
+			watch.shows("after  held")
+			both.start("run", "-n", "after", "--", "true").want(75, "")
+			testAcquireAndRelease(t, both)
+			testExclusionAndTokens(t, both)
+		})
+	}
+}

@@ -65,6 +65,7 @@ type Config struct {
 	password string        // for URLs that have none
 	certs    *certificates // nil: the system's authorities, and no client certificate
 	target   target
+	next     *Config // the new store during a move, or nil
 }
 
 // Error reports a mistake in the configuration. It never contains a password.
@@ -84,18 +85,17 @@ func (c Config) Open(ctx context.Context, log *slog.Logger) (Backend, error) {
 	return c.open(ctx, func(t target) (Backend, error) { return t.open(ctx, log) })
 }
 
-func (c Config) open(_ context.Context, open func(target) (Backend, error)) (Backend, error) {
-	return open(c.target)
-}
-
-// Examine checks each server, for a user who takes the lock of this name.
+// Examine checks each server of the first store, for a user who takes the lock of this name.
 func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
 	return c.target.examine(ctx, lock)
 }
 
 // DeclareNew declares that the nodes of a quorum have never held a lock. If the backend is not a
-// quorum, the error is errors.ErrUnsupported.
+// quorum, the error is errors.ErrUnsupported. During a move it is about the new store.
 func (c Config) DeclareNew(ctx context.Context) error {
+	if c.next != nil {
+		return c.next.DeclareNew(ctx)
+	}
 	servers, ok := c.target.(redisServers)
 	if !ok || len(c.urls) < 2 {
 		return errors.ErrUnsupported

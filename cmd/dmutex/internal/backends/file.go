@@ -29,14 +29,14 @@ func readFile(path string) (settings, error) {
 	if err != nil {
 		return s, err
 	}
-	secret := s.password.value != "" || slices.ContainsFunc(s.urls, func(u setting) bool { return hasPassword(u.value) })
+	secret := s.password.value != "" || slices.ContainsFunc(slices.Concat(s.urls, s.moveTo), func(u setting) bool { return hasPassword(u.value) })
 	return s, checkRights(f, secret)
 }
 
 // parse reads lines of the form "name = value". Its errors repeat no value, since any of them may be
 // a password.
 func parse(path, content string) (settings, error) {
-	p := parser{settings: settings{dir: filepath.Dir(path)}}
+	p := parser{settings: settings{dir: filepath.Dir(path)}, assigned: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
 		p.origin = fmt.Sprintf("%s:%d", path, i+1)
 		if err := p.line(trim(line)); err != nil {
@@ -51,8 +51,8 @@ func parse(path, content string) (settings, error) {
 
 type parser struct {
 	settings
-	origin   string // of the current line
-	assigned bool   // a line has set BackendVariable
+	origin   string          // of the current line
+	assigned map[string]bool // the lists of URLs that a line has set as a variable
 }
 
 var assignment = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
@@ -70,8 +70,8 @@ func (p *parser) line(line string) error {
 	}
 	name, isVariable := strings.CutPrefix(strings.ReplaceAll(strings.ToLower(match[1]), "_", "-"), "dmutex-")
 	paths := map[string]*setting{"password-file": &p.passwordFile, "cacert": &p.caCert, "cert": &p.cert, "key": &p.key}
-	if name != "backend" && name != "password" && paths[name] == nil {
-		return errors.New("unknown setting: the settings are backend, password, password-file, cacert, cert and key")
+	if name != "backend" && name != "move-to" && name != "password" && paths[name] == nil {
+		return errors.New("unknown setting: the settings are backend, password, password-file, cacert, cert, key and move-to")
 	}
 	values, err := unquote(match[2], isVariable)
 	switch {
@@ -80,17 +80,25 @@ func (p *parser) line(line string) error {
 	case slices.Contains(values, ""):
 		return fmt.Errorf("%s has no value", name)
 	case name == "backend":
-		return p.backend(values, isVariable)
+		return p.addURLs(&p.urls, name, values, isVariable)
+	case name == "move-to" && isURL(values[0]):
+		return p.addURLs(&p.moveTo, name, values, isVariable)
 	case len(values) > 1:
 		return fmt.Errorf("%s has several values in quotes", name)
 	case name == "password":
 		return p.set(&p.password, name, values[0])
 	case strings.HasPrefix(values[0], "~"):
 		return errors.New("~ is not expanded: write the whole path")
-	case !filepath.IsAbs(values[0]):
-		return p.set(paths[name], name, filepath.Join(p.dir, values[0]))
 	}
-	return p.set(paths[name], name, values[0])
+	path := values[0]
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(p.dir, path)
+	}
+	if name == "move-to" {
+		p.moveTo = append(p.moveTo, setting{path, p.origin})
+		return nil
+	}
+	return p.set(paths[name], name, path)
 }
 
 func (p *parser) set(s *setting, name, value string) error {
@@ -104,19 +112,21 @@ func (p *parser) set(s *setting, name, value string) error {
 	return nil
 }
 
-func (p *parser) backend(values []string, isVariable bool) error {
+// addURLs adds the URLs of a line to the list of the setting name.
+func (p *parser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
 	// For a shell the last assignment wins, and here the lines would add up to a quorum.
-	if len(p.urls) > 0 && (isVariable || p.assigned) {
-		return fmt.Errorf("%s has a backend already: with %s, write all URLs on one line", p.urls[0].origin, BackendVariable)
+	if len(*list) > 0 && (isVariable || p.assigned[name]) {
+		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
+		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)
 	}
-	p.assigned = isVariable
+	p.assigned[name] = isVariable
 	for _, value := range values {
 		for _, u := range splitURLs(value) {
 			if i := strings.IndexFunc(u, func(r rune) bool { return r == utf8.RuneError || !unicode.IsPrint(r) }); i >= 0 {
 				return errors.New("the URL has an invisible character, or is not UTF-8: retype it, or write the bytes as %XX")
 			}
 			if strings.HasSuffix(u, `\`) {
-				return errors.New(`a line can't be continued with \: begin each line with backend =`)
+				return fmt.Errorf(`a line can't be continued with \: begin each line with %s =`, name)
 			}
 			if err := checkFolderEnd(u); err != nil {
 				return err
@@ -128,7 +138,7 @@ func (p *parser) backend(values []string, isVariable bool) error {
 				return errors.New("more than a folder's name seems to follow file://: give each setting a line and begin a comment " +
 					"with #, or write a space in the name as %20 and a ; as %3B")
 			}
-			p.urls = append(p.urls, setting{u, p.origin})
+			*list = append(*list, setting{u, p.origin})
 		}
 	}
 	return nil

@@ -18,6 +18,7 @@ import (
 const (
 	BackendVariable  = "DMUTEX_BACKEND"
 	PasswordVariable = "DMUTEX_PASSWORD"
+	MoveToVariable   = "DMUTEX_MOVE_TO"
 )
 
 // Flags is what the command line says about the backend.
@@ -25,6 +26,7 @@ type Flags struct {
 	URLs   []string // one for each node of a quorum
 	Config string   // the path of a config file
 	Local  bool     // file locks in a folder of the user
+	MoveTo []string // the URLs of the new store during a move, or the path of its config file
 
 	PasswordFile      string
 	CACert, Cert, Key string // paths of PEM files
@@ -32,7 +34,7 @@ type Flags struct {
 
 // settings is what one source says about the backend.
 type settings struct {
-	urls                   []setting
+	urls, moveTo           []setting
 	password, passwordFile setting
 	caCert, cert, key      setting
 	dir                    string // relative paths start here
@@ -46,10 +48,6 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 	if err != nil {
 		return Config{}, err
 	}
-	c, err := newConfig(s.urls)
-	if err != nil {
-		return c, err
-	}
 	s.caCert = cmp.Or(flagSetting("--cacert", f.CACert), s.caCert)
 	s.cert = cmp.Or(flagSetting("--cert", f.Cert), s.cert)
 	s.key = cmp.Or(flagSetting("--key", f.Key), s.key)
@@ -60,6 +58,28 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 		s.passwordFile = flagSetting("--password-file", f.PasswordFile)
 	case password != "" && (f.Config == "" || !inFile):
 		s.password, s.passwordFile = setting{strings.TrimRight(password, "\r\n"), PasswordVariable}, setting{}
+	}
+	c, err := s.config()
+	if err != nil {
+		return c, err
+	}
+	to, err := f.destination(s)
+	if err != nil || len(to) == 0 {
+		return c, err
+	}
+	if !slices.Equal(to, s.moveTo) {
+		s.dir = "" // they are not from the file
+	}
+	next, err := resolveDestination(to, s.dir)
+	c.next = &next
+	return c, err
+}
+
+// config reads the files that s names, and checks the settings of one store.
+func (s settings) config() (Config, error) {
+	c, err := newConfig(s.urls)
+	if err != nil {
+		return c, err
 	}
 	if unused := cmp.Or(s.caCert, s.cert, s.key); unused.value != "" && !c.store.takesCertificates {
 		return c, mistake(unused.origin, "%s has no use for certificates", c.store.prefix())
@@ -98,10 +118,7 @@ func (f Flags) source(warn func(string)) (settings, error) {
 		}
 		return settings{urls: []setting{{folderURL(filepath.Join(home, ".local", "state", "dmutex")), "--local"}}}, nil
 	case len(f.URLs) > 0:
-		var urls []string
-		for _, u := range f.URLs {
-			urls = append(urls, splitURLs(u)...)
-		}
+		urls := splitAll(f.URLs)
 		if slices.ContainsFunc(urls, hasPassword) {
 			return settings{}, mistake("--backend", "every user of this machine can read a password on a command line: "+
 				"put the URL into %s or a config file, or the password into %s", BackendVariable, PasswordVariable)
@@ -110,16 +127,20 @@ func (f Flags) source(warn func(string)) (settings, error) {
 	case f.Config != "":
 		return readFile(f.Config)
 	case variable != "":
-		var urls []string
-		for word := range strings.FieldsSeq(variable) {
-			urls = append(urls, splitURLs(word)...)
-		}
-		if urls = slices.DeleteFunc(urls, func(u string) bool { return u == "" }); len(urls) == 0 {
+		urls := slices.DeleteFunc(splitAll(strings.Fields(variable)), func(u string) bool { return u == "" })
+		if len(urls) == 0 {
 			return settings{}, mistake(BackendVariable, "it is blank: set it to a URL, or unset it")
 		}
 		return numbered(BackendVariable, urls), nil
 	}
 	return readDefaultFile(warn)
+}
+
+func splitAll(lists []string) (urls []string) {
+	for _, list := range lists {
+		urls = append(urls, splitURLs(list)...)
+	}
+	return urls
 }
 
 func numbered(origin string, urls []string) (s settings) {

@@ -74,7 +74,7 @@ func (a *acquire) execute(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer s.close()
-	if !backend.Resolve(s.backend).CanTransfer() {
+	if s.config.EndsWithProcess() {
 		return failed(codeUsage, "a lock of this kind ends with its process, so acquire can't keep it: use dmutex run, or a lock server")
 	}
 	return a.withLock(ctx, s, catchEndingSignals(), consequence, func(g grant) error {

@@ -19,7 +19,8 @@ func declareNewCommand() *cli.Command {
 		UsageText: usage,
 		Description: "An empty server may have forgotten locks, so a new quorum grants none for about half a minute. " +
 			"With this command you promise that its servers have never held a lock. Run it once, by hand, before anything else uses them. " +
-			"Never put it into a start script: after a restart of the servers, two processes could get the same lock.",
+			"Never put it into a start script: after a restart of the servers, two processes could get the same lock. " +
+			"With --move-to it declares the new store.",
 		Flags: backendFlags(&flags),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Present() {

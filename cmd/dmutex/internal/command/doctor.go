@@ -52,8 +52,37 @@ func doctorCommand() *cli.Command {
 	}
 }
 
-// examine checks the servers, and then whether locks work.
-func examine(ctx context.Context, config backends.Config, name string) (doctor.Report, error) {
+// examine checks each store, and during a move both together.
+func examine(ctx context.Context, config backends.Config, name string) (report doctor.Report, err error) {
+	stores := config.Stores()
+	if len(stores) == 1 {
+		return examineStore(ctx, config, name)
+	}
+	for i, label := range []string{"old store", "new store"} {
+		found, err := examineStore(ctx, stores[i], name)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range found {
+			f.Server = cmp.Or(f.Server, label)
+			report = append(report, f)
+		}
+	}
+	if report.Broken() || !report.AllowsTrial() {
+		return report, nil
+	}
+	var together doctor.Report
+	if b, err := config.Open(ctx, slog.New(slog.DiscardHandler)); err != nil {
+		together.AddRefusal(err)
+	} else {
+		defer b.Close(ctx)
+		together.TryLocks(ctx, b, name)
+	}
+	return append(report, together...), nil
+}
+
+// examineStore checks the servers of one store, and then whether locks work.
+func examineStore(ctx context.Context, config backends.Config, name string) (doctor.Report, error) {
 	report := doctor.Report(config.Examine(ctx, name))
 	if !report.AllowsTrial() {
 		return report, nil

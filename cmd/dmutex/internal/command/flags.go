@@ -41,6 +41,11 @@ func backendFlags(f *backends.Flags) []cli.Flag {
 			Name: "local", Category: whereFlags, Destination: &f.Local,
 			Usage: "use file locks of this user on this machine, without a server",
 		},
+		&cli.StringSliceFlag{
+			Name: "move-to", Category: whereFlags, Destination: &f.MoveTo,
+			Usage: "take each lock in a new store too, while you move there: its `URL`, repeated for a quorum, or its config file, " +
+				"which can give it a password and certificates (default: $" + backends.MoveToVariable + ")",
+		},
 		file("password-file", &f.PasswordFile, "a `FILE` with the password for URLs that have none (default: $"+backends.PasswordVariable+")"),
 		file("cacert", &f.CACert, "a `FILE` with the certificate authorities to trust instead of the system's"),
 		file("cert", &f.Cert, "a `FILE` with the client's certificate"),

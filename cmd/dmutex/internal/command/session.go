@@ -16,6 +16,7 @@ const closeTimeout = 2 * time.Second
 type session struct {
 	*mutex.Session
 	backend backends.Backend
+	config  backends.Config
 }
 
 func resolve(f backends.Flags) (backends.Config, error) {
@@ -32,17 +33,17 @@ func openSession(ctx context.Context, config backends.Config, o *mutex.Options, 
 	if err != nil {
 		return nil, exitFor(err)
 	}
-	return newSession(ctx, b, o)
+	return newSession(ctx, config, b, o)
 }
 
 // newSession returns a session that owns b. The error is an *exit.
-func newSession(ctx context.Context, b backends.Backend, o *mutex.Options) (*session, error) {
+func newSession(ctx context.Context, config backends.Config, b backends.Backend, o *mutex.Options) (*session, error) {
 	s, err := mutex.NewSession(b, o)
 	if err != nil {
 		_ = b.Close(ctx)
 		return nil, exitFor(err)
 	}
-	return &session{s, b}, nil
+	return &session{s, b, config}, nil
 }
 
 func (s *session) close() {
@@ -71,7 +72,7 @@ func with(ctx context.Context, flags backends.Flags, open func(backends.Config) 
 	if err != nil {
 		return exitFor(err)
 	}
-	s, err := newSession(ctx, b, nil)
+	s, err := newSession(ctx, config, b, nil)
 	if err != nil {
 		return err
 	}
