@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -26,6 +27,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
 // These tests use fakes, for the states that are hard to bring a real server into. test/stores has the others.
@@ -119,6 +121,37 @@ func TestDoctorOnS3(t *testing.T) {
 			defer server.Close()
 			finds(t, examine(t, "s3://bucket?endpoint="+server.URL), want...)
 		})
+	}
+}
+
+func TestURLOfS3SetsTheEncryptionHeaders(t *testing.T) {
+	isolate(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
+	sent := make(chan string, 100)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodPut {
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprint(w, "<Error><Code>NoSuchKey</Code></Error>")
+			return
+		}
+		sent <- r.Header.Get("x-amz-server-side-encryption") + " " + r.Header.Get("x-amz-server-side-encryption-aws-kms-key-id")
+		w.WriteHeader(http.StatusForbidden)
+		fmt.Fprint(w, "<Error><Code>AccessDenied</Code></Error>")
+	}))
+	defer server.Close()
+	c, err := Flags{URLs: []string{"s3://bucket?sse=aws:kms&sse-kms-key-id=alias/locks&endpoint=" + server.URL}}.Resolve(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := c.Open(t.Context(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close(t.Context())
+	for err = backend.ErrUnavailable; errors.Is(err, backend.ErrUnavailable); { // as after a stall
+		_, err = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Minute})
+	}
+	if len(sent) == 0 || <-sent != "aws:kms alias/locks" || !strings.Contains(explain.Error(err), "?sse=") {
+		t.Errorf("got %v, want a write with both headers, and advice after its refusal", err)
 	}
 }
 

@@ -20,14 +20,16 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/s3"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
 // bucket is the target of a URL of S3.
 type bucket struct {
-	client       *awss3.Client
-	name, prefix string
+	client  *awss3.Client
+	name    string
+	options s3.Options
 }
 
 // parseS3 reads s3://BUCKET/PREFIX. The SDK adds the AWS variables and ~/.aws.
@@ -36,7 +38,7 @@ func parseS3(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := l.allow("region", "profile", "endpoint", "path-style"); err != nil {
+	if err := l.allow("region", "profile", "endpoint", "path-style", "sse", "sse-kms-key-id"); err != nil {
 		return nil, err
 	}
 	switch {
@@ -49,10 +51,12 @@ func parseS3(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s3.New(client, l.hosts, &s3.Options{Prefix: l.path}); err != nil { // checks the rest
-		return nil, l.locate(err)
+	b := bucket{client, l.hosts, s3.Options{Prefix: l.path, Encryption: l.params["sse"], KMSKeyID: l.params["sse-kms-key-id"]}}
+	_, err = s3.New(client, b.name, &b.options) // checks the rest
+	if invalid, ok := errors.AsType[*backend.InvalidError](err); ok && (invalid.Field == "Encryption" || invalid.Field == "KMSKeyID") {
+		return nil, l.mistake("sse is AES256, aws:kms or aws:kms:dsse, and sse-kms-key-id is the ID, ARN or alias of a key for the last two")
 	}
-	return bucket{client, l.hosts, l.path}, nil
+	return b, l.locate(err)
 }
 
 func s3Client(l location, c Config) (*awss3.Client, error) {
@@ -129,12 +133,20 @@ func (d discreetCredentials) Retrieve(ctx context.Context) (aws.Credentials, err
 	return credentials, err
 }
 
-func (b bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
+// Invalidate lets the backend drop credentials that the server calls expired.
+func (d discreetCredentials) Invalidate() {
+	if cache, ok := d.CredentialsProvider.(*aws.CredentialsCache); ok {
+		cache.Invalidate()
+	}
+}
+
+func (b bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.options.Prefix, "/") }
 
 func (b bucket) open(_ context.Context, log *slog.Logger) (Backend, error) {
-	return s3.New(b.client, b.name, &s3.Options{Prefix: b.prefix, Name: b.String(), Report: reportTo(log, b.String())})
+	b.options.Name, b.options.Report = b.String(), reportTo(log, b.String())
+	return s3.New(b.client, b.name, &b.options)
 }
 
 func (b bucket) examine(ctx context.Context, _ string) []doctor.Finding {
-	return doctor.S3(ctx, b.client, b.name, b.prefix, b.String())
+	return doctor.S3(ctx, b.client, b.name, b.options.Prefix, b.String())
 }

@@ -89,6 +89,7 @@ func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
 		"s3://id:secret/key@bucket":                   "an @ after its host",
 		"s3://bucket":                                 "set AWS_REGION",
 		"s3://bucket//a?region=r":                     "the prefix begins with a slash",
+		"s3://bucket?region=r&sse-kms-key-id=k":       "sse is AES256, aws:kms",
 		"s3://bucket?profile=missing":                 "failed to get shared config profile",
 		"s3://bucket?endpoint=host:9000":              "not like https://host:port",
 		"s3://bucket?endpoint=http://u:secret@h":      "not like https://host:port",

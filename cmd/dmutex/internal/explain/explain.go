@@ -107,6 +107,10 @@ func advise(err error) string {
 		return "wait for that; to spare new servers the quarantine, run dmutex declare-new before their first use"
 	case *quorum.LeftoverError:
 		return fmt.Sprintf("to do that, run dmutex revoke --token %d", e.Token)
+	case *smithy.OperationError:
+		if answer, ok := errors.AsType[smithy.APIError](e); ok && answer.ErrorCode() == "AccessDenied" && e.Operation() == "PutObject" {
+			return "in the URL, ?sse= sets the encryption header"
+		}
 	case smithy.APIError:
 		if e.ErrorCode() == "AuthorizationHeaderMalformed" {
 			return region
