@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,8 +24,9 @@ type server struct {
 	conns    []*conn
 	writes   []string
 	loginErr error
-	newConn  behavior                  // of the next connections
-	onWrite  func(string, *conn) error // called with mu held
+	catalog  oneRow             // the answer to a search for the table
+	newConn  behavior           // of the next connections
+	onWrite  func(string) error // called with mu held
 }
 
 type behavior struct {
@@ -105,7 +107,7 @@ func (c *conn) ExecContext(ctx context.Context, text string, _ []driver.NamedVal
 	defer c.mu.Unlock()
 	if err == nil {
 		if c.writes = append(c.writes, text); c.onWrite != nil {
-			err = c.onWrite(text, c)
+			err = c.onWrite(text)
 		}
 	}
 	return driver.RowsAffected(1), err
@@ -120,6 +122,8 @@ func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedVa
 	switch {
 	case strings.HasPrefix(text, "SELECT @@"):
 		return &oneRow{readOnly}, err
+	case strings.Contains(text, "pg_settings"):
+		return new(c.catalog), err
 	case strings.HasPrefix(text, "SELECT file"):
 		return &oneRow{"locks.db"}, err
 	}
@@ -314,6 +318,13 @@ func TestSwitchoverAroundAWrite(t *testing.T) {
 	}
 }
 
+func TestWritableServerDoesNotHideAFailedWrite(t *testing.T) {
+	inBubble(t, MySQL, func(t *testing.T, r *rig) {
+		r.server.onWrite = func(string) error { return io.EOF }
+		r.is(r.swap(), io.EOF)
+	})
+}
+
 func TestValuesOfReadOnly(t *testing.T) {
 	for value, want := range map[string]bool{"0": true, "OFF": true, "1": false, "ON": false, "NO_LOCK": false} {
 		if new(primaryCheck).observe(value) != want {
@@ -406,6 +417,7 @@ func TestClose(t *testing.T) {
 		r.is(r.Close(ctx), context.DeadlineExceeded)
 		r.is(r.swap(), errClosed)
 		r.is(r.Close(t.Context()), nil)
+		r.is(r.Close(ctx), nil)
 	})
 }
 
@@ -414,7 +426,7 @@ func TestFailingNotificationsFailNoWrite(t *testing.T) {
 		const queueFull, denied = reply("54000"), reply("42501")
 		var notifications int
 		var writeErr error
-		r.server.onWrite = func(text string, _ *conn) error {
+		r.server.onWrite = func(text string) error {
 			if strings.Contains(text, "pg_notify") {
 				notifications++
 				return queueFull
@@ -442,7 +454,7 @@ func TestOnlyAnInsertCreatesTheTable(t *testing.T) {
 	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
 		var exists, rivalCreates bool
 		var createErr error
-		r.server.onWrite = func(text string, _ *conn) error {
+		r.server.onWrite = func(text string) error {
 			if strings.HasPrefix(text, "CREATE") {
 				exists = createErr == nil || rivalCreates
 				return createErr
@@ -470,6 +482,30 @@ func TestOnlyAnInsertCreatesTheTable(t *testing.T) {
 	})
 }
 
+func TestStatementsStayWithTheFirstSchema(t *testing.T) {
+	for _, first := range []struct {
+		catalog oneRow
+		verbs   []string
+	}{
+		{oneRow{"a", "me", "a", "a", true}, []string{"INSERT INTO", "UPDATE"}},
+		{oneRow{"a", "me", "a", "", false}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
+	} {
+		inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+			r.table, _ = newTable(PostgreSQL, "locks")
+			r.server.catalog = oneRow{"b", "me", "a", "a", false}
+			r.is(r.swap(), ErrSearchPath)
+			r.server.catalog = first.catalog
+			_, err := r.Swap(t.Context(), "k", "", nil)
+			r.is(err, nil)
+			r.server.catalog = oneRow{"b", "me", "a", "b", true}
+			r.is(r.swap(), nil)
+			if !slices.EqualFunc(r.server.writes, first.verbs, func(text, verb string) bool { return strings.HasPrefix(text, verb+` "a"."locks" `) }) {
+				t.Errorf("got %q, want %q in the schema a", r.server.writes, first.verbs)
+			}
+		})
+	}
+}
+
 // listener is a store with a ListenFunc, which hears every notification while hears is set.
 type listener struct {
 	*listeningStore
@@ -481,7 +517,7 @@ type listener struct {
 
 func (r *rig) listener(hears bool) *listener {
 	l := &listener{hears: hears, fail: make(chan error)}
-	r.server.onWrite = func(text string, _ *conn) error {
+	r.server.onWrite = func(text string) error {
 		_, after, _ := strings.Cut(text, "decode('")
 		digits, _, _ := strings.Cut(after, "'")
 		payload, err := hex.DecodeString(digits)

@@ -59,6 +59,9 @@ func TestBadArguments(t *testing.T) {
 	for _, table := range []string{`a"; DROP TABLE b`, "a`", "a?", "a\n", "A", "1a", "a.b.c", ".a", strings.Repeat("a", 64)} {
 		check("Table", db, sqldb.PostgreSQL, sqldb.Options{Table: table})
 	}
+	if _, err := sqldb.Schema(sqldb.MySQL, strings.Repeat("a", 63)); err != nil {
+		t.Errorf("the longest name: %v", err)
+	}
 }
 
 func TestCallReturnsBeforeItsStatementIsCancelled(t *testing.T) {
