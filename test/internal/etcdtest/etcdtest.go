@@ -2,21 +2,27 @@
 // loopback, has a folder of its own, and ends with the test.
 //
 // Under -short the test is skipped. If the program etcd is missing, the test is skipped too, or
-// fails if DISTMUTEX_REQUIRE_SERVERS is set.
+// fails if DISTMUTEX_REQUIRE_SERVERS is set. DISTMUTEX_ETCD names another program, such as an older
+// version.
 package etcdtest
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -92,6 +98,9 @@ func find(t testing.TB) string {
 	if testing.Short() {
 		t.Skip("not checked under -short: locks on a real etcd")
 	}
+	if program := os.Getenv("DISTMUTEX_ETCD"); program != "" {
+		return program
+	}
 	cache, _ := os.UserCacheDir()
 	for _, program := range []string{filepath.Join(cache, "distmutex", "servers-1", "bin", "etcd"), "etcd"} {
 		if path, err := exec.LookPath(program); err == nil {
@@ -115,6 +124,17 @@ func (c *Cluster) Endpoints() []string {
 	return all
 }
 
+// Proxy starts "etcd grpc-proxy" in front of the cluster, and returns its address when it serves.
+func (c *Cluster) Proxy(t testing.TB) string {
+	t.Helper()
+	m := &Member{cluster: c, dir: t.TempDir(), Addr: ports.Reserve(t)}
+	t.Cleanup(m.Kill)
+	m.run(t, "grpc-proxy", "start", "--endpoints="+strings.Join(c.Endpoints(), ","),
+		"--listen-addr="+m.Addr, "--advertise-client-url="+m.Addr, "--data-dir="+filepath.Join(m.dir, "data"))
+	m.Await(t)
+	return m.Addr
+}
+
 // Client returns a client of all members.
 func (c *Cluster) Client(t testing.TB) *clientv3.Client {
 	t.Helper()
@@ -126,7 +146,7 @@ func (c *Cluster) Client(t testing.TB) *clientv3.Client {
 func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	t.Helper()
 	config.Logger = zap.NewNop()
-	config.DialOptions = append(slices.Clip(config.DialOptions), grpc.WithNoProxy(), grpc.WithConnectParams(grpc.ConnectParams{
+	config.DialOptions = append(slices.Clip(config.DialOptions), grpc.WithNoProxy(), grpc.WithChainUnaryInterceptor(outlastStalls), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1.5, MaxDelay: 100 * time.Millisecond},
 		MinConnectTimeout: 20 * time.Second,
 	}))
@@ -136,6 +156,16 @@ func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	}
 	t.Cleanup(func() { client.Close() })
 	return client
+}
+
+// outlastStalls repeats a request about a lease that etcd has refused because it was stalled for a
+// second. That limit has no flag, and such a request has done nothing.
+func outlastStalls(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	for {
+		if err := invoke(ctx, method, req, reply, conn, opts...); !errors.Is(err, rpctypes.ErrGRPCTimeoutWaitAppliedIndex) {
+			return err
+		}
+	}
 }
 
 // Leader waits until a member says that it is the leader and can prove it by a read.
@@ -188,7 +218,7 @@ func (m *Member) launch(t testing.TB, state string) {
 	for _, peer := range c.Members {
 		peers = append(peers, peer.name+"="+peer.peerURL)
 	}
-	cmd := exec.Command(c.program, append([]string{
+	m.run(t, append([]string{
 		"--name=" + m.name, "--data-dir=" + filepath.Join(m.dir, "data"), "--log-level=warn",
 		"--listen-client-urls=http://" + m.Addr, "--advertise-client-urls=http://" + m.Addr,
 		"--listen-peer-urls=http://" + m.listens, "--initial-advertise-peer-urls=" + m.peerURL,
@@ -196,6 +226,11 @@ func (m *Member) launch(t testing.TB, state string) {
 		"--heartbeat-interval=50", "--election-timeout=650", "--strict-reconfig-check=false",
 		fmt.Sprint("--unsafe-no-fsync=", !c.options.Fsync),
 	}, c.options.Flags...)...)
+}
+
+func (m *Member) run(t testing.TB, args ...string) {
+	t.Helper()
+	cmd := exec.Command(m.cluster.program, args...)
 	log, err := os.Create(filepath.Join(m.dir, "log"))
 	if err != nil {
 		t.Fatal(err)
@@ -238,6 +273,28 @@ func (m *Member) Await(t testing.TB) {
 		log, _ := os.ReadFile(filepath.Join(m.dir, "log"))
 		t.Fatalf("etcd does not serve: %v\n%s", err, log[max(0, len(log)-4000):])
 	}
+}
+
+// Metric returns the value of one of the member's metrics, whose name includes its labels.
+func (m *Member) Metric(t testing.TB, name string) float64 {
+	t.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience} // without an HTTP proxy
+	resp, err := client.Get("http://" + m.Addr + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
+		if text, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
+			value, err := strconv.ParseFloat(text, 64)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return value
+		}
+	}
+	t.Fatalf("etcd has no metric %s", name)
+	return 0
 }
 
 // Kill ends the member by SIGKILL.
