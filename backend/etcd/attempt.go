@@ -27,6 +27,10 @@ type attempt struct {
 	entry   *entry // as last seen; nil if there was none
 	granted int64  // the revision of creation of the entry whose token the caller was told
 
+	// clock is a floor for the next new token: the time before the entry was made, or zero. Revisions
+	// pass more slowly than microseconds, so the offset that it leads to keeps tokens behind the clock.
+	clock backend.Token
+
 	mustWrite  bool      // a request of the first kind may be in flight
 	mustRevoke []leaseID // the leases of requests of the second kind that may be in flight
 	revoking   leaseID   // one of those, whose revocation may be in flight; zero if there is none
@@ -99,30 +103,27 @@ func (a *attempt) distrustLease() {
 // finish cleans up after an owner that has no entry any more, before its caller is told so. holder
 // is the lock's first entry, if that is known.
 func (a *attempt) finish(ctx context.Context, holder *entry) error {
-	// The owner's entry stays on its lease after a Revoke. The owner is marked as spent then, which
-	// stops late requests too.
-	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
+	left := a.leftovers(holder)
 	a.entry, a.mustWrite = nil, false
-	if inUse(a.lease.id) || slices.Contains(a.mustRevoke, a.lease.id) {
+	if !left.spareTerm {
 		a.lease = lease{}
 	}
 	if err := a.settleRevocation(ctx); err != nil { // before the loop replaces it
 		return err
 	}
-	for _, id := range a.mustRevoke {
-		if inUse(id) {
-			continue
-		}
-		a.revoking = id
+	for _, a.revoking = range left.revoke {
 		if err := a.settleRevocation(ctx); err != nil {
 			return err
 		}
 	}
 	a.discardParks(ctx, 0)
-	if a.lease.id != 0 && !a.b.spare.add(a.lease) {
+	if left.spareTerm && !a.b.spare.add(a.lease) {
 		a.b.discard(ctx, a.lease.id)
 	}
-	a.lease, a.mustRevoke = lease{}, nil
+	if left.spareSlot {
+		a.b.slots.giveBack(a.slot)
+	}
+	a.lease, a.slot, a.mustRevoke = lease{}, "", nil
 	return nil
 }
 

@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
-	"sync"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -22,27 +22,25 @@ import (
 // telling their caller.
 type cluster struct {
 	client  *clientv3.Client
-	kv      pb.KVClient
-	leases  pb.LeaseClient
-	watches pb.WatchClient
 	timeout time.Duration
+	links   *links
+	logins  *logins
+	watcher *watcher
 
-	mu      sync.Mutex
-	streams []*keepAliveStream // idle
-	closed  bool
+	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended in errNoKeepAlive
 }
 
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
-	conn := client.ActiveConnection()
-	return &cluster{
-		client: client, timeout: timeout,
-		kv: pb.NewKVClient(conn), leases: pb.NewLeaseClient(conn), watches: pb.NewWatchClient(conn),
-	}
+	links := newLinks(client)
+	return &cluster{client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout)}
 }
+
+// request sends one request on conn.
+type request func(ctx context.Context, conn grpc.ClientConnInterface) error
 
 // ask sends a request until a member answers. The client sends each request to its next endpoint,
 // also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
-func (c *cluster) ask(ctx context.Context, send func(context.Context) error) error {
+func (c *cluster) ask(ctx context.Context, send request) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -55,11 +53,7 @@ func (c *cluster) ask(ctx context.Context, send func(context.Context) error) err
 		tries, limit = 2*n, c.timeout/10
 	}
 	for deadline := time.Now().Add(c.timeout); ; tries-- {
-		try, cancel := context.WithTimeout(ctx, min(limit, time.Until(deadline)))
-		began := time.Now()
-		err := classify(send(try))
-		silent := try.Err() != nil || time.Since(began) >= limit
-		cancel()
+		silent, err := c.try(ctx, min(limit, time.Until(deadline)), send)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return err
@@ -68,12 +62,39 @@ func (c *cluster) ask(ctx context.Context, send func(context.Context) error) err
 		case !errors.Is(err, backend.ErrUnavailable):
 			return err
 		case silent:
-			err, limit = errTimeout, limit*3/2 // the whole cluster may be slow
+			err = backend.Unavailable(fmt.Errorf("no answer within %v", c.timeout))
+			limit = limit * 3 / 2 // the whole cluster may be slow
 		}
 		if tries == 1 || !time.Now().Before(deadline) {
 			return err
 		}
 	}
+}
+
+// try sends a request once, and leaves a link that has failed it. silent reports that the limit or
+// ctx ended first.
+func (c *cluster) try(ctx context.Context, limit time.Duration, send request) (silent bool, err error) {
+	l := c.links.take()
+	defer c.links.giveBack(l)
+	var conn grpc.ClientConnInterface = l.conn
+	if c.client.Username != "" {
+		conn = loginConn{conn, c.logins}
+	}
+	began, answers := time.Now(), l.answers.Load()
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err = classify(send(ctx, conn))
+	deadline, _ := ctx.Deadline()
+	silent = ctx.Err() != nil || !time.Now().Before(deadline) // the server can notice the deadline first
+	switch {
+	case !errors.Is(err, backend.ErrUnavailable):
+		l.answers.Add(1)
+	case !silent:
+		c.links.abandon(l)
+	case time.Since(began) >= c.timeout/10 && l.answers.Load() == answers:
+		c.links.redial(l)
+	}
+	return silent, err
 }
 
 // txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
@@ -86,8 +107,8 @@ func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResp
 			cancelled.Store(true)
 		}
 	})
-	err = c.ask(ctx, func(ctx context.Context) (err error) {
-		resp, err = c.kv.Txn(ctx, req, watchCopies)
+	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		resp, err = pb.NewKVClient(conn).Txn(ctx, req, watchCopies)
 		inFlight = inFlight || mayStillArrive(rpctypes.Error(err))
 		return err
 	})
@@ -96,8 +117,8 @@ func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResp
 
 // grant makes an etcd lease that lasts at least ttl from now.
 func (c *cluster) grant(ctx context.Context, ttl seconds) (id leaseID, err error) {
-	err = c.ask(ctx, func(ctx context.Context) error {
-		resp, err := c.leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(ttl)})
+	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		resp, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(ttl)})
 		id = leaseID(resp.GetID())
 		return err
 	})
@@ -106,8 +127,8 @@ func (c *cluster) grant(ctx context.Context, ttl seconds) (id leaseID, err error
 
 // revoke ends an etcd lease. That deletes its keys, and makes every later write with it fail.
 func (c *cluster) revoke(ctx context.Context, id leaseID) error {
-	err := c.ask(ctx, func(ctx context.Context) error {
-		_, err := c.leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(id)})
+	err := c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		_, err := pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(id)})
 		return err
 	})
 	if isLeaseGone(err) {
@@ -123,8 +144,8 @@ func (c *cluster) revoke(ctx context.Context, id leaseID) error {
 
 // left returns the rest of an etcd lease, rounded down. It is negative if the lease is gone.
 func (c *cluster) left(ctx context.Context, id leaseID, raftTerm uint64) (left seconds, err error) {
-	err = c.ask(ctx, func(ctx context.Context) error {
-		resp, err := c.leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id)})
+	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		resp, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id)})
 		if err == nil && resp.GetHeader().GetRaftTerm() < raftTerm {
 			return errStaleMember
 		}
@@ -135,28 +156,36 @@ func (c *cluster) left(ctx context.Context, id leaseID, raftTerm uint64) (left s
 }
 
 // keepAlive starts an etcd lease anew, and returns the Raft term of the answer. The error is
-// rpctypes.ErrLeaseNotFound if the lease has run out.
+// rpctypes.ErrLeaseNotFound if the lease has run out, and errNoKeepAlive behind etcd's gRPC proxy.
+//
+// The method is a stream, but is called like any other: one message, and the end of the stream. On
+// the wire that is the same, and the client does not log in for it as it does for each stream.
+//
+// The proxy ends such a stream at once, without an answer. An open one would be no better: the proxy
+// would keep the lease alive by itself, and answer up to a third of the term later.
 func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (answered uint64, err error) {
-	next := c.idleStream
-	err = c.ask(ctx, func(ctx context.Context) error {
-		s := next()
-		next = c.newStream // the other idle ones may all lead to the same member
-		reused := s.stream != nil
-		resp, err := s.exchange(ctx, c.leases, id)
-		if err != nil && reused && ctx.Err() == nil { // its connection or its auth token may have ended long ago
-			s.cancel()
-			s = c.newStream()
-			resp, err = s.exchange(ctx, c.leases, id)
-		}
-		if answered = resp.GetHeader().GetRaftTerm(); err == nil && answered < raftTerm {
-			err = errStaleMember
-		}
-		if err != nil {
-			s.cancel()
+	if !c.keepsAlive() {
+		return 0, errNoKeepAlive
+	}
+	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		call, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		stopRepeats := grpc.OnFinish(func(err error) {
+			if status.Convert(err).Message() == context.Canceled.Error() {
+				cancel(errNoKeepAlive) // no effect if the cancellation was the caller's
+			}
+		})
+		resp := new(pb.LeaseKeepAliveResponse)
+		err := conn.Invoke(call, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp, stopRepeats)
+		switch answered = resp.GetHeader().GetRaftTerm(); {
+		case errors.Is(context.Cause(call), errNoKeepAlive):
+			c.proxySeen.Store(new(time.Now()))
+			return errNoKeepAlive
+		case err != nil:
 			return err
-		}
-		c.keepStream(s)
-		if resp.TTL <= 0 {
+		case answered < raftTerm:
+			return errStaleMember
+		case resp.TTL <= 0:
 			return rpctypes.ErrGRPCLeaseNotFound
 		}
 		return nil
@@ -164,64 +193,9 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 	return answered, err
 }
 
-// keepAliveStream carries one request at a time. Streams are reused because a client with a
-// password logs in again for each new one.
-type keepAliveStream struct {
-	ctx    context.Context
-	cancel context.CancelFunc
-	stream pb.Lease_LeaseKeepAliveClient // nil before the first request
-}
-
-const maxIdleStreams = 32
-
-func (c *cluster) newStream() *keepAliveStream {
-	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(c.client.Ctx()))
-	return &keepAliveStream{ctx: ctx, cancel: cancel}
-}
-
-func (c *cluster) idleStream() *keepAliveStream {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	last := len(c.streams) - 1
-	if last < 0 {
-		return c.newStream()
-	}
-	s := c.streams[last]
-	c.streams = c.streams[:last]
-	return s
-}
-
-func (c *cluster) keepStream(s *keepAliveStream) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed || len(c.streams) == maxIdleStreams {
-		s.cancel()
-		return
-	}
-	c.streams = append(c.streams, s)
-}
-
-func (c *cluster) closeStreams() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, s := range c.streams {
-		s.cancel()
-	}
-	c.streams, c.closed = nil, true
-}
-
-func (s *keepAliveStream) exchange(ctx context.Context, leases pb.LeaseClient, id leaseID) (_ *pb.LeaseKeepAliveResponse, err error) {
-	defer context.AfterFunc(ctx, s.cancel)()
-	if s.stream == nil {
-		if s.stream, err = leases.LeaseKeepAlive(s.ctx); err != nil {
-			return nil, err
-		}
-	}
-	return exchange(s.stream, &pb.LeaseKeepAliveRequest{ID: int64(id)})
-}
-
-// exchange sends a message and returns the next one that arrives.
-func exchange[Req, Resp any](stream grpc.BidiStreamingClient[Req, Resp], req *Req) (*Resp, error) {
-	_ = stream.Send(req) // if the stream is broken, only Recv says why
-	return stream.Recv()
+// keepsAlive reports whether a keep-alive is worth a try. The client logs each one that fails. But a
+// member that shuts down can answer like the proxy, so the finding does not last.
+func (c *cluster) keepsAlive() bool {
+	seen := c.proxySeen.Load()
+	return seen == nil || time.Since(*seen) > time.Minute
 }

@@ -18,7 +18,7 @@ var (
 	errNoToken     = errors.New("no token is left")
 	errUnsettled   = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
 	errStaleMember = backend.Unavailable(errors.New("a member answered that has missed an election"))
-	errTimeout     = backend.Unavailable(errors.New("no answer within Options.Timeout"))
+	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive") // the entry gets a new lease instead
 	errClosed      = errors.New("the etcd client is closed")
 )
 
@@ -83,12 +83,17 @@ func refusedTLS(message string) bool {
 
 // mayStillArrive reports whether a request that failed with err can take effect later.
 func mayStillArrive(err error) bool {
-	for _, answer := range []error{rpctypes.ErrNoSpace, rpctypes.ErrLeaseNotFound, rpctypes.ErrPermissionDenied} {
+	for _, answer := range []error{rpctypes.ErrNoSpace, rpctypes.ErrLeaseNotFound, rpctypes.ErrPermissionDenied, rpctypes.ErrAuthFailed, rpctypes.ErrUserEmpty} {
 		if errors.Is(err, answer) {
 			return false
 		}
 	}
 	return err != nil
+}
+
+// isLasting reports whether a request has failed for a reason that does not pass by itself.
+func isLasting(ctx context.Context, err error) bool {
+	return err != nil && ctx.Err() == nil && !errors.Is(err, backend.ErrUnavailable)
 }
 
 func isLeaseGone(err error) bool { return errors.Is(err, rpctypes.ErrLeaseNotFound) }

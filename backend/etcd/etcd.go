@@ -2,13 +2,14 @@
 //
 // Each holder and each waiter has one entry under the lock's key, bound to an etcd lease. The
 // oldest entry holds the lock, and the others are the queue. The cluster alone ends a term, so no
-// client's clock takes part, and it deletes the entry then. Tokens come from etcd's revisions.
+// client's clock takes part, and it deletes the entry then. Tokens come from etcd's revisions, and
+// begin at the time in microseconds, as those of the other stores do.
 //
 // etcd counts in whole seconds, and a new leader starts every lease anew. So a dead holder's lock
 // can become free late, but never early. A park starts anew too, unless the cluster checkpoints its
 // leases.
 //
-// doc/stores/etcd.md has the rights that a user needs, and what is stored.
+// doc/stores/etcd.md has the rights that a user needs, and doc/dev/etcd.md what is stored.
 package etcd
 
 import (
@@ -16,6 +17,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,6 +34,9 @@ type Options struct {
 	// Prefix begins every key that the backend reads or writes. It has at most 256 bytes, and gets
 	// a final "/" if it has none. Only processes with the same prefix exclude each other. The
 	// default is DefaultPrefix.
+	//
+	// It must not begin with the name of a concurrency.Mutex or Election and a "/". Those wait for
+	// all older keys below their name, and one key of the backend stays for ever.
 	Prefix string
 
 	// Name names the cluster in errors and metrics. The default is "etcd".
@@ -41,6 +46,12 @@ type Options struct {
 	// answer is sent to the next one after a tenth of that time, and no endpoint gets more than
 	// about a third of it. The default is 5 s.
 	Timeout time.Duration
+
+	// NoClockTokens leaves this process's clock out of the tokens. By default the first grant of a
+	// backend raises the tokens of the whole prefix to at least the time in microseconds since 1970,
+	// for good, so that they go on rising after a move from another store. Set it in all processes
+	// if tokens have to stay small. Their order within the cluster never depends on a clock.
+	NoClockTokens bool
 }
 
 // Backend is a [backend.Backend] that can also wait, inspect, list, revoke, transfer and park. It
@@ -50,8 +61,11 @@ type Backend struct {
 	layout   layout
 	cluster  *cluster
 	spare    spareLeases
+	slots    slots
 	attempts attempts
 	offset   lastOffset
+
+	wantsClock atomic.Bool // the tokens have yet to be raised to the clock
 }
 
 var (
@@ -73,7 +87,8 @@ const maxPrefix = 256
 // [Backend.Check] to test the connection and the rights. Bad arguments are a *backend.InvalidError.
 //
 // The backend uses the client's connection and credentials, but not its fields KV, Lease and
-// Watcher. So wrappers from package namespace have no effect on it: use Options.Prefix.
+// Watcher. So wrappers from package namespace have no effect on it: use Options.Prefix. If that
+// connection falls silent, the backend dials one of its own with the client's settings.
 //
 // Close the backend after its sessions, and the client after the backend.
 func New(client *clientv3.Client, o *Options) (*Backend, error) {
@@ -86,11 +101,13 @@ func New(client *clientv3.Client, o *Options) (*Backend, error) {
 	case opts.Timeout < 0:
 		return nil, &backend.InvalidError{Field: "Timeout", Reason: "is negative"}
 	}
-	return &Backend{
+	b := &Backend{
 		name:    cmp.Or(opts.Name, "etcd"),
 		layout:  layout(strings.TrimSuffix(cmp.Or(opts.Prefix, DefaultPrefix), "/") + "/"),
 		cluster: newCluster(client, cmp.Or(opts.Timeout, 5*time.Second)),
-	}, nil
+	}
+	b.wantsClock.Store(!opts.NoClockTokens)
+	return b, nil
 }
 
 // Name returns Options.Name or its default.
@@ -111,11 +128,12 @@ func (b *Backend) Check(ctx context.Context) error {
 	return b.fail(ctx, "check", string(b.layout), err)
 }
 
-// Close revokes the etcd leases that the backend kept for later locks, and ends its streams. It
-// releases no lock, and does not close the client. It returns an error only if ctx ends, since a
-// lease that can't be revoked expires by itself.
+// Close revokes the etcd leases that the backend kept for later locks, and ends its stream and its
+// own connection. It releases no lock, and does not close the client. It returns an error only if
+// ctx ends, since a lease that can't be revoked expires by itself.
 func (b *Backend) Close(ctx context.Context) error {
-	b.cluster.closeStreams()
+	b.cluster.watcher.close()
+	defer b.cluster.links.close()
 	for _, l := range b.spare.close() {
 		if b.cluster.revoke(ctx, l.id) != nil {
 			return ctx.Err()

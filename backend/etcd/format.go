@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file is the stored format, which doc/stores/etcd.md describes. Released clients rely on it.
+// This file is the stored format, which doc/dev/etcd.md describes. Released clients rely on it.
 
 const format = 1
 
@@ -46,8 +46,8 @@ func (l layout) lockOf(key string) (string, bool) {
 // lockKeys names the keys of one lock.
 type lockKeys string
 
-func (k lockKeys) queue() string             { return string(k) + "queue/" }
-func (k lockKeys) entry(owner digest) string { return k.queue() + string(owner) }
+func (k lockKeys) queue() string       { return string(k) + "queue/" }
+func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 
 // spent is the mark of an owner that was revoked or has transferred its lease.
 func (k lockKeys) spent(owner digest) string { return string(k) + "spent/" + string(owner) }

@@ -43,9 +43,7 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 			return err
 		}
 		a.parks = append(a.parks, e.Park, made)
-		if e.Park = made; left < d {
-			e.lease = made
-		}
+		*e = e.parkedFor(d, made, left)
 		return nil
 	})
 	if err == nil {

@@ -38,8 +38,7 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 		if err != nil {
 			return 0, err
 		}
-		next := *e
-		next.Revoked, next.Holder, next.Park, next.lease = true, nil, 0, e.Term
+		next := e.revoked()
 		out, err := l.write(ctx, e, put(e.key, next.encode(), next.lease), mark)
 		if isLeaseGone(err) { // the term is over, and only a park has kept the entry
 			out, err = l.write(ctx, e, deleteKey(e.key), mark)

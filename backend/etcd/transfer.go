@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"context"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -12,9 +11,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
 	}
-	if to.Start.IsZero() {
-		to.Start = time.Now()
-	}
+	to = to.Started()
 	a := b.begin(to)
 	defer a.end(to)
 	e, err := a.transfer(ctx, from, to)
@@ -35,7 +32,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		if !e.belongsTo(digestOf(from)) {
 			return a.extend(ctx, v, to, false) // ErrLost, unless the call is repeated
 		}
-		token := max(v.nextToken()+1, from.Token+1, to.Token)
+		token := v.transferToken(from, to)
 		if token > backend.MaxToken {
 			return nil, errNoToken
 		}

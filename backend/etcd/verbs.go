@@ -17,9 +17,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	if want.Start.IsZero() {
-		want.Start = time.Now()
-	}
+	want = want.Started()
 	a := b.begin(want)
 	defer a.end(want)
 	got, err := a.acquire(ctx, want)
@@ -58,6 +56,9 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (p p
 			return p, time.Time{}, nil
 		}
 	}
+	if a.b.wantsClock.Load() {
+		a.clock = clockToken(time.Now())
+	}
 	ttl := roundUp(want.TTL)
 	if a.lease.ttl != ttl {
 		a.lease = a.b.spare.take(ttl)
@@ -65,7 +66,7 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (p p
 	if a.lease.id != 0 {
 		p, renewed, err = a.createWithOldLease(ctx, want.TTL, join)
 	}
-	if a.lease.id == 0 || isLeaseGone(err) {
+	if a.lease.id == 0 || isLeaseGone(err) || errors.Is(err, errNoKeepAlive) {
 		if err := a.newLease(ctx, ttl); err != nil {
 			return place{}, time.Time{}, err
 		}
@@ -86,6 +87,9 @@ func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, joi
 	if age := a.lease.age(began); age < min(ttl/50, time.Second) {
 		p, err = a.create(ctx, join)
 		return p, began.Add(-age), err
+	}
+	if !a.b.cluster.keepsAlive() {
+		return p, time.Time{}, errNoKeepAlive
 	}
 	var raftTerm uint64
 	kept := make(chan error, 1)
@@ -111,10 +115,13 @@ func (a *attempt) isOnLease(e *entry) bool { return e != nil && e.lease == a.lea
 
 // create writes the owner's entry with a.lease.
 func (a *attempt) create(ctx context.Context, join bool) (place, error) {
-	key := a.keys.entry(a.owner)
+	if join && a.slot == "" {
+		a.slot = a.b.slots.take()
+	}
 	r := record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Offset: a.b.offset.Load()}
-	free, look := empty(a.keys.queue()), a.look()
+	key, free, look := a.keys.entry(firstSlot), empty(a.keys.queue()), a.look()
 	if join {
+		key = a.keys.entry(a.slot)
 		free, look = absent(key), append(ops(a.lookAhead(0)), look...)
 	}
 	resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{
@@ -136,6 +143,9 @@ func (a *attempt) create(ctx context.Context, join bool) (place, error) {
 		}
 		return place{}, err
 	}
+	if resp.Succeeded && p.own != nil && p.own.key != key { // the holder has joined its own queue
+		a.distrustLease()
+	}
 	a.entry = p.own
 	return p, nil
 }
@@ -155,26 +165,26 @@ func (a *attempt) refuse(ctx context.Context, p place, want backend.Lease) (back
 // as in enter; if it is zero, grant starts the term anew.
 func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start, renewed time.Time) (backend.Lease, error) {
 	e := v.own
-	told := e.Token != 0 || e.created == a.granted
+	told := e.isTold(a.granted)
 	if !told {
-		want.Token = max(want.Token, v.nextToken())
+		want.Token = max(want.Token, v.nextToken(), a.clock)
 	}
 	after, err := a.extend(ctx, v, want, !renewed.IsZero())
 	if err != nil {
 		return backend.Lease{}, err
 	}
-	a.granted = e.created
+	if a.granted = e.created; a.clock != 0 && after.token() >= a.clock {
+		a.b.wantsClock.Store(false)
+	}
 	if !renewed.IsZero() {
-		want.TTL = min(want.TTL, (e.TTL.duration() - start.Sub(renewed)).Truncate(time.Millisecond))
+		want.TTL = e.termAt(start.Sub(renewed), want.TTL)
 	}
-	want.Token, want.First = after.token(), after.token()
-	if told {
-		want.First = min(e.token()+1, want.Token)
-	}
+	want.Token, want.First = after.token(), firstToken(e, told, after.token())
 	return want, nil
 }
 
 // Renew takes a read and a keep-alive, and writes nothing unless the term or the token changes.
+// Behind etcd's gRPC proxy it moves the entry to a new etcd lease.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -206,43 +216,43 @@ func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed 
 
 // restartTerm makes e's term last at least ttl from now, and shortens neither it nor a park. The
 // length of an etcd lease is fixed, so e may get a new one.
-func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) error {
-	c := a.b.cluster
-	onPark := e.lease != e.Term
-	if onPark {
-		left, err := c.left(ctx, e.lease, raftTerm)
-		if err != nil {
+func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (err error) {
+	var parkLeft seconds
+	if e.isOnPark() {
+		if parkLeft, err = a.b.cluster.left(ctx, e.lease, raftTerm); err != nil {
 			return err
 		}
-		onPark = left >= ttl
 	}
-	var lasts bool
-	if e.TTL == ttl {
-		began := time.Now()
-		_, err := c.keepAlive(ctx, e.Term, raftTerm)
-		if err != nil && !isLeaseGone(err) {
-			return err
-		}
-		if lasts = err == nil; lasts && a.lease.id == e.Term {
-			a.lease.renewed = began
-		}
-	} else {
-		left, err := c.left(ctx, e.Term, raftTerm)
-		if err != nil {
-			return err
-		}
-		lasts = left >= ttl
-	}
-	if !lasts {
+	term := e.Term
+	switch lasts, err := a.prolong(ctx, e, ttl, raftTerm); {
+	case err != nil:
+		return err
+	case !lasts:
 		if err := a.newLease(ctx, ttl); err != nil {
 			return err
 		}
-		e.Term, e.TTL = a.lease.id, ttl
+		term = a.lease.id
 	}
-	if !onPark {
-		e.lease = e.Term
-	}
+	*e = e.renewedFor(ttl, term, parkLeft)
 	return nil
+}
+
+// prolong reports whether the etcd lease of e's term lasts ttl from now. It keeps that lease alive
+// only if it has this length.
+func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (lasts bool, _ error) {
+	if e.TTL != ttl {
+		left, err := a.b.cluster.left(ctx, e.Term, raftTerm)
+		return left >= ttl, err
+	}
+	began := time.Now()
+	_, err := a.b.cluster.keepAlive(ctx, e.Term, raftTerm)
+	if isLeaseGone(err) || errors.Is(err, errNoKeepAlive) {
+		return false, nil
+	}
+	if err == nil && a.lease.id == e.Term {
+		a.lease.renewed = began
+	}
+	return err == nil, err
 }
 
 // update lets edit change a copy of the holder's entry, and stores the result if that is needed.
@@ -292,6 +302,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	own, first := a.entry, (*entry)(nil)
 	if own == nil {
 		v, err := a.read(ctx)
+		if isLasting(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
+			return a.finish(ctx, nil) // as with a wrong password: nothing was written, so don't make the caller try again
+		}
 		if err != nil {
 			return err
 		}

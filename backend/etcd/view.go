@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // lock reads and writes the keys of one lock, for one owner or for none.
@@ -20,6 +18,7 @@ type lock struct {
 	b     *Backend
 	keys  lockKeys
 	owner digest // empty for an operator
+	slot  slot   // for the owner's entry as a waiter; empty if it has not asked for one
 }
 
 func (b *Backend) lock(key string, owner digest) lock {
@@ -48,7 +47,7 @@ func (l lock) look() []*pb.RequestOp { return l.lookAt(getOldest(l.keys.queue())
 
 // lookAt is look with another way to read the holder's entry.
 func (l lock) lookAt(holder *pb.RequestOp) []*pb.RequestOp {
-	return ops(get(l.b.layout.offset()), get(l.keys.offset()), holder, get(l.keys.entry(l.owner)))
+	return ops(get(l.b.layout.offset()), get(l.keys.offset()), holder, get(l.keys.entry(l.slot)))
 }
 
 const lookOps = 4
@@ -67,7 +66,7 @@ func (l lock) view(resp *pb.TxnResponse) (*view, error) {
 		revision: resp.Header.Revision, raftTerm: resp.Header.RaftTerm, offset: max(shared, own),
 		first: first, entries: int(resp.Responses[at+2].GetResponseRange().GetCount()),
 	}
-	if first.belongsTo(l.owner) { // after a Transfer, its key is another owner's
+	if first.belongsTo(l.owner) { // in whatever slot
 		v.own = first
 		return v, nil
 	}
@@ -109,19 +108,14 @@ func (l lock) write(ctx context.Context, e *entry, changes ...*pb.RequestOp) (ou
 // store returns the changes that write e, and that keep later tokens above its own.
 func (l lock) store(e *entry, v *view) []*pb.RequestOp {
 	changes := ops(put(e.key, e.encode(), e.lease))
-	switch offset := int64(e.token()) - e.created; {
-	case offset <= v.offset:
+	switch offset := v.offsetFor(e); {
+	case offset == 0:
 		return changes
 	case offset > maxSharedOffset:
 		return append(changes, putIfLarger(l.keys.offset(), encodeOffset(offset)))
 	default:
 		return append(changes, putIfLarger(l.b.layout.offset(), encodeOffset(offset)))
 	}
-}
-
-// nextToken returns the token for the grant of the holder's entry.
-func (v *view) nextToken() backend.Token {
-	return max(v.first.token(), backend.Token(v.first.created+v.offset))
 }
 
 // maxRounds bounds the loops that write again after a conflict. Only the owner's own Describe and

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -52,7 +51,7 @@ func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
 // as when its process is paused, Wait returns a hint.
 //
 // A waiter keeps its place through an election, and through an outage of up to twice
-// Options.Timeout.
+// Options.Timeout. If it can't watch the queue, it finds its turn when it renews its place.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -130,13 +129,20 @@ func (w *waiter) awaitTurn(ctx context.Context) error {
 			return err
 		}
 		w.stopWatch()
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := sleep(ctx, retryPause); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // step waits for one event or renewal.
@@ -149,7 +155,8 @@ func (w *waiter) step(ctx context.Context) error {
 		return w.refresh(ctx)
 	}
 	if key, isPrefix := w.target(); w.watch == nil || w.watch.key != key {
-		return w.startWatch(ctx, key, isPrefix)
+		w.stopWatch()
+		w.watch = w.b.cluster.watcher.add(key, isPrefix)
 	}
 	timer := time.NewTimer(due)
 	defer timer.Stop()
@@ -158,22 +165,24 @@ func (w *waiter) step(ctx context.Context) error {
 		return ctx.Err()
 	case <-timer.C:
 		return nil
-	case events, ok := <-w.watch.events:
+	case resp, ok := <-w.watch.responses:
 		switch {
 		case !ok:
-			return errWatchEnded
-		case w.apply(events):
-			return nil
+			w.stopWatch()
+		case resp.Created && resp.GetHeader().GetRevision() > w.at.revision: // it may have missed something
+			return w.refresh(ctx)
+		case !w.at.apply(resp.Events):
+			return w.refresh(ctx)
 		}
-		return w.refresh(ctx)
+		return nil
 	}
 }
 
-// renewEvery is short at the front, so that little of the term is used up when the turn comes. It
-// also bounds the delay that a silent watch causes.
+// renewEvery is short at the front, so that little of the term is used up when the turn comes,
+// unless a renewal takes writes. It also bounds the delay that a silent watch causes.
 func (w *waiter) renewEvery() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
-	if w.at.atFront() {
+	if w.at.atFront() && w.b.cluster.keepsAlive() {
 		every = min(w.ttl/10, 3*time.Second)
 	}
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
@@ -186,36 +195,36 @@ func (w *waiter) target() (key string, isPrefix bool) {
 	return w.at.ahead[0], false
 }
 
-// startWatch watches from the current revision, and reads what it has missed. A watch from an
-// earlier revision would get its events up to 100 ms late, or find them compacted.
-func (w *waiter) startWatch(ctx context.Context, key string, isPrefix bool) (err error) {
-	w.stopWatch()
-	if w.watch, err = w.b.cluster.watch(ctx, key, isPrefix); err != nil || w.watch.after <= w.at.revision {
-		return err
-	}
-	return w.refresh(ctx)
-}
-
 func (w *waiter) stopWatch() {
 	if w.watch != nil {
-		w.watch.stop()
+		w.b.cluster.watcher.remove(w.watch)
 		w.watch = nil
 	}
 }
 
-// refresh reads the place. It leaves out the holder's entry, for which etcd would load the whole
-// queue, so the view has a first entry only if that is the owner's.
+// refresh reads the place.
 func (w *waiter) refresh(ctx context.Context) error {
-	own, nothing := w.at.own, get(w.keys.queue())
-	resp, _, err := w.b.cluster.txn(ctx, &pb.TxnRequest{Success: append(ops(w.lookAhead(own.created)), w.lookAt(nothing)...)})
+	resp, _, err := w.b.cluster.txn(ctx, &pb.TxnRequest{Success: w.lookAround()})
 	if err != nil {
 		return err
 	}
+	return w.moveTo(resp)
+}
+
+// lookAround leaves out the holder's entry, for which etcd would load the whole queue. So the view
+// has a first entry only if that is the owner's.
+func (w *waiter) lookAround() []*pb.RequestOp {
+	nothing := get(w.keys.queue())
+	return append(ops(w.lookAhead(w.at.own.created)), w.lookAt(nothing)...)
+}
+
+// moveTo takes the place from a response that ends with the answers to lookAround.
+func (w *waiter) moveTo(resp *pb.TxnResponse) error {
 	p, err := w.place(resp, true)
 	switch {
 	case err != nil:
 		return err
-	case p.own != nil && p.own.created != own.created: // a late request has made it, after the first had expired
+	case p.own != nil && p.own.created != w.at.own.created: // a late request has made it, after the first had expired
 		p.own = nil
 	case p.ahead != nil && len(p.ahead) == 0:
 		p.first = p.own
@@ -230,11 +239,18 @@ func (w *waiter) renew(ctx context.Context) error {
 		return err
 	}
 	if !slices.Equal(before, w.at.ahead) {
-		w.stopWatch() // it has not reported that yet, so its member may be frozen
+		w.stopWatch() // it has not reported that yet, and a new one shows whether the stream is silent
 	}
-	switch _, err := w.b.cluster.keepAlive(ctx, w.at.own.lease, w.at.raftTerm); {
+	err := errNoKeepAlive // a late rebind would undo a keep-alive
+	if !w.mustWrite {
+		_, err = w.b.cluster.keepAlive(ctx, w.at.own.lease, w.at.raftTerm)
+	}
+	if errors.Is(err, errNoKeepAlive) {
+		err = w.rebind(ctx)
+	}
+	switch {
 	case isLeaseGone(err):
-		return errUnsettled // the next read finds no entry
+		return errUnsettled // the next read finds no entry, or the next rebind has another lease
 	case err != nil:
 		return err
 	}
@@ -245,25 +261,24 @@ func (w *waiter) renew(ctx context.Context) error {
 	return nil
 }
 
-// apply follows events. It returns false if the place has to be read.
-func (w *waiter) apply(events []*mvccpb.Event) bool {
-	for _, event := range events {
-		key := string(event.Kv.Key)
-		i := slices.Index(w.at.ahead, key)
-		switch {
-		case event.Kv.ModRevision <= w.at.revision:
-		case key == w.at.own.key, !w.at.atFront():
-			return false
-		case i < 0:
-		default:
-			if e, _ := decodeEntry(event.PrevKv); e == nil || int64(e.token())-e.created > w.at.offset {
-				return false // it may have raised the offset
-			}
-			w.at.ahead = slices.Delete(w.at.ahead, i, i+1)
-		}
+// rebind moves the waiter's entry to a new etcd lease. It keeps its place.
+func (w *waiter) rebind(ctx context.Context) error {
+	own := w.at.own
+	if err := w.newLease(ctx, own.TTL); err != nil {
+		return err
 	}
-	if len(w.at.ahead) == 0 {
-		w.at.first = w.at.own
+	next := own.renewedFor(own.TTL, w.lease.id, 0)
+	resp, inFlight, err := w.b.cluster.txn(ctx, &pb.TxnRequest{
+		Compare: unchanged(own), Success: append(ops(put(own.key, next.encode(), next.lease)), w.lookAround()...), Failure: w.lookAround(),
+	})
+	if w.mustWrite = err != nil && (w.mustWrite || inFlight); err != nil {
+		return err
 	}
-	return true
+	if err := w.moveTo(resp); err != nil || w.at.own == nil {
+		return err
+	}
+	if w.entry = w.at.own; !w.isOnLease(w.at.own) { // an earlier rebind has arrived first
+		return errUnsettled
+	}
+	return nil
 }

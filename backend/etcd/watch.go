@@ -2,74 +2,253 @@ package etcd
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"slices"
+	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
-	"github.com/distmutex/distmutex/backend"
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var errWatchEnded = backend.Unavailable(errors.New("the watch has ended"))
-
-// watch is a stream of deletions. It has a gRPC stream of its own: one that all waiters shared would
-// stay with a frozen member, and would outlive its auth token.
+// watch reports the deletions of a key, or of all keys with a prefix. In the second case an event
+// has the last value, unless that was compacted.
 type watch struct {
-	key    string
-	after  int64                // it reports those after this revision
-	events chan []*mvccpb.Event // closed when the watch has ended, for whatever reason
-	cancel context.CancelFunc
+	key      string
+	isPrefix bool
+
+	// The first response says from which revision on the watch reports. The channel is closed when
+	// the watch has ended by itself, so it never has a gap. While there is no stream, it is silent.
+	responses chan *pb.WatchResponse
+
+	id int64 // on its stream; only watchStream uses it
 }
 
-// watch watches a key, or all keys with a prefix. In the second case an event has the last value,
-// unless that was compacted.
-func (c *cluster) watch(ctx context.Context, key string, isPrefix bool) (*watch, error) {
-	create := &pb.WatchCreateRequest{Key: []byte(key), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
-	if isPrefix {
-		create.RangeEnd, create.PrevKv = rangeEnd(key), true
+// watcher carries all watches of a backend on one gRPC stream, which stays open when it is idle,
+// because a client with a password logs in for each new stream.
+//
+// The stream is replaced if the server refuses a watch, as it does when the stream's auth token has
+// expired, or does not confirm one, as when the member is frozen. The client's own Watcher does
+// neither.
+type watcher struct {
+	parent  context.Context
+	open    func(context.Context) (_ pb.Watch_WatchClient, done func(), _ error)
+	timeout time.Duration
+	wake    chan struct{} // has a value if a watch was added or removed
+	wg      sync.WaitGroup
+
+	mu      sync.Mutex
+	added   []*watch           // not yet sent
+	removed []*watch           // sent, and not yet cancelled
+	cancel  context.CancelFunc // ends run; nil if that is not running
+	closed  bool
+}
+
+func newWatcher(links *links, timeout time.Duration) *watcher {
+	return &watcher{
+		parent: links.client.Ctx(), timeout: timeout, wake: make(chan struct{}, 1),
+		open: func(ctx context.Context) (pb.Watch_WatchClient, func(), error) {
+			l := links.take()
+			stream, err := pb.NewWatchClient(l.conn).Watch(clientv3.WithRequireLeader(ctx))
+			return stream, func() { links.giveBack(l) }, err
+		},
 	}
-	var w *watch
-	err := c.ask(ctx, func(try context.Context) error {
-		ctx, cancel := context.WithCancel(context.WithoutCancel(try))
-		defer context.AfterFunc(try, cancel)()
-		var created *pb.WatchResponse
-		stream, err := c.watches.Watch(ctx)
-		if err == nil {
-			created, err = exchange(stream, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
-		}
-		if err == nil && created.Canceled {
-			err = fmt.Errorf("%w: %s", errWatchEnded, created.CancelReason)
-		}
-		if err != nil {
-			cancel()
-			return err
-		}
-		w = &watch{key: key, after: created.Header.Revision, events: make(chan []*mvccpb.Event, 2*front), cancel: cancel}
-		go w.receive(ctx, stream)
-		return nil
-	})
-	return w, err
 }
 
-func (w *watch) receive(ctx context.Context, stream pb.Watch_WatchClient) {
-	defer close(w.events)
-	for {
-		resp, err := stream.Recv()
-		if err != nil || resp.Canceled {
+// add begins a watch, without waiting for the server. The caller has to remove it.
+func (w *watcher) add(key string, isPrefix bool) *watch {
+	x := &watch{key: key, isPrefix: isPrefix, responses: make(chan *pb.WatchResponse, 4*front)}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.added = append(w.added, x)
+	if w.cancel == nil && !w.closed {
+		ctx, cancel := context.WithCancel(w.parent)
+		w.cancel = cancel
+		w.wg.Go(func() { w.run(ctx) })
+	}
+	w.signal()
+	return x
+}
+
+func (w *watcher) remove(x *watch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i := slices.Index(w.added, x); i >= 0 {
+		w.added = slices.Delete(w.added, i, i+1)
+		return
+	}
+	w.removed = append(w.removed, x)
+	w.signal()
+}
+
+func (w *watcher) signal() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
+// close ends the stream for good. Later watches stay silent.
+func (w *watcher) close() {
+	w.mu.Lock()
+	if w.closed = true; w.cancel != nil {
+		w.cancel()
+	}
+	w.mu.Unlock()
+	w.wg.Wait()
+}
+
+// run opens one stream after the other, more slowly while they fail, until none is needed.
+func (w *watcher) run(ctx context.Context) {
+	for pause := retryPause; ; pause = min(2*pause, max(w.timeout, retryPause)) {
+		began := time.Now()
+		w.serve(ctx)
+		if time.Since(began) > w.timeout {
+			pause = retryPause
+		}
+		if !w.goesOn(sleep(ctx, pause) == nil) {
 			return
+		}
+	}
+}
+
+// goesOn reports whether run has to open another stream, and otherwise notes its end.
+func (w *watcher) goesOn(may bool) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if may && len(w.added) > 0 {
+		return true
+	}
+	w.cancel()
+	w.cancel, w.removed = nil, nil
+	return false
+}
+
+// changes takes the watches that were removed and, if asked to, the next one that was added.
+func (w *watcher) changes(takeNext bool) (next *watch, removed []*watch) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if takeNext && len(w.added) > 0 {
+		next = w.added[0]
+		w.added = slices.Delete(w.added, 0, 1)
+	}
+	removed, w.removed = w.removed, nil
+	return next, removed
+}
+
+// serve uses one stream until it fails.
+func (w *watcher) serve(ctx context.Context) {
+	var receiver sync.WaitGroup
+	defer receiver.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	silence := time.AfterFunc(w.timeout/2, cancel) // runs while an answer is due
+	defer silence.Stop()
+	stream, done, err := w.open(ctx)
+	defer done()
+	if err != nil {
+		return
+	}
+	silence.Stop()
+
+	responses := make(chan *pb.WatchResponse)
+	receiver.Go(func() {
+		defer cancel()
+		for resp, err := stream.Recv(); err == nil; resp, err = stream.Recv() {
+			select {
+			case responses <- resp:
+			case <-ctx.Done():
+			}
+		}
+	})
+	s := watchStream{stream: stream, watches: make(map[int64]*watch)}
+	defer s.endAll()
+	for {
+		next, removed := w.changes(s.creating == nil)
+		for _, x := range removed {
+			s.cancel(x)
+		}
+		if next != nil {
+			silence.Reset(w.timeout / 2)
+			s.create(next)
 		}
 		select {
-		case w.events <- resp.Events:
 		case <-ctx.Done():
 			return
+		case <-w.wake:
+		case resp := <-responses:
+			if resp.Created {
+				silence.Stop()
+			}
+			if !s.deliver(resp) {
+				return
+			}
 		}
 	}
 }
 
-// stop ends the watch and its goroutine.
-func (w *watch) stop() {
-	w.cancel()
-	for range w.events {
+// watchStream is the state of one stream. It creates one watch at a time, because etcd's gRPC proxy
+// chooses the IDs itself and confirms in any order. It ignores errors of Send, which Recv gets too.
+type watchStream struct {
+	stream   pb.Watch_WatchClient
+	watches  map[int64]*watch
+	creating *watch // sent, and not yet confirmed
+	unwanted bool   // creating was removed meanwhile
+}
+
+// create watches from the current revision. A watch from an earlier one would get its events up to
+// 100 ms late, or find them compacted.
+func (s *watchStream) create(x *watch) {
+	req := &pb.WatchCreateRequest{Key: []byte(x.key), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
+	if x.isPrefix {
+		req.RangeEnd, req.PrevKv = rangeEnd(x.key), true
+	}
+	s.creating, s.unwanted = x, false
+	_ = s.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}})
+}
+
+func (s *watchStream) cancel(x *watch) {
+	switch x {
+	case s.creating:
+		s.unwanted = true
+	case s.watches[x.id]:
+		delete(s.watches, x.id)
+		close(x.responses)
+		_ = s.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: x.id}}})
+	}
+}
+
+// deliver passes a response on to its watch. It returns false if the stream is of no further use.
+func (s *watchStream) deliver(resp *pb.WatchResponse) bool {
+	if resp.Created {
+		x := s.creating
+		if x == nil || resp.Canceled {
+			return false
+		}
+		x.id, s.watches[resp.WatchId], s.creating = resp.WatchId, x, nil
+		if s.unwanted {
+			s.cancel(x)
+		}
+	}
+	x := s.watches[resp.WatchId]
+	if x == nil {
+		return true
+	}
+	if resp.Canceled {
+		return false
+	}
+	select {
+	case x.responses <- resp:
+	default: // one slow waiter must not hold up the others
+		s.cancel(x)
+	}
+	return true
+}
+
+func (s *watchStream) endAll() {
+	if s.creating != nil {
+		close(s.creating.responses)
+	}
+	for _, x := range s.watches {
+		close(x.responses)
 	}
 }

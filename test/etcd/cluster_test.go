@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
@@ -38,6 +39,9 @@ func TestSickMinority(t *testing.T) {
 		{"FollowerCutOff", c.Follower, cutOff},
 	} {
 		t.Run(f.name, func(t *testing.T) {
+			if f.name != "LeaderKilled" {
+				effort.Long(t, "locks beside a member that is frozen or cut off")
+			}
 			m := f.member(t)
 			defer m.Await(t)
 			testLocksWorkDuring(t, c, func() func() { return f.begin(t, m) })
@@ -147,6 +151,7 @@ func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, key 
 
 // A holder that reaches only a leader which is cut off learns of its loss before another has the lock.
 func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
+	effort.Long(t, "a holder that reaches only a minority")
 	ctx, leader := t.Context(), c.Leader(t)
 	alone := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: []string{leader.Addr}}), etcd.Options{})
 	m := newSession(t, alone, &mutex.Options{TTL: 3 * time.Second}).Mutex("key")
@@ -167,6 +172,7 @@ func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 
 // This is the limit that doc/stores/etcd.md warns of.
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
+	effort.Long(t, "that an election prolongs a park")
 	ctx, b := t.Context(), newBackend(t, c.Client(t), etcd.Options{})
 	held, call := acquireInCluster(t, c, b, "parked"), betweenElections(t, c)
 	call(func(bool) error { return b.Park(ctx, held, time.Hour, backend.Holder{}) })

@@ -11,21 +11,20 @@ import (
 	"github.com/distmutex/distmutex/backend/etcd"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
+// In make long, TestConformance runs on three members, with the faults of a minority.
 func TestConformance(t *testing.T) {
+	if !effort.IsLong() {
+		c := etcdtest.Start(t, etcdtest.Options{})
+		conformance.Run(t, harness(c, c.Endpoints(), "one member"))
+		return
+	}
 	// A new member that has to replay a long log takes many seconds to start.
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Flags: []string{"--snapshot-count=1000", "--snapshot-catchup-entries=500"}})
-	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
-		var endpoints []string
-		for _, m := range c.Members {
-			endpoints = append(endpoints, link.Proxy(m.Addr))
-		}
-		b := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints}), etcd.Options{})
-		eventually(t, "the cluster answers", func() error { return b.Check(context.Background()) })
-		return b
-	})
+	h := harness(c, c.Endpoints(), "three members")
 	h.Faults.Minority = func(t testing.TB, _ backend.Backend) func() {
 		m := c.Follower(t)
 		m.Kill()
@@ -34,6 +33,28 @@ func TestConformance(t *testing.T) {
 			m.Await(t)
 		}
 	}
+	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.Leader(t).Replace(t) }
+	conformance.Run(t, h)
+}
+
+func TestConformanceBehindProxy(t *testing.T) {
+	effort.Long(t, "the contract behind etcd's gRPC proxy")
+	c := etcdtest.Start(t, etcdtest.Options{})
+	h := harness(c, []string{c.Proxy(t)}, "behind its gRPC proxy")
+	h.Faults.Crash = nil // the proxy reconnects with gRPC's own pauses, of up to two minutes
+	conformance.Run(t, h)
+}
+
+func harness(c *etcdtest.Cluster, addrs []string, setup string) conformance.Harness {
+	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
+		var endpoints []string
+		for _, addr := range addrs {
+			endpoints = append(endpoints, link.Proxy(addr))
+		}
+		b := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints}), etcd.Options{})
+		eventually(t, "the cluster answers", func() error { return b.Check(context.Background()) })
+		return b
+	})
 	h.Faults.Crash = func(t testing.TB, _ backend.Backend) func() {
 		for _, m := range c.Members {
 			m.Kill()
@@ -47,8 +68,7 @@ func TestConformance(t *testing.T) {
 			}
 		}
 	}
-	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.Leader(t).Replace(t) }
-	h.Server, h.Wakes = c.Version+", three members", true
+	h.Server, h.Wakes = c.Version+", "+setup, true
 	h.Term, h.Late = time.Second, time.Second
-	conformance.Run(t, h)
+	return h
 }

@@ -43,8 +43,10 @@ func TestOneMember(t *testing.T) {
 		"DeletedWaiter": testDeletedWaiter, "LargestToken": testLargestToken, "RaiseOfAnotherKey": testRaiseOfAnotherKey,
 		"Format": testFormat, "LaterFormat": testLaterFormat, "Requests": testRequests, "ListPages": testListPages,
 		"FreshSpareLease": testFreshSpareLease, "LateRevocation": testLateRevocation, "SlowPark": testSlowPark,
-		"SilentStreams": testSilentStreams, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
-		"Escaping": testEscaping, "ClientRepeats": testClientRepeats,
+		"SilentStream": testSilentStream, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
+		"Escaping": testEscaping, "ClientRepeats": testClientRepeats, "RenewalOutlastsPark": testRenewalOutlastsPark,
+		"HolderJoinsItsQueue": testHolderJoinsItsQueue, "SlotOfARevokedHolder": testSlotOfARevokedHolder, "LateRebind": testLateRebind,
+		"ReleasedClients": testReleasedClients,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -56,9 +58,16 @@ func TestOneMember(t *testing.T) {
 	}
 }
 
+// withoutClock returns the scene with backends whose tokens are revisions.
+func (s scene) withoutClock(t *testing.T) scene {
+	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute, NoClockTokens: true}
+	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
+	return s
+}
+
 func (s scene) wantNoKeys(t *testing.T) {
 	t.Helper()
-	if keys := stored(t, s.client, s.prefix); len(keys) > 0 {
+	if keys := stored(t, s.client, s.prefix+"locks/"); len(keys) > 0 {
 		t.Errorf("got the keys %v, want none", keys)
 	}
 }
@@ -133,30 +142,92 @@ func testSlowPark(t *testing.T, s scene) {
 	}
 }
 
-// All idle streams may lead to one member, as after the others were restarted. Then that one freezes.
-func testSilentStreams(t *testing.T, s scene) {
-	const n = 8
-	b, p := s.askingTwice(t, 20*time.Second)
-	var held [n]backend.Lease
-	for i := range held {
-		held[i] = acquire(t, b, newLease(fmt.Sprint(i), long))
-	}
-	p.onReceive(func(any) { // so that the renewals overlap
-		for deadline := time.Now().Add(time.Minute); p.streams.Load() < n && time.Now().Before(deadline); {
-			time.Sleep(time.Millisecond)
+// The stream of all watches leads to a member that freezes.
+func testSilentStream(t *testing.T, s scene) {
+	b := newBackend(t, s.client, etcd.Options{Prefix: s.prefix, Timeout: 4 * time.Second})
+	var confirmed atomic.Bool
+	s.onReceive(func(m any) {
+		if r, ok := m.(*pb.WatchResponse); ok && r.Created {
+			confirmed.Store(true)
 		}
 	})
+	s.silentStreams.Store(1)
+	acquire(t, s.peer, newLease("key", long))
+	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	for _, l := range held {
-		wg.Go(func() {
-			if err := b.Renew(t.Context(), l); err != nil {
-				t.Error(err)
-			}
-		})
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		for want := newLease("key", long); ctx.Err() == nil; { // a stall can end the call
+			_, _ = b.Wait(ctx, want)
+		}
+	})
+	eventually(t, "another stream has the watch", func() error {
+		if !confirmed.Load() {
+			return fmt.Errorf("%d streams, and no watch", s.streams.Load())
+		}
+		return nil
+	})
+}
+
+// An entry that stayed on its park would end while the holder relies on its renewal.
+func testRenewalOutlastsPark(t *testing.T, s scene) {
+	held := acquire(t, s.b, newLease("key", long))
+	must(t, s.b.Park(t.Context(), held, 2*long, backend.Holder{}))
+	must(t, s.b.Renew(t.Context(), held))
+	s.wantLeft(t, backend.Lease{Key: "key", Start: held.Start, TTL: 2 * long})
+	held.Start, held.TTL = time.Now(), 3*long
+	must(t, s.b.Renew(t.Context(), held))
+	s.wantLeft(t, held)
+}
+
+// The peer's lease stands for one that the backend has forgotten.
+func testHolderJoinsItsQueue(t *testing.T, s scene) {
+	want := newLease("key", long)
+	held := acquire(t, s.peer, want)
+	again, err := s.b.Wait(t.Context(), want)
+	if err != nil || again.Token != held.Token {
+		t.Errorf("got token %d and %v, want %d", again.Token, err, held.Token)
 	}
-	wg.Wait()
-	p.silentStreams.Store(p.streams.Load())
-	must(t, b.Renew(t.Context(), held[0]))
+	must(t, s.b.Release(t.Context(), again))
+	s.wantNoKeys(t)
+}
+
+// The entry of a revoked holder stays where it is, so the next waiter needs another key.
+func testSlotOfARevokedHolder(t *testing.T, s scene) {
+	held, err := s.b.Wait(t.Context(), newLease("key", long))
+	must(t, err)
+	term := s.leaseOf(t)
+	_, err = s.peer.Revoke(t.Context(), "key", held.Token)
+	must(t, err)
+	wantError(t, "Release", s.b.Release(t.Context(), held), backend.ErrLost)
+	turn := queue(t.Context(), t, s.b, newLease("key", long))
+	_, err = s.client.Revoke(t.Context(), term)
+	must(t, err)
+	served(t, turn)
+}
+
+// Behind a proxy a waiter renews its place by a write. One that arrives after the grant must not
+// move the entry back to an older lease.
+func testLateRebind(t *testing.T, s scene) {
+	s.likeProxy.Store(true)
+	held := acquire(t, s.peer, newLease("key", long))
+	turn := queue(t.Context(), t, s.b, newLease("key", long))
+	s.delayWrite.Store(true)
+	eventually(t, "the waiter renews its place", func() error {
+		if s.delayWrite.Load() {
+			return errors.New("no write")
+		}
+		return nil
+	})
+	must(t, s.peer.Release(t.Context(), held))
+	got := served(t, turn)
+	granted := s.leaseOf(t)
+	s.deliver(t)
+	if now := s.leaseOf(t); now != granted {
+		t.Errorf("the entry has moved from the lease %x to %x", granted, now)
+	}
+	s.wantLeft(t, got)
 }
 
 func testLateTransfer(t *testing.T, s scene) {
@@ -265,7 +336,11 @@ func testStaleLeader(t *testing.T, s scene) {
 	held := acquire(t, s.b, newLease("held", long))
 	must(t, s.b.Release(t.Context(), acquire(t, s.b, newLease("free", long))))
 	time.Sleep(time.Second) // so the spare lease has to be kept alive
-	s.onReceive(func(m any) { m.(*pb.LeaseKeepAliveResponse).Header.RaftTerm-- })
+	s.onReceive(func(m any) {
+		if r, ok := m.(*pb.LeaseKeepAliveResponse); ok {
+			r.Header.RaftTerm--
+		}
+	})
 	wantError(t, "Renew", s.b.Renew(t.Context(), held), backend.ErrUnavailable)
 	_, err := s.b.Acquire(t.Context(), newLease("free", long))
 	wantError(t, "Acquire with a spare lease", err, backend.ErrUnavailable)
@@ -473,8 +548,8 @@ func testLargestToken(t *testing.T, s scene) {
 		t.Errorf("the next Acquire: got token %d and %v, want that no token is left", got.Token, err)
 	}
 	must(t, s.peer.Release(t.Context(), want))
-	if got := acquire(t, s.peer, newLease("other", long)); got.Token > 1<<32 {
-		t.Errorf("another key: got token %d, want a revision", got.Token)
+	if got := acquire(t, s.peer, newLease("other", long)); int64(got.Token) > time.Now().Add(time.Hour).UnixMicro() {
+		t.Errorf("another key: got token %d, want the time", got.Token)
 	}
 }
 
@@ -482,7 +557,7 @@ func testRaiseOfAnotherKey(t *testing.T, s scene) {
 	want := newLease("key", long)
 	held := acquire(t, s.b, want)
 	other := newLease("other", long)
-	other.Token = 1 << 40
+	other.Token = held.Token + 1<<40
 	acquire(t, s.b, other)
 	seen, err := s.peer.Inspect(t.Context(), "key")
 	if again := acquire(t, s.b, want); err != nil || again.Token != held.Token || seen.Token != held.Token {
@@ -493,17 +568,18 @@ func testRaiseOfAnotherKey(t *testing.T, s scene) {
 // A client that escapes names differently does not exclude the released ones.
 func testEscaping(t *testing.T, s scene) {
 	acquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", long))
-	const want = "locks/aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
-	if keys := slices.Collect(maps.Keys(stored(t, s.client, s.prefix))); len(keys) != 1 || !strings.HasPrefix(keys[0], want) {
+	const want = "aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
+	if keys := slices.Collect(maps.Keys(stored(t, s.client, s.prefix+"locks/"))); len(keys) != 1 || !strings.HasPrefix(keys[0], want) {
 		t.Errorf("got the keys %q, want one in %s", keys, want)
 	}
 }
 
-// testFormat pins format 1, as doc/stores/etcd.md describes it.
+// testFormat pins format 1, as doc/dev/etcd.md describes it.
 func testFormat(t *testing.T, s scene) {
+	s = s.withoutClock(t)
 	digest := func(owner string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte("a/b c\x00"+owner))) }
 	first, second := digest("secret-1"), digest("secret-2")
-	entry := "locks/a%2Fb%20c/queue/" + first
+	entry := "locks/a%2Fb%20c/queue/first"
 	check := func(want map[string]string) {
 		t.Helper()
 		if got := stored(t, s.client, s.prefix); !maps.Equal(got, want) {
@@ -557,7 +633,7 @@ func testLaterFormat(t *testing.T, s scene) {
 	}
 }
 
-// testRequests checks the table in doc/stores/etcd.md.
+// testRequests checks the table in doc/dev/etcd.md.
 func testRequests(t *testing.T, s scene) {
 	ctx := t.Context()
 	takes := func(what string, writes, others int64, call func()) {
@@ -569,7 +645,7 @@ func testRequests(t *testing.T, s scene) {
 		}
 	}
 	var held backend.Lease
-	takes("the first lock", 2, 0, func() { held = acquire(t, s.b, newLease("key", long)) })
+	takes("the first lock", 3, 0, func() { held = acquire(t, s.b, newLease("key", long)) })
 	takes("a renewal", 0, 2, func() { must(t, s.b.Renew(ctx, held)) })
 	takes("a release", 1, 0, func() { must(t, s.b.Release(ctx, held)) })
 	time.Sleep(time.Second)

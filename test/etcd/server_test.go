@@ -23,7 +23,7 @@ var patient = etcd.Options{Timeout: time.Minute} // the machine may be loaded
 func TestNothingIsLeftBehind(t *testing.T) {
 	t.Parallel()
 	ctx, client := t.Context(), etcdtest.Start(t, etcdtest.Options{}).Client(t)
-	b := newBackend(t, client, patient)
+	b := newBackend(t, client, etcd.Options{Timeout: time.Minute, NoClockTokens: true})
 	held := acquire(t, b, newLease("key", long))
 	wantHeld(t, b, "key")
 	turn := queue(ctx, t, b, newLease("key", long))
@@ -113,80 +113,6 @@ func TestFullDatabase(t *testing.T) {
 	_, err = client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 	must(t, err)
 	acquire(t, b, newLease("other", long))
-}
-
-// withUsers starts a server with the users root, app and viewer, whose passwords are their names.
-func withUsers(t *testing.T, flags ...string) (login func(user string) *clientv3.Client) {
-	c := etcdtest.Start(t, etcdtest.Options{Flags: append(flags, "--bcrypt-cost=4")})
-	ctx, client := t.Context(), c.Client(t)
-	ok := func(_ any, err error) { t.Helper(); must(t, err) }
-	for _, name := range []string{"root", "app", "viewer"} {
-		ok(client.RoleAdd(ctx, name))
-		ok(client.UserAdd(ctx, name, name))
-		ok(client.UserGrantRole(ctx, name, name))
-	}
-	end := clientv3.GetPrefixRangeEnd(etcd.DefaultPrefix)
-	ok(client.RoleGrantPermission(ctx, "app", etcd.DefaultPrefix, end, clientv3.PermissionType(clientv3.PermReadWrite)))
-	ok(client.RoleGrantPermission(ctx, "viewer", etcd.DefaultPrefix, end, clientv3.PermissionType(clientv3.PermRead)))
-	ok(client.AuthEnable(ctx))
-	return func(user string) *clientv3.Client {
-		return etcdtest.Connect(t, clientv3.Config{Endpoints: c.Endpoints(), Username: user, Password: user})
-	}
-}
-
-func TestLeastRights(t *testing.T) {
-	t.Parallel()
-	ctx, login := t.Context(), withUsers(t)
-	b, viewer := newBackend(t, login("app"), patient), newBackend(t, login("viewer"), patient)
-	must(t, b.Check(ctx))
-	first := acquire(t, b, newLease("key", long))
-	turn := queue(ctx, t, b, newLease("key", long))
-	must(t, b.Release(ctx, first))
-	held := served(t, turn)
-	must(t, b.Renew(ctx, held))
-	must(t, b.Describe(ctx, held, backend.Holder{}))
-	must(t, b.Park(ctx, held, time.Hour, backend.Holder{}))
-	held, err := b.Transfer(ctx, held, newLease("key", long))
-	must(t, err)
-
-	if seen, err := viewer.Inspect(ctx, "key"); err != nil || seen.Token != held.Token {
-		t.Errorf("Inspect with the right to read: got %+v and %v, want token %d", seen, err, held.Token)
-	}
-	if all, err := viewer.List(ctx, ""); err != nil || len(all) != 1 {
-		t.Errorf("List with the right to read: got %v and %v, want one key", all, err)
-	}
-	_, acquireErr := viewer.Acquire(ctx, newLease("other", long))
-	_, revokeErr := viewer.Revoke(ctx, "key", held.Token)
-	elsewhere := newBackend(t, login("app"), etcd.Options{Prefix: "other"})
-	for _, err := range []error{acquireErr, revokeErr, viewer.Check(ctx), elsewhere.Check(ctx)} {
-		if !errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, backend.ErrUnavailable) {
-			t.Errorf("without the right: got %v, want permission denied, unmarked", err)
-		}
-	}
-	if err := newBackend(t, login(""), patient).Check(ctx); !errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, backend.ErrUnavailable) {
-		t.Errorf("without a user: got %v, want that the name is empty, unmarked", err)
-	}
-	_, err = b.Revoke(ctx, "key", held.Token)
-	must(t, err)
-}
-
-func TestAuthTokensExpire(t *testing.T) {
-	t.Parallel()
-	ctx, login := t.Context(), withUsers(t, "--auth-token-ttl=1")
-	b := newBackend(t, login("app"), patient)
-	held := acquire(t, b, newLease("key", long))
-	must(t, b.Renew(ctx, held))
-	turn := queue(ctx, t, newBackend(t, login("app"), patient), newLease("key", long))
-	time.Sleep(3500 * time.Millisecond)
-	must(t, b.Renew(ctx, held))
-	must(t, b.Release(ctx, held))
-	served(t, turn)
-
-	_, err := login("root").UserChangePassword(ctx, "app", "another")
-	must(t, err)
-	if _, err := b.Acquire(ctx, newLease("other", long)); !errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, backend.ErrUnavailable) {
-		t.Errorf("with an old password: got %v, want that authentication failed, unmarked", err)
-	}
 }
 
 func TestFrozenServerTimesOut(t *testing.T) {

@@ -35,6 +35,8 @@ type tap struct {
 
 	streams, silentStreams atomic.Int64 // how many were opened, and how many of the oldest drop what is sent
 
+	likeProxy atomic.Bool // keep-alives end as etcd's gRPC proxy ends them
+
 	mu       sync.Mutex
 	delayed  []*pb.TxnRequest
 	received func(message any) // may change what has arrived
@@ -72,7 +74,13 @@ func (p *tap) call(ctx context.Context, method string, req, reply any, conn *grp
 		p.delayedRevoke.Store(revoke.ID)
 		return errBroken
 	}
+	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.likeProxy.Load() {
+		cancelled, cancel := context.WithCancel(ctx)
+		cancel()
+		return invoke(cancelled, method, req, reply, conn, opts...)
+	}
 	err := invoke(ctx, method, req, reply, conn, opts...)
+	p.receive(reply, err)
 	if err == nil && changes && (p.loseReply.Swap(false) || p.loseFirstReplies.Load() && p.lastLost.Swap(txn) != txn) {
 		return errBroken
 	}
@@ -129,10 +137,14 @@ func (s *tappedStream) SendMsg(m any) error {
 
 func (s *tappedStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
-	s.tap.mu.Lock()
-	defer s.tap.mu.Unlock()
-	if err == nil && s.tap.received != nil {
-		s.tap.received(m)
-	}
+	s.tap.receive(m, err)
 	return err
+}
+
+func (p *tap) receive(m any, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err == nil && p.received != nil {
+		p.received(m)
+	}
 }

@@ -1,0 +1,133 @@
+package etcd
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// This file has the decisions on which exclusion and the order of tokens rest. They send nothing
+// and read no clock.
+
+// maxClockToken is a time in the year 2112. A clock beyond it is wrong, and would use up the tokens.
+const maxClockToken = 1 << 52
+
+// clockToken returns the token that a store which follows the clock would grant at now, or zero.
+func clockToken(now time.Time) backend.Token {
+	if now.Before(time.UnixMicro(0)) || now.After(time.UnixMicro(maxClockToken)) {
+		return 0
+	}
+	return backend.Token(now.UnixMicro())
+}
+
+// nextToken returns the least token for the grant of the holder's entry.
+func (v *view) nextToken() backend.Token {
+	return max(v.first.token(), backend.Token(v.first.created+v.offset))
+}
+
+// isTold reports whether the owner may know e's token. If so, only the owner's own floor changes it.
+// granted is the revision of creation of the entry that the owner was last granted.
+func (e *entry) isTold(granted int64) bool { return e.Token != 0 || e.created == granted }
+
+// firstToken returns Lease.First for a grant that has changed the entry before to have token.
+func firstToken(before *entry, told bool, token backend.Token) backend.Token {
+	if told {
+		return min(before.token()+1, token)
+	}
+	return token
+}
+
+// transferToken returns the token of the owner to whom the holder in v passes the lock.
+func (v *view) transferToken(from, to backend.Lease) backend.Token {
+	return max(v.nextToken()+1, from.Token+1, to.Token)
+}
+
+// offsetFor returns the offset that keeps later tokens above e's, or zero if that of v does.
+func (v *view) offsetFor(e *entry) int64 {
+	if offset := int64(e.token()) - e.created; offset > v.offset {
+		return offset
+	}
+	return 0
+}
+
+// termAt returns how much of the term want the entry's lease covers, age after it last began.
+func (e *entry) termAt(age, want time.Duration) time.Duration {
+	return min(want, (e.TTL.duration() - age).Truncate(time.Millisecond))
+}
+
+// isOnPark reports whether e is bound to its park, and not to its term.
+func (e *entry) isOnPark() bool { return e.lease != e.Term }
+
+// renewedFor returns e after a renewal for ttl. term is an etcd lease that lasts that long: e's own,
+// or a new one. parkLeft is the rest of the park that e is bound to, if it is. The entry stays on
+// that park only if the park outlasts the renewal.
+func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
+	if !e.isOnPark() || parkLeft < ttl {
+		e.lease = term
+	}
+	if term != e.Term {
+		e.Term, e.TTL = term, ttl
+	}
+	return e
+}
+
+// parkedFor returns e with park, a new etcd lease for d. left is the rest of the lease that e is
+// bound to. The entry stays on its term if that outlasts the park.
+func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
+	if e.Park = park; left < d {
+		e.lease = park
+	}
+	return e
+}
+
+// revoked returns e after a Revoke: without its park, and bound to the term that its owner relies on.
+func (e entry) revoked() entry {
+	e.Revoked, e.Holder, e.Park, e.lease = true, nil, 0, e.Term
+	return e
+}
+
+// leftovers says what becomes of the things of an owner that has no entry any more.
+type leftovers struct {
+	revoke    []leaseID // a late request could give these an entry
+	spareTerm bool      // the lease of the term may serve another owner
+	spareSlot bool      // so may the slot
+}
+
+// leftovers decides that. holder is the lock's first entry, or nil. After a Revoke or a Transfer it
+// is the owner's former entry: it still has the slot, and after a Revoke also the lease, which must
+// neither end early nor be kept alive. The owner is marked as spent then, which stops late requests.
+func (a *attempt) leftovers(holder *entry) leftovers {
+	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
+	return leftovers{
+		revoke:    slices.DeleteFunc(slices.Clone(a.mustRevoke), inUse),
+		spareTerm: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.mustRevoke, a.lease.id),
+		spareSlot: a.slot != "" && (holder == nil || holder.key != a.keys.entry(a.slot)),
+	}
+}
+
+// apply follows the deletions that a watch has reported. It returns false if the place has to be read.
+func (p *place) apply(events []*mvccpb.Event) bool {
+	for _, event := range events {
+		key := string(event.Kv.Key)
+		i := slices.Index(p.ahead, key)
+		switch {
+		case event.Kv.ModRevision <= p.revision:
+		case key == p.own.key, !p.atFront():
+			return false
+		case i < 0:
+		default:
+			e, _ := decodeEntry(event.PrevKv)
+			if e == nil || e.created > p.own.created || p.offsetFor(e) != 0 {
+				return false // the entry that was ahead may have raised the offset
+			}
+			p.ahead = slices.Delete(p.ahead, i, i+1)
+		}
+	}
+	if len(p.ahead) == 0 {
+		p.first = p.own
+	}
+	return true
+}

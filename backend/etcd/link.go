@@ -1,0 +1,97 @@
+package etcd
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+)
+
+// link is a gRPC channel to the cluster: the client's, or one that the backend has dialled.
+type link struct {
+	conn    *grpc.ClientConn
+	answers atomic.Int64 // counts the requests that were answered
+	close   func()       // nil for the client's
+	users   int          // guarded by links.mu
+}
+
+// links chooses the link for the next request. That is the client's until it falls silent, as when
+// a firewall has dropped its connections. gRPC would use them until TCP gives up, and the client
+// belongs to the program. So the backend then dials one member with the client's settings.
+type links struct {
+	client *clientv3.Client
+	shared *link // the client's
+
+	mu      sync.Mutex
+	current *link
+	dials   int
+	closed  bool
+}
+
+func newLinks(client *clientv3.Client) *links {
+	shared := &link{conn: client.ActiveConnection()}
+	return &links{client: client, shared: shared, current: shared}
+}
+
+// take returns the current link, which stays open until it is given back.
+func (s *links) take() *link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.current.users++
+	return s.current
+}
+
+func (s *links) giveBack(l *link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l.users--
+	s.closeIfUnused(l)
+}
+
+// redial replaces a silent link by a new connection to the next member.
+func (s *links) redial(silent *link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	endpoints := s.client.Endpoints()
+	if s.current != silent || s.closed || len(endpoints) == 0 {
+		return
+	}
+	next := s.shared
+	if conn, err := s.client.Dial(endpoints[s.dials%len(endpoints)]); err == nil { // it does not block
+		stop := context.AfterFunc(s.client.Ctx(), func() { conn.Close() })
+		next = &link{conn: conn, close: func() { stop(); conn.Close() }}
+	}
+	s.dials++
+	s.use(next)
+}
+
+// abandon goes back to the client's link, which knows all members and paces its reconnections.
+func (s *links) abandon(failed *link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current == failed {
+		s.use(s.shared)
+	}
+}
+
+// close goes back to the client's link for good.
+func (s *links) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.use(s.shared)
+}
+
+func (s *links) use(next *link) {
+	previous := s.current
+	s.current = next
+	s.closeIfUnused(previous)
+}
+
+func (s *links) closeIfUnused(l *link) {
+	if l != s.current && l != s.shared && l.users == 0 {
+		l.close()
+	}
+}

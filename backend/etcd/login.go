@@ -1,0 +1,82 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+)
+
+// logins lets one request replace an auth token that has expired. Left alone, etcd's client logs in
+// for each request that was refused, and hundreds of bcrypt hashes take longer than a term.
+type logins struct{ next atomic.Pointer[login] }
+
+// login is the replacement of one token.
+type login struct {
+	begun atomic.Bool
+	done  chan struct{}
+	err   error // of the request that has logged in; set before done is closed
+}
+
+func newLogins() *logins {
+	s := new(logins)
+	s.next.Store(&login{done: make(chan struct{})})
+	return s
+}
+
+// maxLogins limits how many logins of others one request waits for.
+const maxLogins = 3
+
+// loginConn is a channel of a client that has a password.
+type loginConn struct {
+	grpc.ClientConnInterface
+	logins *logins
+}
+
+// Invoke lets the client log in for the first request that a token fails. It cancels the others
+// before the client does that for them too, and sends them again afterwards.
+func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	for range maxLogins {
+		l := c.logins.next.Load()
+		var leads, follows bool
+		call, cancel := context.WithCancel(ctx)
+		err := c.ClientConnInterface.Invoke(call, method, req, reply, append(opts, grpc.OnFinish(func(err error) {
+			if leads || !needsLogin(err) {
+				return
+			}
+			if leads = !l.begun.Swap(true); !leads {
+				follows = true
+				cancel()
+			}
+		}))...)
+		cancel()
+		if leads {
+			l.err = err
+			c.logins.next.Store(&login{done: make(chan struct{})})
+			close(l.done)
+		}
+		if !follows {
+			return err
+		}
+		select {
+		case <-l.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if errors.Is(l.err, rpctypes.ErrAuthFailed) {
+			return l.err
+		}
+	}
+	return rpctypes.ErrGRPCInvalidAuthToken
+}
+
+// needsLogin reports whether etcd's client logs in after err.
+func needsLogin(err error) bool {
+	switch rpctypes.Error(err) {
+	case rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,43 @@
+package etcd
+
+import (
+	"crypto/rand"
+	"strconv"
+	"sync"
+)
+
+// slot is the last part of an entry's key. Slots are used again and again: until a compaction, etcd
+// visits every deleted key of a queue whenever it reads that queue.
+type slot string
+
+// firstSlot is for an entry that is made only if the queue is empty.
+const firstSlot slot = "first"
+
+// slots hands out the slots of one backend's waiters. No other backend has the same ones.
+type slots struct {
+	mu     sync.Mutex
+	prefix string
+	made   int
+	free   []slot
+}
+
+func (s *slots) take() slot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last := len(s.free) - 1; last >= 0 {
+		taken := s.free[last]
+		s.free = s.free[:last]
+		return taken
+	}
+	if s.made++; s.prefix == "" {
+		s.prefix = rand.Text() + "-"
+	}
+	return slot(s.prefix + strconv.Itoa(s.made))
+}
+
+// giveBack takes a slot that has no entry, and can't get one from a late request.
+func (s *slots) giveBack(free slot) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.free = append(s.free, free)
+}
