@@ -115,3 +115,6 @@ func (b *Backend) probeOnce(ctx context.Context) error {
 	}
 	return nil
 }
+
+// Store returns the store that was passed to New. Package conformance finds it by this method.
+func (b *Backend) Store() Store { return b.store }

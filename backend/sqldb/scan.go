@@ -4,53 +4,102 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-const pageSize = 500
+const (
+	pageSize = 1000
 
-func (s *store) Delete(ctx context.Context, key, version string) error {
-	return s.changeRow(ctx, "DELETE FROM {table} WHERE name = ? AND version = ?", []byte(key), version)
+	// filterSpan is the number of rows that one statement filters. No index helps with that, and
+	// the statement has to end within Options.Timeout however large the table is.
+	filterSpan = 20_000
+
+	// deleteSize keeps a statement below the 999 parameters of SQLite before version 3.32.
+	deleteSize = 480
+)
+
+// mayBeOwned leaves out the records that cas.PageQuery.Owned describes.
+const mayBeOwned = `(l.record LIKE '%"owner"%' OR l.record NOT LIKE '{"format":1,%}')`
+
+// Page reads in the order of the names. A cursor is the lowest name of its page.
+func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
+	page, err := s.page(ctx, q)
+	if s.notCreatedYet(err) {
+		return cas.Page{}, nil
+	}
+	return page, err
 }
 
-// Scan reads a page at a time, and holds no connection while it calls visit.
-func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
-	type row struct {
-		key string
-		cas.Entry
-	}
-	read := func(rows *sql.Rows) (row, error) {
-		var now int64
-		var key, version string
-		var record []byte
-		err := rows.Scan(&now, &key, &version, &record)
-		return row{key, s.entry(now, version, record)}, err
-	}
-	text := fmt.Sprintf("SELECT %s, l.name, l.version, %s FROM {table} l WHERE l.name >= ? AND l.name < ? ORDER BY l.name LIMIT %d",
-		dialects[s.dialect].clock, recordColumn, pageSize)
+func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err error) {
 	// No key has a NUL, or is as long as end. Some drivers would send an empty start as NULL.
-	start, end := max(prefix, "\x00"), prefix+strings.Repeat("\xff", backend.MaxKey+1-len(prefix))
-	for {
-		limited, cancel := context.WithTimeout(ctx, s.timeout)
-		page, err := query(limited, s, read, text, []byte(start), []byte(end))
-		cancel()
-		if s.notCreatedYet(err) {
-			return nil
-		}
+	start, end := max(q.Prefix, q.Cursor, "\x00"), q.Prefix+strings.Repeat("\xff", backend.MaxKey+1-len(q.Prefix))
+	where := "l.name >= ? AND l.name < ?"
+	if q.Owned {
+		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT l.name FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", where, filterSpan),
+			[]byte(start), []byte(end))
 		if err != nil {
-			return err
+			return cas.Page{}, err
 		}
-		for _, r := range page {
-			if err := visit(r.key, r.Entry); err != nil {
-				return err
-			}
+		if len(beyond) > 0 {
+			end, page.Next = beyond[0], beyond[0]
 		}
-		if len(page) < pageSize {
-			return nil
-		}
-		start = page[len(page)-1].key + "\x00"
+		where += " AND " + mayBeOwned
 	}
+	rows, err := query(ctx, s, s.readNamed, fmt.Sprintf("SELECT %s, l.name, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
+		dialects[s.dialect].clock, recordColumn, where, pageSize), []byte(start), []byte(end))
+	if err != nil {
+		return cas.Page{}, err
+	}
+	page.Entries = make(map[string]cas.Entry, len(rows))
+	for _, r := range rows {
+		page.Entries[r.key] = r.Entry
+	}
+	if len(rows) == pageSize {
+		page.Next = rows[pageSize-1].key + "\x00"
+	}
+	return page, nil
+}
+
+func readName(rows *sql.Rows) (name string, err error) {
+	err = rows.Scan(&name)
+	return name, err
+}
+
+type namedEntry struct {
+	key string
+	cas.Entry
+}
+
+func (s *store) readNamed(rows *sql.Rows) (namedEntry, error) {
+	var now int64
+	var key, version string
+	var record []byte
+	err := rows.Scan(&now, &key, &version, &record)
+	return namedEntry{key, s.entry(now, version, record)}, err
+}
+
+// DeleteBatch need not pair the names with their versions: each write draws a random version, so a
+// row that has changed has none of them.
+func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteSize) {
+		// Drivers keep each text prepared, so the last key is repeated to have few of them.
+		n := (len(keys) + 31) / 32 * 32
+		args := make([]any, 2*n)
+		for i := range n {
+			key := keys[min(i, len(keys)-1)]
+			args[i], args[n+i] = []byte(key), versions[key]
+		}
+		list := "(?" + strings.Repeat(", ?", n-1) + ")"
+		rows, err := s.exec(ctx, "DELETE FROM {table} WHERE name IN "+list+" AND version IN "+list, args...)
+		if err != nil && !s.notCreatedYet(err) {
+			return deleted, err
+		}
+		deleted += int(rows)
+	}
+	return deleted, nil
 }

@@ -120,7 +120,7 @@ func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
 	}
 	s := &store{
 		pool: newPool(db, d), dialect: d, binding: bindingFor(d, hasDriver(db.Driver(), pgxPackage)), table: table,
-		noCreate: opts.NoCreate, timeout: opts.Timeout,
+		noCreate: opts.NoCreate,
 		report: func(op string, err error) {
 			if opts.Report != nil {
 				opts.Report(&backend.Error{Op: op, Key: channel, Node: opts.Name, Err: err})

@@ -21,7 +21,6 @@ type store struct {
 	table    *table
 	primary  *primaryCheck
 	noCreate bool
-	timeout  time.Duration // of each page of a Scan; package cas limits the other statements
 	report   func(op string, err error)
 
 	hasFile      atomic.Bool               // SQLite has reported a file
@@ -29,9 +28,9 @@ type store struct {
 }
 
 var (
-	_ cas.Scanner    = (*store)(nil)
-	_ cas.Deleter    = (*store)(nil)
-	_ backend.Closer = (*store)(nil)
+	_ cas.Pager        = (*store)(nil)
+	_ cas.BatchDeleter = (*store)(nil)
+	_ backend.Closer   = (*store)(nil)
 )
 
 var (

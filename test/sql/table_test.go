@@ -137,34 +137,3 @@ func testClose(t *testing.T, d *database) {
 	needsAction(t, <-waited, "closed")
 	must(t, db.Ping())
 }
-
-// List and the sweep go through more than one page, with a pool of one connection.
-func testListAndSweep(t *testing.T, d *database) {
-	db, table := d.open(t, ""), newTable()
-	db.SetMaxOpenConns(1)
-	b := d.backend(t, db, sqldb.Options{Table: table})
-	keys := []string{"\x01", "a", "a%", "a'", "a\xff", "b", "unused\xff", strings.Repeat("\xff", backend.MaxKey)}
-	for _, key := range keys {
-		acquire(t, b, key, "a")
-	}
-	const old = `'{"format":1,"nonce":"N","token":1}'` // last locked in 1970
-	literal := map[bool]string{true: `'\x%x'`, false: "x'%x'"}[d.dialect == sqldb.PostgreSQL]
-	var rows []string
-	for i := range 520 {
-		rows = append(rows, fmt.Sprintf("("+literal+", 'v', %s)", fmt.Sprint("unused ", i), old))
-	}
-	execute(t, db, "INSERT INTO "+table+" VALUES "+strings.Join(rows, ", "))
-
-	for prefix, want := range map[string][]string{"": keys, "a": keys[1:5], "a%": keys[2:3], "A": nil, "\xff": keys[7:], keys[7]: keys[7:]} {
-		all, err := b.List(t.Context(), prefix)
-		must(t, err)
-		if !slices.EqualFunc(all, want, func(l backend.Listing, key string) bool { return l.Key == key }) {
-			t.Errorf("List(%.20q) has %d keys, want %.20q", prefix, len(all), want)
-		}
-	}
-
-	execute(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
-	next := d.backend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
-	acquire(t, next, "new", "a")
-	eventually(t, "only used rows are left", func() bool { return count(t, db, table) == len(keys)+2 })
-}

@@ -1,0 +1,59 @@
+package sql_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+// List and the sweep go through more than one page, with a pool of one connection.
+func testListAndSweep(t *testing.T, d *database) {
+	// With sql_safe_updates, MySQL refuses a DELETE for which it would read the whole table.
+	db, table := d.open(t, map[sqldb.Dialect]string{sqldb.MySQL: "&sql_safe_updates=1"}[d.dialect]), newTable()
+	db.SetMaxOpenConns(1)
+	b := d.backend(t, db, sqldb.Options{Table: table})
+	keys := []string{"\x01", "a", "a%", "a'", "a\xff", "b", "unused\xff", strings.Repeat("\xff", backend.MaxKey)}
+	for _, key := range keys {
+		acquire(t, b, key, "a")
+	}
+	const old = `'{"format":1,"nonce":"N","token":1}'` // last locked in 1970
+	literal := map[bool]string{true: `'\x%x'`, false: "x'%x'"}[d.dialect == sqldb.PostgreSQL]
+	unused := effort.Rounds(21_000) // all of them are more than one statement filters
+	var rows []string
+	for i := range unused {
+		rows = append(rows, fmt.Sprintf("("+literal+", 'v%d', %s)", fmt.Sprint("unused \xff", i), i, old))
+	}
+	for some := range slices.Chunk(rows, 500) {
+		execute(t, db, "INSERT INTO "+table+" VALUES "+strings.Join(some, ", "))
+	}
+
+	for prefix, want := range map[string][]string{"": keys, "a": keys[1:5], "a%": keys[2:3], "A": nil, "\xff": keys[7:], keys[7]: keys[7:]} {
+		all, err := b.List(t.Context(), prefix)
+		must(t, err)
+		if !slices.EqualFunc(all, want, func(l backend.Listing, key string) bool { return l.Key == key }) {
+			t.Errorf("List(%.20q) has %d keys, want %.20q", prefix, len(all), want)
+		}
+	}
+	read := 0
+	for q := (cas.PageQuery{Owned: true}); ; {
+		page, err := b.Store().(cas.Pager).Page(t.Context(), q)
+		must(t, err)
+		if read, q.Cursor = read+len(page.Entries), page.Next; q.Cursor == "" {
+			break
+		}
+	}
+	if read != len(keys) {
+		t.Errorf("List reads %d rows, want the %d that have an owner", read, len(keys))
+	}
+
+	execute(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
+	next := d.backend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
+	acquire(t, next, "new", "a")
+	eventually(t, "only used rows are left", func() bool { return count(t, db, table) == len(keys)+2 })
+}
