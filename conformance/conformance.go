@@ -13,6 +13,9 @@
 // [github.com/distmutex/distmutex/conformance/faultnet] provides the network's faults for any
 // backend that uses TCP.
 //
+// If the backend is one of package cas, even below layers, the cases store/… first check its store
+// against the rules of [github.com/distmutex/distmutex/backend/cas.Store].
+//
 // A run ends with a report of the laws that held and of those that were not checked. If the machine
 // stalls so that a case can't be judged, the case says so and does not blame the backend.
 package conformance
@@ -119,12 +122,47 @@ func Run(t *testing.T, h Harness) {
 	h.deadline = deadlineOf(t)
 	t.Log(h.forecast())
 	r := newReport(t, h)
+	if r.setUp(t, h) {
+		t.Run("store", func(t *testing.T) { group{"store", storeChecks()}.run(t, h, r) })
+		if slices.ContainsFunc(r.runs, func(o *outcome) bool { return o.Result == broken }) {
+			r.halted = brokenStore
+		}
+	}
 	// The groups run one after the other, so Run returns after the last case although the cases of a
 	// group run in parallel.
 	for _, g := range groups() {
+		if r.halted != "" {
+			r.omit(g.cases...)
+			continue
+		}
 		t.Run(g.name, func(t *testing.T) { g.run(t, h, r) })
 	}
 	r.end(t, h)
+}
+
+// setUp makes the first client, and halts the run if that fails, since each case would say the same.
+// It reports whether the backend may be one of package cas: -run or the harness may skip it.
+func (r *report) setUp(t *testing.T, h Harness) (mayHaveStore bool) {
+	mayHaveStore = true
+	look := func(t *testing.T) {
+		b := h.New(t)
+		if b == nil {
+			t.Fatal("Harness.New returned nil, want a client of the backend")
+		}
+		r.identify(b)
+		mayHaveStore = r.Store != ""
+	}
+	made := t.Run("setup", func(t *testing.T) {
+		if h.Around == nil {
+			look(t)
+		} else {
+			h.Around(t, look)
+		}
+	})
+	if !made {
+		r.halted = notMade
+	}
+	return made && mayHaveStore
 }
 
 // group is the cases whose ids begin with its name.
@@ -147,9 +185,13 @@ func groups() (all []group) {
 
 func (g group) run(t *testing.T, h Harness, r *report) {
 	for _, c := range g.cases {
+		if r.halted != "" {
+			r.omit(c)
+			continue
+		}
 		_, name, _ := strings.Cut(c.id, "/")
-		t.Run(name, func(t *testing.T) {
-			if !h.runsAlone(c) {
+		passed := t.Run(name, func(t *testing.T) {
+			if !h.runsAlone(c) && c.needs&storing == 0 {
 				t.Parallel()
 			}
 			o := &outcome{ID: c.id, Rule: c.rule, law: c.law, Result: notChecked}
@@ -171,6 +213,9 @@ func (g group) run(t *testing.T, h Harness, r *report) {
 			}
 			h.Around(t, func(t *testing.T) { c.on(t, h, o) })
 		})
+		if !passed && c.needs&basic != 0 {
+			r.halted = brokenStore
+		}
 	}
 }
 
@@ -198,6 +243,15 @@ const (
 	listing
 	batching
 	counting // it uses CutOff if the harness has that
+	storing  // the backend is one of package cas; the next ones are of its store
+	basic    // all later cases rely on the rule
+	storeClock
+	watching
+	scanning
+	paging
+	enumerating // scanning or paging
+	deleting    // singly or in batches
+	batchDeleting
 	losing
 	losingAny
 	holding
@@ -270,6 +324,9 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 // missing says what keeps a case from being run, and whether its rule means anything
 // for the backend.
 func (n needs) missing(t *trial) (why string, applies bool) {
+	if why := n.missingInStore(t); why != "" {
+		return why, false
+	}
 	switch {
 	case n&fencing != 0 && t.h.Unfenced:
 		return "the harness says that the backend is Unfenced", false

@@ -13,13 +13,9 @@ import (
 // a test package.
 func packageOf(b backend.Backend) (path, version string) {
 	for b != nil {
-		t := reflect.TypeOf(b)
-		if t.Kind() == reflect.Pointer {
-			t = t.Elem()
-		}
 		var test bool
-		if path, test = strings.CutSuffix(t.PkgPath(), "_test"); !test {
-			return path, versionOf(path, acquirePC(b))
+		if path, version, test = originOf(b, "Acquire"); !test {
+			return path, version
 		}
 		w, ok := b.(interface{ Unwrap() backend.Backend })
 		if !ok {
@@ -48,8 +44,16 @@ func versionOf(path string, pc uintptr) string {
 	return "unreleased"
 }
 
-// acquirePC is a function of the package that a backend is in.
-func acquirePC(b backend.Backend) uintptr {
-	m, _ := reflect.TypeOf(b).MethodByName("Acquire")
-	return m.Func.Pointer()
+// originOf returns the import path and version of the package that declares v's type, and whether
+// that is a test package. v has the method.
+func originOf[T any](v T, method string) (path, version string, test bool) {
+	t := reflect.TypeOf(v)
+	m, _ := t.MethodByName(method)
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if path, test = strings.CutSuffix(t.PkgPath(), "_test"); test {
+		return path, "unreleased", true
+	}
+	return path, versionOf(path, m.Func.Pointer()), false
 }

@@ -11,7 +11,11 @@ import (
 // String is the report for people: one page, to be put beside a release.
 func (r *report) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "conformance of %s: %s\n\n", cmp.Or(r.Backend, "a backend"), r.verdict())
+	subject := cmp.Or(r.Backend, "a backend")
+	if r.Store != "" {
+		subject += " on " + r.Store
+	}
+	fmt.Fprintf(&b, "conformance of %s: %s\n\n", subject, r.verdict())
 	r.origin(&b)
 	for _, v := range r.Laws {
 		v.print(&b)
@@ -45,13 +49,16 @@ func (r *report) origin(b *strings.Builder) {
 	}
 	for _, line := range [][2]string{
 		{"backend", strings.TrimSpace(r.Package + " " + r.Version)},
+		{"store", strings.TrimSpace(r.StorePackage + " " + r.StoreVersion)},
 		{"server", cmp.Or(r.Server, "not named (Harness.Server)")},
 		{"suite", "distmutex " + r.Suite},
 		{"tested", r.Began.UTC().Format(time.DateOnly) + ", with terms of " + r.Term + " that may end " + late},
 		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
 		{"hand-over", handOver},
 	} {
-		fmt.Fprintf(b, "  %-12s%s\n", line[0], line[1])
+		if line[1] != "" {
+			fmt.Fprintf(b, "  %-12s%s\n", line[0], line[1])
+		}
 	}
 	b.WriteString("\n")
 }

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/backend"
 )
 
 // report is what a run has found. Its fields are those of the JSON file.
@@ -40,7 +42,13 @@ type report struct {
 	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
 	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract was not kept
 
+	// These are set only for a backend of package cas.
+	Store        string `json:"store,omitempty"` // its type
+	StorePackage string `json:"store_package,omitempty"`
+	StoreVersion string `json:"store_version,omitempty"`
+
 	unfenced bool
+	halted   string // why no further case is run
 
 	mu   sync.Mutex
 	runs []*outcome
@@ -51,6 +59,9 @@ const skippedByHarness = "skipped by the harness, which claims what it needs"
 
 // notMade is why a case was not checked that had no backend.
 const notMade = "the harness could not make a client: New or Peer failed"
+
+// brokenStore is why a case was not checked that would only have repeated a failure.
+const brokenStore = "the store breaks a rule of package cas"
 
 func newReport(t *testing.T, h Harness) *report {
 	r := &report{Test: t.Name(), Began: time.Now(), Seed: h.Seed, Server: h.Server, Term: h.Term.String(), Late: h.Late.String(), unfenced: h.Unfenced}
@@ -76,10 +87,25 @@ func (r *report) add(o *outcome) {
 	}
 	r.runs = append(r.runs, o)
 	if r.Backend == "" && o.backend != nil {
-		r.Backend = fmt.Sprintf("%T", o.backend)
-		r.Package, r.Version = packageOf(o.backend)
+		r.identify(o.backend)
 	}
 	r.HandOver = cmp.Or(r.HandOver, o.handOver.Seconds())
+}
+
+// omit notes cases that are not run after a halt.
+func (r *report) omit(cases ...check) {
+	for _, c := range cases {
+		r.add(&outcome{ID: c.id, Rule: c.rule, law: c.law, Result: notChecked, Why: r.halted})
+	}
+}
+
+func (r *report) identify(b backend.Backend) {
+	r.Backend = fmt.Sprintf("%T", b)
+	r.Package, r.Version = packageOf(b)
+	if s := storeOf(b); s != nil {
+		r.Store = fmt.Sprintf("%T", s)
+		r.StorePackage, r.StoreVersion, _ = originOf(s, "Swap")
+	}
 }
 
 // end sums up the run and prints the report.
@@ -107,6 +133,9 @@ func (r *report) end(t *testing.T, h Harness) {
 
 func (r *report) sum() {
 	all := checks()
+	if r.Store != "" || slices.ContainsFunc(r.runs, func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
+		all = append(storeChecks(), all...)
+	}
 	place := make(map[string]int)
 	for i, c := range all {
 		place[c.id] = i

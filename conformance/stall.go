@@ -70,7 +70,7 @@ func (t *trial) fail(blame func(), format string, args ...any) {
 		return
 	}
 	blame()
-	t.TB.Errorf(format, args...)
+	t.say(true, format, args...)
 }
 
 func (t *trial) Errorf(format string, args ...any) {

@@ -44,6 +44,7 @@ type trial struct {
 
 	instead sync.Map // maps an owner that met a split vote to the owner that replaced it
 	history history
+	said    sync.Map // counts the messages of each format
 	atEnd   []func() // ends the faults and clients that a failed case leaves behind
 	silence string   // the fault of the harness that lets no answer through
 	why     string   // why nothing could be checked

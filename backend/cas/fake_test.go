@@ -163,6 +163,8 @@ func (l fullLink) Delete(ctx context.Context, key, version string) error {
 }
 
 func (l fullLink) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
 	found, err := send(ctx, l.link, "scan", prefix, func(s *server) (map[string]cas.Entry, error) {
 		found := map[string]cas.Entry{}
 		for key := range s.rows {

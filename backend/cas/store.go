@@ -55,8 +55,9 @@ type Entry struct {
 	Version string // empty if there is no record
 
 	// Earliest and Latest bound the store's clock, at some moment during the call. Set them even
-	// if there is no record. For a clock that is truncated to seconds, Latest is a second after
-	// Earliest, plus the largest difference between the clocks of the store's servers.
+	// if there is no record, and read that clock on the store in each call. For a clock that is
+	// truncated to seconds, Latest is a second after Earliest, plus the largest difference between
+	// the clocks of the store's servers.
 	//
 	// Both are zero if the store has no clock. Then a client frees a dead holder's key one term
 	// after it first saw that term, so a process that tries only once never gets it. A client that

@@ -1,0 +1,325 @@
+package conformance
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+var scanChecks = []check{
+	ofStore("scan-prefix", 15, "Scan and Page return the records whose keys begin with the bytes of the prefix, and no others.", enumerating, scanPrefix),
+	ofStore("scan-entries", 2, "Scan and Page return the same record, version and clock as Get.", enumerating, scanEntries),
+	ofStore("scan-serial", 1, "Scan calls visit for one record at a time.", scanning, scanSerial),
+	ofStore("scan-stops", 12, "Scan stops at the first error of visit, and returns it.", scanning, scanStops),
+	ofStore("scan-reentrant", 8, "The visit function of a Scan may call the store.", scanning, scanReentrant),
+	ofStore("scan-limit", 8, "Scan limits its own requests, so it returns although the store does not answer.", scanning|pausing, scanLimit),
+	ofStore("page-owned", 1, "With Owned, Page leaves out only the records of free keys.", paging, pageOwned),
+	// This one is last, since its records slow down the scans of a store that can't delete them.
+	ofStore("scan-all", 10, "Scan and Page reach every record however many there are, while those before are deleted, and another client can use a cursor.", enumerating, scanAll),
+}
+
+// enumerator is one of the store's ways to read many records. It passes them on in batches.
+type enumerator struct {
+	name string
+	read func(prefix string, visit func(map[string]cas.Entry) error) error
+}
+
+func (t *storeTrial) enumerators() (all []enumerator) {
+	if has[cas.Pager](t.mine) {
+		all = append(all, enumerator{"Page", func(prefix string, visit func(map[string]cas.Entry) error) error {
+			return t.pages(cas.PageQuery{Prefix: prefix}, visit)
+		}})
+	}
+	if s, ok := t.mine.(cas.Scanner); ok {
+		all = append(all, enumerator{"Scan", func(prefix string, visit func(map[string]cas.Entry) error) error {
+			var one sync.Mutex // store/scan-serial judges whether that is needed
+			return s.Scan(t.ctx, prefix, func(key string, e cas.Entry) error {
+				one.Lock()
+				defer one.Unlock()
+				return visit(map[string]cas.Entry{key: e})
+			})
+		}})
+	}
+	return all
+}
+
+// pages reads the pages of q through the two clients in turn.
+func (t *storeTrial) pages(q cas.PageQuery, visit func(map[string]cas.Entry) error) error {
+	seen := make(map[string]bool)
+	for n := 0; ; n++ {
+		pager, ok := t.other.(cas.Pager)
+		if n%2 == 0 || !ok {
+			pager = t.mine.(cas.Pager)
+		}
+		page, err := pager.Page(t.ctx, q)
+		if err == nil {
+			err = visit(page.Entries)
+		}
+		switch {
+		case err != nil, page.Next == "":
+			return err
+		case len(page.Next) > cas.MaxCursor:
+			return fmt.Errorf("a cursor has %d bytes, more than cas.MaxCursor", len(page.Next))
+		case seen[page.Next]:
+			return fmt.Errorf("the cursor %.60q came twice", page.Next)
+		}
+		q.Cursor, seen[page.Next] = page.Next, true
+	}
+}
+
+// collect returns the records with a prefix. Without a prefix it keeps only the trial's, and
+// overlooks the damaged records of a store that others use too.
+func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
+	t.Helper()
+	found := make(map[string]cas.Entry)
+	_, err := t.request(func() error {
+		return e.read(prefix, func(some map[string]cas.Entry) error {
+			for key, entry := range some {
+				if prefix != "" || strings.HasPrefix(key, t.key) {
+					found[key] = entry
+				}
+			}
+			return nil
+		})
+	})
+	if err != nil && !errors.Is(err, cas.ErrBadRecord) {
+		t.Fatalf("%s of the prefix %s: %v", e.name, t.named(prefix), err)
+	}
+	return found
+}
+
+func scanPrefix(t *storeTrial) {
+	var keys []string
+	for _, end := range []string{"", "a", "ab", "A", "b", "%", "_", ".", "*", "/", "/a", "ä", "\xff", "\xff\xff"} {
+		keys = append(keys, t.key+end)
+	}
+	keys = append(keys, "a"+t.key)
+	for _, key := range keys {
+		t.create(key)
+	}
+	for _, e := range t.enumerators() {
+		for _, prefix := range []string{"", t.key, t.key + "a", t.key + "%", t.key + "_", t.key + ".", t.key + "*", t.key + "/", t.key + "\xc3", t.key + "\xff"} {
+			found := t.collect(e, prefix)
+			for key := range found {
+				if !strings.HasPrefix(key, prefix) {
+					t.Fatalf("%s of the prefix %s returned %s", e.name, t.named(prefix), t.named(key))
+				}
+			}
+			for _, key := range keys {
+				if _, ok := found[key]; !ok && strings.HasPrefix(key, prefix) && strings.HasPrefix(key, t.key) {
+					t.Fatalf("%s of the prefix %s left out %s", e.name, t.named(prefix), t.named(key))
+				}
+			}
+		}
+	}
+}
+
+func scanEntries(t *storeTrial) {
+	long := t.record(`,"retired":["` + strings.Repeat("x", cas.MaxRecord-200) + `"]`)
+	want := map[string]cas.Entry{
+		t.key + "a": t.put(t.mine, t.key+"a", t.create(t.key+"a"), t.ownedRecord()),
+		t.key + "b": t.put(t.mine, t.key+"b", cas.Entry{}, long),
+	}
+	for _, e := range t.enumerators() {
+		before, found, after := t.get(t.mine, t.key), t.collect(e, t.key), t.get(t.mine, t.key)
+		for key := range want {
+			got := found[key]
+			if d := difference(got, want[key]); d != "" {
+				t.Fatalf("%s of %s: %s", e.name, t.named(key), d)
+			}
+			if got.Earliest.IsZero() != before.Earliest.IsZero() || got.Earliest.After(got.Latest) ||
+				got.Latest.Before(before.Earliest) || got.Earliest.After(after.Latest) {
+				t.Fatalf("%s of %s: a clock from %v to %v, between Gets with one from %v to %v", e.name, t.named(key), got.Earliest, got.Latest, before.Earliest, after.Latest)
+			}
+		}
+	}
+}
+
+// scanFew creates some records and scans them.
+func (t *storeTrial) scanFew(visit func(string, cas.Entry) error) error {
+	t.Helper()
+	for _, end := range "abcd" {
+		t.create(t.key + string(end))
+	}
+	return t.mine.(cas.Scanner).Scan(t.ctx, t.key, visit)
+}
+
+func (t *storeTrial) scanned(err error) {
+	t.Helper()
+	if t.passes(err) {
+		t.notChecked("the store was unavailable")
+	}
+	if err != nil {
+		t.Fatalf("Scan: %v, want nil", err)
+	}
+}
+
+func scanSerial(t *storeTrial) {
+	var running atomic.Int32
+	t.scanned(t.scanFew(func(string, cas.Entry) error {
+		defer running.Add(-1)
+		if running.Add(1) > 1 {
+			t.Errorf("visit was called while another call of it was running")
+		}
+		time.Sleep(briefly)
+		return nil
+	}))
+}
+
+func scanStops(t *storeTrial) {
+	var calls atomic.Int32
+	stop := errors.New("the error of visit")
+	err := t.scanFew(func(string, cas.Entry) error { calls.Add(1); return stop })
+	if calls.Load() == 0 {
+		t.scanned(err)
+	}
+	if calls.Load() != 1 || !errors.Is(err, stop) {
+		t.Fatalf("Scan with a visit that fails: %d calls of visit and %v, want one call and its error", calls.Load(), err)
+	}
+}
+
+func scanReentrant(t *storeTrial) {
+	blocked := errors.New("blocked")
+	err := t.scanFew(func(key string, e cas.Entry) error {
+		goroutine, answer := make(chan []byte, 1), make(chan error, 1)
+		t.waiters.Go(func() {
+			name, _, _ := bytes.Cut(stacks(false), []byte("["))
+			goroutine <- name
+			_, err := t.swap(t.mine, key, e.Version, t.record(""))
+			answer <- err
+		})
+		if t.virtual && waitsForMutex(<-goroutine) || !eventually(waitLimit, func() bool { return len(answer) > 0 }) {
+			return blocked
+		}
+		return <-answer
+	})
+	if errors.Is(err, blocked) {
+		t.Fatalf("a Swap that visit called did not return during the Scan, which must hold no lock or connection that others need")
+	}
+	t.scanned(err)
+}
+
+func stacks(all bool) []byte {
+	text := make([]byte, 1<<20)
+	return text[:runtime.Stack(text, all)]
+}
+
+// waitsForMutex reports whether a goroutine, named as in its stack, stays blocked on a mutex. That
+// stops the clock of a bubble, so no time-out would end the case.
+func waitsForMutex(goroutine []byte) bool {
+	for seen := 0; seen < 100; runtime.Gosched() {
+		_, rest, found := bytes.Cut(stacks(true), append(goroutine, '['))
+		state, _, _ := bytes.Cut(rest, []byte("]"))
+		switch {
+		case bytes.Contains(state, []byte("Mutex.")):
+			seen++
+		case !found || !bytes.HasPrefix(state, []byte("runn")):
+			return false
+		}
+	}
+	return true
+}
+
+func scanLimit(t *storeTrial) {
+	t.create(t.key)
+	t.during("the store is paused", t.h.Faults.Pause, t.b)
+	const limit = budget - waitLimit
+	running, err := outlasts(limit, func() error {
+		return t.mine.(cas.Scanner).Scan(t.ctx, t.key, func(string, cas.Entry) error { return nil })
+	})
+	if running {
+		t.Fatalf("Scan of a paused store did not return for %v", limit)
+	}
+	if err == nil {
+		t.Fatalf("Scan of a paused store: nil, want an error")
+	}
+}
+
+func pageOwned(t *storeTrial) {
+	t.create(t.key + "a")
+	want := t.put(t.mine, t.key+"b", cas.Entry{}, t.ownedRecord())
+	t.create(t.key + "c")
+	found := t.collect(enumerator{"Page", func(prefix string, visit func(map[string]cas.Entry) error) error {
+		return t.pages(cas.PageQuery{Prefix: prefix, Owned: true}, visit)
+	}}, t.key)
+	if d := difference(found[t.key+"b"], want); d != "" {
+		t.Fatalf("Page with Owned, of a key that is held: %s", d)
+	}
+}
+
+func scanAll(t *storeTrial) {
+	e := t.enumerators()[0] // the one that the backend uses
+	left := t.fill()
+	total := len(left)
+	_, err := t.request(func() error {
+		return e.read(t.key, func(some map[string]cas.Entry) error {
+			for key := range some {
+				delete(left, key)
+			}
+			t.discard(some)
+			return nil
+		})
+	})
+	if err != nil || len(left) > 0 {
+		t.Fatalf("%s of %d records, each deleted when it was read if the store can: %d left out, and the error %v", e.name, total, len(left), err)
+	}
+}
+
+// fill creates more records than the usual page holds, and returns their keys.
+func (t *storeTrial) fill() map[string]bool {
+	t.Helper()
+	const records, writers = 1010, 8
+	var made [writers]map[string]bool
+	var errs [writers]error
+	end := time.Now().Add(waitLimit)
+	t.together(writers, func(w int, s cas.Store) {
+		made[w] = make(map[string]bool)
+		for i := w; i < records && errs[w] == nil && (t.virtual || time.Now().Before(end)); i += writers {
+			key := fmt.Sprintf("%s%04d", t.key, i)
+			_, errs[w] = t.swap(s, key, "", t.record(""))
+			made[w][key] = true
+		}
+	})
+	for w := range writers {
+		if errs[w] != nil {
+			t.Fatalf("Swap of a new key: %v, want the new version", errs[w])
+		}
+		maps.Copy(made[0], made[w])
+	}
+	if len(made[0]) < records {
+		t.Logf("the store took only %d records in %v, so a larger page limit would go unnoticed", len(made[0]), waitLimit)
+	}
+	return made[0]
+}
+
+// discard deletes the trial's records among entries if the store can. Other cases judge that.
+func (t *storeTrial) discard(entries map[string]cas.Entry) {
+	versions := make(map[string]string)
+	flush := func() {
+		if d, ok := t.mine.(cas.BatchDeleter); ok && len(versions) > 0 {
+			_, _ = d.DeleteBatch(t.ctx, versions)
+		} else if d, ok := t.mine.(cas.Deleter); ok {
+			for key, version := range versions {
+				_ = d.Delete(t.ctx, key, version)
+			}
+		}
+		clear(versions)
+	}
+	for key, e := range entries {
+		if strings.HasPrefix(key, t.key) {
+			versions[key] = e.Version
+		}
+		if len(versions) == 1024 {
+			flush()
+		}
+	}
+	flush()
+}
