@@ -15,7 +15,7 @@ import (
 //
 //	start
 //	  chooseFirst      picks a majority of prompt nodes, beginning at a hash of the key
-//	  ask              asks those at once, and the others after hedgeDelay (hedge.go)
+//	  ask              asks those at once, and the others after hedgeDelay
 //	    askNode        skips a node that is set aside (health.go), and keeps requests in order (order.go)
 //	finish             (ballot.go)
 //	  advance          runs after each vote, until a majority has the same token or can't (verdict.go)
@@ -108,7 +108,7 @@ func (q *Backend) chooseFirst(key string) (first, later []int) {
 // isUsableMajority reports whether the nodes are a majority, and the answers of all of them count.
 func (q *Backend) isUsableMajority(nodes []int) bool {
 	now := time.Now()
-	return len(nodes) >= q.majority && !slices.ContainsFunc(nodes, func(i int) bool { return !q.nodes[i].health.isUsable(now) })
+	return len(nodes) >= q.majority && !slices.ContainsFunc(nodes, func(i int) bool { return !q.nodes[i].health.at(now).usable })
 }
 
 // ask asks the first nodes at once. It asks the others after hedgeDelay, unless the lease was
@@ -136,7 +136,7 @@ func (b *ballot) askOthers() {
 		return
 	}
 	for _, i := range b.later {
-		if b.votes.failed() || b.call.isReleased(i) {
+		if b.votes.failed() || b.call.on(i).isReleased {
 			b.refuse(i)
 		} else {
 			b.askNode(i, b.want, false, nil)

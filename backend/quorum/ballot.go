@@ -41,7 +41,7 @@ func (b *ballot) advance() bool {
 	if troubled {
 		b.dropDuplicates()
 		now := time.Now()
-		b.aside = b.q.nodesWhere(func(n *node) bool { return b.replies[n.index].has(isOpen) && n.health.isAside(now) })
+		b.aside = b.q.nodesWhere(func(n *node) bool { return b.replies[n.index].has(isOpen) && n.health.at(now).aside })
 	}
 	decided := b.verdict() != undecided
 	if !decided && troubled && b.hedge != nil && b.needsOthers() {
@@ -91,7 +91,25 @@ func (b *ballot) fail(v verdict) error {
 	if failure.Verdict != nil {
 		spent := b.want
 		spent.Ticket = "" // the caller keeps its place in the queue
-		b.q.abandon(b.ctx, b.call, spent, b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) }))
+		b.q.release(b.ctx, b.call, spent, b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) })).close(false)
 	}
 	return failure
+}
+
+// hedgeDelay is the time that a majority may take to grant or release a lease before the
+// other nodes are asked as well. So a short lease touches only a majority, and a longer one
+// spreads to all nodes, of which a minority can then fail.
+const hedgeDelay = 2 * time.Millisecond
+
+// hedge asks the other nodes, once.
+type hedge struct {
+	timer *time.Timer
+	ask   func()
+}
+
+// now asks them at once, unless that has happened.
+func (h *hedge) now() {
+	if h.timer.Stop() {
+		h.ask()
+	}
 }

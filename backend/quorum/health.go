@@ -46,25 +46,20 @@ func (h *health) countsLocked() bool { return h.quarantine == nil && h.identityF
 
 func (h *health) usableLocked(now time.Time) bool { return h.countsLocked() && !h.asideLocked(now) }
 
-// isAside reports whether the node is set aside.
-func (h *health) isAside(now time.Time) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.asideLocked(now)
+// healthState is a snapshot of a node's health.
+type healthState struct {
+	aside      bool
+	usable     bool      // it is not set aside, and its answers count
+	answering  bool      // it is not set aside, and its last request did not fail
+	answeredAt time.Time // when the last answer came
+	lastErr    error     // the last failure since then
 }
 
-// isAnswering reports whether the node is in use and its last request did not fail.
-func (h *health) isAnswering(now time.Time) bool {
+func (h *health) at(now time.Time) healthState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.failures == 0 && !h.asideLocked(now)
-}
-
-// isUsable reports whether the node is not set aside and its answers count.
-func (h *health) isUsable(now time.Time) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.usableLocked(now)
+	aside := h.asideLocked(now)
+	return healthState{aside, !aside && h.countsLocked(), !aside && h.failures == 0, h.answeredAt, h.lastErr}
 }
 
 // isPrompt reports whether the node answers within hedgeDelay, and otherwise whether it is time to
@@ -80,19 +75,6 @@ func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 		h.pingedAt = now
 	}
 	return false, due
-}
-
-// lastAnswer returns when the last answer came, and lastError the last failure since then.
-func (h *health) lastAnswer() time.Time {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.answeredAt
-}
-
-func (h *health) lastError() error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.lastErr
 }
 
 // unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use or come back.

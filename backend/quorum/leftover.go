@@ -43,7 +43,7 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 		switch r := &b.replies[i]; {
 		case !isDoubtful(r):
 			s.skip(n, backend.ErrHeld) // any error keeps it out of the counts below
-		case r.has(isOpen) && n.health.isAside(time.Now()):
+		case r.has(isOpen) && n.health.at(time.Now()).aside:
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {

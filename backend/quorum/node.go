@@ -106,7 +106,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	}
 	defer func() { <-nr.slots }()
 	begun := time.Now()
-	if !nr.forced && nr.health.isAside(begun) && !nr.q.tooFewUsable() { // it may have been set aside while this waited
+	if !nr.forced && nr.health.at(begun).aside && !nr.q.tooFewUsable() { // it may have been set aside while this waited
 		return nr.setAsideError()
 	}
 	nr.health.begin(begun)
@@ -148,7 +148,7 @@ func (nr nodeRequest) takeSlot() bool {
 		case nr.slots <- struct{}{}:
 			return true
 		case <-ticker.C:
-			if nr.round == nil || nr.round.isClosed() || time.Since(nr.health.lastAnswer()) >= nr.q.opts.NodeTimeout {
+			if nr.round == nil || nr.round.isClosed() || time.Since(nr.health.at(time.Now()).answeredAt) >= nr.q.opts.NodeTimeout {
 				return false
 			}
 		}
@@ -178,7 +178,7 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 }
 
 func (nr nodeRequest) setAsideError() error {
-	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{nr.health.lastError()}}
+	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{nr.health.at(time.Now()).lastErr}}
 }
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }

@@ -175,19 +175,31 @@ func (c *call) keepParked(until time.Time) {
 	c.owner.keepParked(until)
 }
 
-// isParked reports whether a node may have the key parked for the owner.
-func (c *call) isParked() bool {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	return time.Now().Before(c.owner.parkEnds)
+// ownerView is a snapshot of an owner on one node.
+type ownerView struct {
+	ownerOnNode
+	askedAt, parkEnds time.Time
+	isReleased        bool // nothing but a release is to be sent to the node
+	needsRelease      bool // false if the attempt failed and never reached the node
 }
 
-// lastRequest returns a channel that is closed when the owner's requests to the node are done, or
-// nil if they are.
-func (c *call) lastRequest(node int) <-chan struct{} {
+func (c *call) on(node int) ownerView {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	return c.owner.nodes[node].last
+	s := c.owner
+	return ownerView{s.nodes[node], s.askedAt, s.parkEnds, s.isReleased(node), s.granted || !s.isUntouched(node)}
+}
+
+// isParked reports whether any node may have the key parked for the owner.
+func (c *call) isParked() bool { return time.Now().Before(c.on(0).parkEnds) }
+
+// mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term
+// that it can have granted so far.
+func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
+	if v.unanswered > 0 {
+		return latest(v.parkEnds, termEnds).Add(maxDelay)
+	}
+	return latest(v.parkEnds, termEnds)
 }
 
 // trySend reports whether the node may be asked to grant or extend the lease, and counts the
@@ -210,14 +222,6 @@ func (c *call) undoSend(node int) {
 	n.requests, n.unanswered = n.requests-1, max(n.unanswered-1, 0)
 }
 
-// needsRelease reports whether the node's answer to a release matters. It does not if the attempt
-// failed and never reached the node.
-func (c *call) needsRelease(node int) bool {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	return c.owner.granted || !c.owner.isUntouched(node)
-}
-
 // noteSend is trySend for a Wait or a Transfer, which are sent in any case. The node may give the
 // owner a place in its queue, or the lease, which a Release has to undo.
 func (c *call) noteSend(node int) {
@@ -232,13 +236,6 @@ func (c *call) noteAnswer(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].unanswered = 0
-}
-
-// isReleased reports whether nothing but a release is to be sent to the node.
-func (c *call) isReleased(node int) bool {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	return c.owner.isReleased(node)
 }
 
 // noteReleaseOn records that the owner is released on a node although its hold goes on.
@@ -265,33 +262,13 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
 	return untouched, s.hedge
 }
 
-// isUnanswered reports whether the node has a request of the owner that it has not answered, and
-// when the lease was first requested.
-func (c *call) isUnanswered(node int) (yes bool, asked time.Time) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	return c.owner.nodes[node].unanswered > 0, c.owner.askedAt
-}
-
-// mayHoldUntil returns the latest time at which the node frees the key of the owner, given the end of the last
-// term that the node can have granted so far.
-func (c *call) mayHoldUntil(node int, termEnds time.Time) time.Time {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	until := latest(c.owner.parkEnds, termEnds)
-	if c.owner.nodes[node].unanswered > 0 {
-		return until.Add(maxDelay)
-	}
-	return until
-}
-
 // startHedge starts the timer that asks the remaining nodes. endHedge must follow.
 func (c *call) startHedge(others *hedge) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.hedge = others
 	c.ref()
-	others.begin()
+	others.timer = time.AfterFunc(hedgeDelay, others.ask)
 }
 
 // endHedge drops the hedge. It refers to the caller's context and to all votes, which a long hold

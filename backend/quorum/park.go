@@ -48,7 +48,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		// Another process may be halfway through a Transfer, and need the remaining nodes.
 		time.AfterFunc(q.opts.NodeTimeout, func() { _ = q.Release(context.WithoutCancel(ctx), held) })
 	case errors.Is(err, backend.ErrLost):
-		q.abandon(ctx, c, held, q.allNodes())
+		q.release(ctx, c, held, q.allNodes()).close(false)
 	}
 	return err
 }
@@ -80,7 +80,7 @@ func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 	ctx, cancel := context.WithTimeout(ctx, q.silenceLimit())
 	defer cancel()
 	for i, n := range q.nodes {
-		if last := c.lastRequest(i); last != nil && !n.health.isAside(time.Now()) {
+		if last := c.on(i).last; last != nil && !n.health.at(time.Now()).aside {
 			select {
 			case <-last:
 			case <-ctx.Done():

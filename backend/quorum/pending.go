@@ -43,8 +43,8 @@ type pendingRelease struct {
 // answered anything since the lease was first requested. So the list does not grow with the number
 // of holds that come and go while the node is set aside.
 func (p *pendingReleases) add(l backend.Lease, c *call) {
-	unanswered, asked := c.isUnanswered(p.node.index) // before lastAnswer: an answer may come between
-	if !unanswered && asked.After(p.node.health.lastAnswer()) {
+	owner := c.on(p.node.index) // before the health: an answer may come between
+	if owner.unanswered == 0 && owner.askedAt.After(p.node.health.at(time.Now()).answeredAt) {
 		return
 	}
 	p.mu.Lock()
@@ -144,7 +144,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	defer p.mu.Unlock()
 	for now := time.Now(); p.queue.Len() > 0 && len(batch) < n; {
 		r := p.removeLocked(p.queue.Front())
-		if now.Before(r.call.mayHoldUntil(p.node.index, r.ends)) {
+		if now.Before(r.call.on(p.node.index).mayHoldUntil(r.ends)) {
 			batch = append(batch, r)
 		} else {
 			r.call.end()
@@ -161,7 +161,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	err := p.node.force("release", l.Key).run(context.Background(), func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
-	alive := p.node.health.lastAnswer().After(l.Start)
+	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// A later release of the same owner replaces this one, since it may carry a ticket too.
@@ -188,7 +188,7 @@ func (p *pendingReleases) pause(batch []*pendingRelease) {
 
 // close makes a last attempt if the node is answering, and plans no further one.
 func (p *pendingReleases) close() {
-	answers := p.node.health.isAnswering(time.Now())
+	answers := p.node.health.at(time.Now()).answering
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true

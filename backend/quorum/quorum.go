@@ -188,7 +188,7 @@ func (q *Backend) MaxTTL() time.Duration {
 func (q *Backend) tooFewUsable() bool {
 	now, used := time.Now(), 0
 	for _, n := range q.nodes {
-		if n.health.isUsable(now) {
+		if n.health.at(now).usable {
 			used++
 		}
 	}
@@ -219,10 +219,7 @@ func (q *Backend) allNodes() []int {
 
 // wrap adds the operation and the key to an error that does not come from a node.
 func (q *Backend) wrap(op, key string, err error) error {
-	if err == nil {
-		return nil
-	}
-	if _, invalid := errors.AsType[*backend.InvalidError](err); invalid {
+	if _, invalid := errors.AsType[*backend.InvalidError](err); invalid || err == nil {
 		return err
 	}
 	return &backend.Error{Op: op, Key: key, Err: err}

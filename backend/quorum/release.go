@@ -36,7 +36,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 }
 
 // release sends the release to the nodes, except those that were never asked for the lease. They will
-// not be asked for it later either.
+// not be asked for it later either. A caller that does not wait for the votes closes them.
 func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[struct{}] {
 	v := newVotes[struct{}](q, "release", l.Key)
 	var others *hedge
@@ -45,11 +45,6 @@ func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes [
 	}
 	q.sendRelease(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(v.untouched, i) }), v)
 	return v
-}
-
-// abandon releases a lease on these nodes in the background.
-func (q *Backend) abandon(ctx context.Context, c *call, l backend.Lease, nodes []int) {
-	q.release(ctx, c, l, nodes).close(false)
 }
 
 func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[struct{}]) {
@@ -83,7 +78,7 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 // missedRelease returns the vote of a node that a release did not reach, and remembers the release
 // if the node needs it.
 func (n *node) missedRelease(l backend.Lease, c *call, err error) error {
-	if l.Ticket == "" && !c.needsRelease(n.index) {
+	if l.Ticket == "" && !c.on(n.index).needsRelease {
 		return nil
 	}
 	n.pending.add(l, c)

@@ -38,7 +38,7 @@ func (v *votes[T]) skip(n *node, why error) { v.cast(n.index, *new(T), n.wrap(v.
 func (v *votes[T]) askInUse(ctx context.Context, timeout time.Duration, f func(context.Context, *node) (T, error)) {
 	now, all := time.Now(), v.q.tooFewUsable()
 	for _, n := range v.q.nodes {
-		if all || !n.health.isAside(now) {
+		if all || !n.health.at(now).aside {
 			v.ask(ctx, n, timeout, f)
 		} else {
 			v.skip(n, &asideError{})
@@ -57,7 +57,7 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 // that is set aside, or that was too slow the last time, so a silent node costs d only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
-		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.isAside(time.Now())
+		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.at(time.Now()).aside
 	}
 	timedOut := v.collectFor(ctx, d, func() bool {
 		return enough() || !slices.ContainsFunc(v.q.nodes, isExpected) && !v.hasUnread()

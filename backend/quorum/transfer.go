@@ -38,7 +38,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	case s.verdict() == refused:
 		to.Token = 0 // it was never granted
-		q.abandon(ctx, c, to, q.allNodes())
+		q.release(ctx, c, to, q.allNodes()).close(false)
 		fallthrough
 	case !s.agreed():
 		return backend.Lease{}, s.failure()

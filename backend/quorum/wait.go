@@ -111,7 +111,7 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, q
 	var waits sync.WaitGroup
 	now := time.Now()
 	for _, n := range q.nodes {
-		if n.waiter == nil || n.health.isAside(now) {
+		if n.waiter == nil || n.health.at(now).aside {
 			continue
 		}
 		asked++

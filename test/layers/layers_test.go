@@ -120,7 +120,7 @@ func below(path string) (string, bool) {
 func TestViolationsAreFound(t *testing.T) {
 	std := listed{ImportPath: "context", Standard: true}
 	for want, p := range map[string]listed{
-		"": {ImportPath: root + "/mutex", Imports: []string{root + "/backend", "context", "golang.org/x/sync/errgroup"}},
+		"": {ImportPath: root + "/mutex", Imports: []string{root + "/backend", "context", "github.com/cenkalti/backoff/v4"}},
 		"backend may not import " + root + "/retry":                  {ImportPath: root + "/backend", Imports: []string{root + "/retry"}},
 		"mutex may not import " + root + "/backend/redis":            {ImportPath: root + "/mutex", Imports: []string{root + "/backend/redis"}},
 		"mutex may not import " + root + "/internal/redistest":       {ImportPath: root + "/mutex", Imports: []string{root + "/internal/redistest"}},
