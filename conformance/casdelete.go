@@ -8,7 +8,7 @@ import (
 )
 
 var deleteChecks = []check{
-	ofStore("delete", 10, "A Delete with the present version removes the record, and one of no record is no failure.", deleting, deleteRemoves),
+	ofStore("delete", 10, "A Delete with the present version removes the record, may be repeated, and makes a Swap with that version fail.", deleting, deleteRemoves),
 	ofStore("delete-version", 1, "A Delete with another version leaves the record, and says so.", deleting, deleteVersion),
 	ofStore("delete-atomic", 1, "A Delete compares and removes in one atomic step, so it never removes what a Swap has just written.", deleting, deleteAtomic),
 	ofStore("delete-batch", 10, "DeleteBatch takes up to 1024 keys, removes those that still have their versions, and counts them.", batchDeleting, deleteBatch),
