@@ -144,7 +144,11 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer e
 	err := s.top.Renew(ctx, renewal)
 	switch lost := errors.Is(err, ErrLost); {
 	case err != nil && !lost, lost && answer == nil && !time.Now().Before(l.Until()):
-		return WrapError(ctx, string(op), l.Key, "", fmt.Errorf("%w: %v", errUnconfirmed, err))
+		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err) // neither definite nor Unsent
+		if errors.Is(err, ErrUnavailable) {
+			unknown = Unavailable(unknown)
+		}
+		return WrapError(ctx, string(op), l.Key, "", unknown)
 	case lost == (answer != nil):
 		return answer
 	case lost && r.arrival != nil:
@@ -157,8 +161,6 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer e
 	}
 	return &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}
 }
-
-var errUnconfirmed = Unavailable(errors.New("a Renew through all layers did not confirm the answer"))
 
 // Waiter returns the stack's Waiter, or nil if it has none.
 func (s *Stack) Waiter() Waiter {
