@@ -353,7 +353,7 @@ func parkWaiter(t *trial) {
 }
 
 func parkInput(t *trial) {
-	p, _ := backend.As[backend.Parker](raw(t.b)) // backend.Park would refuse the times itself
+	p, _ := backend.As[backend.Parker](raw(t.b)) // a backend.Stack would refuse the times itself
 	t.timed(func(term time.Duration) string {
 		held, ok := t.acquireShort(t.b, t.lease(term))
 		if !ok {

@@ -96,7 +96,7 @@ func numberedKeys(n int) (keys []string) {
 
 func acquireBatch(t *testing.T, q *quorum.Backend, wants []backend.Lease) []backend.Result {
 	t.Helper()
-	results, err := backend.AcquireBatch(t.Context(), q, wants)
+	results, err := backend.Resolve(q).AcquireBatch(t.Context(), wants)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -344,10 +344,10 @@ func TestNodeThatDeclinesABatchGetsSingleCalls(t *testing.T) {
 func TestBatchesNeedAllNodes(t *testing.T) {
 	nodes := newBatching(3)
 	q := quorumOf(t, nodes...)
-	if !backend.CanBatch(q) || backend.CanBatch(struct{ *quorum.Backend }{q}) {
+	if !backend.Resolve(q).CanBatch() || backend.Resolve(struct{ *quorum.Backend }{q}).CanBatch() {
 		t.Error("want batches of the quorum itself, and not of a type that embeds it")
 	}
-	if backend.CanBatch(quorumOf[backend.Backend](t, nodes[0], nodes[1], nodes[2].remote)) {
+	if backend.Resolve(quorumOf[backend.Backend](t, nodes[0], nodes[1], nodes[2].remote)).CanBatch() {
 		t.Error("a quorum offers batches although a node does not")
 	}
 }

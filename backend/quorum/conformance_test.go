@@ -125,7 +125,7 @@ func (l batchLink) Probe(ctx context.Context, keys []string) ([]backend.Stamp, e
 	if err != nil {
 		return nil, err
 	}
-	return backend.Probe(ctx, l.node.Inner, keys)
+	return backend.Resolve(l.node.Inner).Probe(ctx, keys)
 }
 
 func ofMemory(t testing.TB) backend.Backend {

@@ -35,10 +35,10 @@ func (m missed) Transfer(ctx context.Context, from, to backend.Lease) (backend.L
 
 func TestAQuorumCanTransferIfAllNodesCan(t *testing.T) {
 	m := memory.New(nil)
-	if q := quorumOf[backend.Backend](t, m, memory.New(nil), &server{}); backend.CanTransfer(q) {
+	if q := quorumOf[backend.Backend](t, m, memory.New(nil), &server{}); backend.Resolve(q).CanTransfer() {
 		t.Error("one node can't, and the quorum can")
 	}
-	if q := quorumOf(t, m, memory.New(nil)); !backend.CanTransfer(q) {
+	if q := quorumOf(t, m, memory.New(nil)); !backend.Resolve(q).CanTransfer() {
 		t.Error("all nodes can, and the quorum can't")
 	}
 }

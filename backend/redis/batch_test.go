@@ -39,7 +39,7 @@ func longLeases(prefix string, n int) []backend.Lease {
 
 func acquireBatch(t *testing.T, b backend.Backend, wants []backend.Lease) []backend.Result {
 	t.Helper()
-	results, err := backend.AcquireBatch(t.Context(), b, wants)
+	results, err := backend.Resolve(b).AcquireBatch(t.Context(), wants)
 	if err != nil || len(results) != len(wants) {
 		t.Fatalf("got %d results for %d leases: %v", len(results), len(wants), err)
 	}
@@ -264,7 +264,7 @@ func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
 		for name, b := range map[string]*redis.Backend{"ring": over(t, ringOf([]*redistest.Server{s}, time.Minute)), "plain": newPlain(t, s.Client())} {
 			_, acquired := b.AcquireBatch(t.Context(), leases("k", 2))
 			_, probed := b.Probe(t.Context(), []string{"k0"})
-			if backend.CanBatch(b) || !errors.Is(acquired, errors.ErrUnsupported) || !errors.Is(probed, errors.ErrUnsupported) {
+			if backend.Resolve(b).CanBatch() || !errors.Is(acquired, errors.ErrUnsupported) || !errors.Is(probed, errors.ErrUnsupported) {
 				t.Errorf("%s: got %v and %v, want no batches", name, acquired, probed)
 			}
 		}

@@ -282,7 +282,7 @@ func refusesReleased(t *testing.T, b, other backend.Backend) {
 	if err := b.Release(t.Context(), late); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := backend.Transfer(t.Context(), other, held, late); err == nil {
+	if _, err := backend.Resolve(other).Transfer(t.Context(), held, late); err == nil {
 		t.Error("noticed: a Transfer that arrives after the Release of its new owner succeeds")
 	}
 }

@@ -20,7 +20,7 @@ var nightly = backend.Holder{Host: "web-3", PID: 4711, Label: "nightly"}
 
 func mustPark(t *testing.T, b backend.Backend, held backend.Lease, d time.Duration) {
 	t.Helper()
-	if err := backend.Park(t.Context(), b, held, d, nightly); err != nil {
+	if err := backend.Resolve(b).Park(t.Context(), held, d, nightly); err != nil {
 		t.Fatalf("park: %v", err)
 	}
 }

@@ -98,7 +98,7 @@ func TestFirstRenewalTakesOneRequest(t *testing.T) {
 		admin.ConfigResetStat(t.Context())
 		described := make(chan error, 1)
 		p.Delay(150*time.Millisecond, 0)
-		go func() { described <- backend.Describe(t.Context(), b, held, nightly) }()
+		go func() { described <- backend.Resolve(b).Describe(t.Context(), held, nightly) }()
 		if err := errors.Join(b.Renew(t.Context(), held), <-described); err != nil {
 			t.Fatal(err)
 		}

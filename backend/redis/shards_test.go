@@ -151,8 +151,8 @@ func TestOneServerGetsBatches(t *testing.T) {
 		}
 		admin.ConfigSet(ctx, "maxmemory", "0")
 		mustAcquireBatch(t, b, leases("k", 2))
-		if left := admin.Keys(ctx, "distmutex:1:sample*").Val(); !b.ShardsChecked() || !backend.CanBatch(b) || len(left) > 0 {
-			t.Errorf("checked: %t, batches: %t, keys left: %q", b.ShardsChecked(), backend.CanBatch(b), left)
+		if left := admin.Keys(ctx, "distmutex:1:sample*").Val(); !b.ShardsChecked() || !backend.Resolve(b).CanBatch() || len(left) > 0 {
+			t.Errorf("checked: %t, batches: %t, keys left: %q", b.ShardsChecked(), backend.Resolve(b).CanBatch(), left)
 		}
 	})
 }
@@ -171,8 +171,8 @@ func TestInvalidLeaseIsNoSample(t *testing.T) {
 			t.Errorf("got %v after %d scripts, want an *InvalidError and none", err, scriptsRun(t, admin))
 		}
 		results := acquireBatch(t, b, wants)
-		if err := errors.Join(results[1].Err, results[2].Err); err != nil || !b.ShardsChecked() || !backend.CanBatch(b) {
-			t.Errorf("checked: %t, batches: %t, error of the valid leases: %v", b.ShardsChecked(), backend.CanBatch(b), err)
+		if err := errors.Join(results[1].Err, results[2].Err); err != nil || !b.ShardsChecked() || !backend.Resolve(b).CanBatch() {
+			t.Errorf("checked: %t, batches: %t, error of the valid leases: %v", b.ShardsChecked(), backend.Resolve(b).CanBatch(), err)
 		}
 	})
 }
@@ -184,8 +184,8 @@ func TestForbiddenKeyDoesNotEndBatches(t *testing.T) {
 		if results := acquireBatch(t, b, append(leases("forbidden", 1), leases("app:a", 1)...)); !refusal(results[0].Err) || results[1].Err != nil {
 			t.Errorf("got %v and %v, want an error for the first key only", results[0].Err, results[1].Err)
 		}
-		if mustAcquireBatch(t, b, leases("app:b", 2)); !b.ShardsChecked() || !backend.CanBatch(b) {
-			t.Errorf("checked: %t, batches: %t", b.ShardsChecked(), backend.CanBatch(b))
+		if mustAcquireBatch(t, b, leases("app:b", 2)); !b.ShardsChecked() || !backend.Resolve(b).CanBatch() {
+			t.Errorf("checked: %t, batches: %t", b.ShardsChecked(), backend.Resolve(b).CanBatch())
 		}
 	})
 }
@@ -300,7 +300,7 @@ func TestWrappedClientGetsNoScriptsForMany(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, struct{ goredis.UniversalClient }{s.Client()})
 		mustRelease(t, b, mustAcquire(t, b, leases("k", 1)[0]))
-		if backend.CanBatch(b) {
+		if backend.Resolve(b).CanBatch() {
 			t.Error("it offers batches")
 		}
 	})

@@ -49,7 +49,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 			wants[i] = backend.Lease{Key: rand.Text(), Owner: rand.Text(), TTL: 30 * time.Second, Start: time.Now()}
 		}
 		wants[len(wants)-1].Key = name
-		results, err := backend.AcquireBatch(ctx, b, wants)
+		results, err := backend.Resolve(b).AcquireBatch(ctx, wants)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ func park(t *testing.T, servers []*redistest.Server, key string, d time.Duration
 	t.Cleanup(func() { b.Close(context.Background()) })
 	held, err := b.Acquire(t.Context(), backend.Lease{Key: key, Owner: "parker", TTL: 5 * time.Second, Start: time.Now()})
 	if err == nil {
-		err = backend.Park(t.Context(), b, held, d, backend.Holder{Label: "nightly"})
+		err = backend.Resolve(b).Park(t.Context(), held, d, backend.Holder{Label: "nightly"})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -6,35 +6,41 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // probed is the n of a semaphore that is large enough for probes.
 const probed = 34
 
 // batchingTap is a tap that offers Park and batches.
-type batchingTap struct{ parkingTap }
+type batchingTap struct {
+	_ bypass.Safe
+	parkingTap
+}
 
-func (t batchingTap) Batches(self backend.Backend) bool { return self == t && backend.CanBatch(t.b) }
+func (t batchingTap) Batches(self backend.Backend) bool {
+	return self == t && backend.Resolve(t.b).CanBatch()
+}
 
 // AcquireBatch is one step. A fault of the network hits it by its first lease.
 func (t batchingTap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if ctx.Value(contender{}) != nil {
-		return backend.AcquireBatch(ctx, t.b, wants)
+		return backend.Resolve(t.b).AcquireBatch(ctx, wants)
 	}
 	for _, want := range wants[1:] {
 		defer t.r.claimOwner("batch", want)()
 	}
 	results, err := intercept(ctx, t.tap, "batch", wants[0], func() ([]backend.Result, error) {
-		return backend.AcquireBatch(ctx, t.b, wants)
+		return backend.Resolve(t.b).AcquireBatch(ctx, wants)
 	})
 	return orFailed(results, len(wants), err), nil
 }
 
 func (t batchingTap) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if ctx.Value(contender{}) != nil {
-		return backend.Probe(ctx, t.b, keys)
+		return backend.Resolve(t.b).Probe(ctx, keys)
 	}
-	return intercept(ctx, t.tap, "probe", backend.Lease{Key: keys[0]}, func() ([]backend.Stamp, error) { return backend.Probe(ctx, t.b, keys) })
+	return intercept(ctx, t.tap, "probe", backend.Lease{Key: keys[0]}, func() ([]backend.Stamp, error) { return backend.Resolve(t.b).Probe(ctx, keys) })
 }
 
 // orFailed returns the results, or err for each of n leases.

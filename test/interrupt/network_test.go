@@ -170,7 +170,7 @@ func (k link) Describe(ctx context.Context, l backend.Lease, by backend.Holder) 
 
 func (k link) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
 	return sendVoid(ctx, k, "park", l, func(ctx context.Context, l backend.Lease) error {
-		return backend.Park(ctx, k.node, l, d, by)
+		return backend.Resolve(k.node).Park(ctx, l, d, by)
 	})
 }
 

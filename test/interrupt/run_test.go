@@ -180,7 +180,7 @@ func (r *run) sessionUnderTest() *mutex.Session {
 	}
 	return r.newSession(&r.net, o, func(b backend.Backend) backend.Backend {
 		if r.sc.batch {
-			return batchingTap{parkingTap{tap{r, b}}}
+			return batchingTap{parkingTap: parkingTap{tap{r, b}}}
 		}
 		if r.sc.park {
 			return parkingTap{tap{r, b}}

@@ -14,7 +14,8 @@ type tap struct {
 	b backend.Backend
 }
 
-// parkingTap is a tap that offers Park.
+// parkingTap is a tap that offers Park. It inherits Wait, so its runs include the Renew that checks
+// a grant (backend.Resolve).
 type parkingTap struct{ tap }
 
 // intercept makes call a step.
@@ -68,18 +69,18 @@ func (t tap) Release(ctx context.Context, l backend.Lease) error {
 }
 
 func (t tap) Describe(ctx context.Context, l backend.Lease, by backend.Holder) error {
-	return interceptVoid(ctx, t, "describe", l, func() error { return backend.Describe(ctx, t.b, l, by) })
+	return interceptVoid(ctx, t, "describe", l, func() error { return backend.Resolve(t.b).Describe(ctx, l, by) })
 }
 
 func (t parkingTap) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
-	return interceptVoid(ctx, t.tap, "park", l, func() error { return backend.Park(ctx, t.b, l, d, by) })
+	return interceptVoid(ctx, t.tap, "park", l, func() error { return backend.Resolve(t.b).Park(ctx, l, d, by) })
 }
 
 func (t tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err // backend.CanTransfer is no step
 	}
-	return intercept(ctx, t, "transfer", to, func() (backend.Lease, error) { return backend.Transfer(ctx, t.b, from, to) })
+	return intercept(ctx, t, "transfer", to, func() (backend.Lease, error) { return backend.Resolve(t.b).Transfer(ctx, from, to) })
 }
 
 func (t tap) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {

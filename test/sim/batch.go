@@ -76,28 +76,34 @@ func (c *client) ownInstant(key string) {
 
 func (d identified) Batches(self backend.Backend) bool { return self == d && d.w.plan.Batches }
 
-func (w waiter) Batches(self backend.Backend) bool { return self == w && backend.CanBatch(w.Backend) }
+func (w waiter) Batches(self backend.Backend) bool {
+	return self == w && backend.Resolve(w.Backend).CanBatch()
+}
 
 func (w waiter) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	return backend.AcquireBatch(ctx, w.Backend, wants)
+	return backend.Resolve(w.Backend).AcquireBatch(ctx, wants)
 }
 
 func (w waiter) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, w.Backend, keys)
+	return backend.Resolve(w.Backend).Probe(ctx, keys)
 }
 
-func (m *moments) Batches(self backend.Backend) bool { return self == m && backend.CanBatch(m.Backend) }
+func (m *moments) Batches(self backend.Backend) bool {
+	return self == m && backend.Resolve(m.Backend).CanBatch()
+}
 
 func (m *moments) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	m.take(opBatch, wants[0])
-	return backend.AcquireBatch(ctx, m.Backend, wants)
+	return backend.Resolve(m.Backend).AcquireBatch(ctx, wants)
 }
 
 func (m *moments) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, m.Backend, keys)
+	return backend.Resolve(m.Backend).Probe(ctx, keys)
 }
 
-func (t *tap) Batches(self backend.Backend) bool { return self == t && backend.CanBatch(t.inner) }
+func (t *tap) Batches(self backend.Backend) bool {
+	return self == t && backend.Resolve(t.inner).CanBatch()
+}
 
 // AcquireBatch shows each lease to the ledger as an attempt of its own.
 func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
@@ -108,7 +114,7 @@ func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backen
 		log.called(opAcquire, o)
 		log.asked(o)
 	}
-	results, err := backend.AcquireBatch(ctx, t.inner, wants)
+	results, err := backend.Resolve(t.inner).AcquireBatch(ctx, wants)
 	for i, r := range results {
 		o := t.c.owner(wants[i])
 		t.acquired(o, wants[i], r.Lease, r.Err)
@@ -119,5 +125,5 @@ func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backen
 }
 
 func (t *tap) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, t.inner, keys)
+	return backend.Resolve(t.inner).Probe(ctx, keys)
 }

@@ -36,7 +36,7 @@ func newClient(w *world, id int) (*client, error) {
 	for _, n := range w.nodes {
 		var b backend.Backend = newDriver(c, n)
 		if w.plan.Identify {
-			b = identified{b.(*driver)}
+			b = identified{driver: b.(*driver)}
 		}
 		if w.plan.Waiters {
 			b = waiter{b}

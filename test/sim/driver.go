@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // driver is one client's backend for one node, as backend/redis is for a server.
@@ -180,7 +181,10 @@ func (d *driver) Release(ctx context.Context, held backend.Lease) error {
 }
 
 // identified is a driver whose node says who it is.
-type identified struct{ *driver }
+type identified struct {
+	_ bypass.Safe
+	*driver
+}
 
 // owner is the name of a lease's owner, which a quorum marks for nodes that say who they are.
 func (d *driver) owner(l backend.Lease) owner {

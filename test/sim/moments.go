@@ -5,11 +5,13 @@ import (
 	"sync"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // moments is a layer in which each call takes a moment of its own, so that calls
 // that a layer above makes in one instant come apart.
 type moments struct {
+	_ bypass.Safe
 	backend.Backend
 	c     *client
 	mu    sync.Mutex

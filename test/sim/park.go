@@ -73,7 +73,7 @@ func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, e
 }
 
 func (w waiter) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
-	return backend.Park(ctx, w.Backend, held, d, by)
+	return backend.Resolve(w.Backend).Park(ctx, held, d, by)
 }
 
 func (w waiter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
@@ -85,7 +85,7 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 		return errors.ErrUnsupported
 	}
 	o, nth := t.begin(opPark, held)
-	err := backend.Park(ctx, t.inner, held, d, by)
+	err := backend.Resolve(t.inner).Park(ctx, held, d, by)
 	switch {
 	case err == nil:
 		t.c.w.log.parked(o, held.Start.Sub(t.c.w.begun), d)

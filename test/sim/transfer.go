@@ -60,16 +60,16 @@ func (d *driver) Transfer(ctx context.Context, from, to backend.Lease) (backend.
 }
 
 func (w waiter) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	return backend.Transfer(ctx, w.Backend, from, to)
+	return backend.Resolve(w.Backend).Transfer(ctx, from, to)
 }
 
 func (t *tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if backend.ValidateTransfer(from, to) != nil { // it is only asked whether it can
-		return backend.Transfer(ctx, t.inner, from, to)
+		return backend.Resolve(t.inner).Transfer(ctx, from, to)
 	}
 	o, nth := t.begin(opTransfer, to)
 	t.c.w.log.asked(o)
-	got, err := backend.Transfer(ctx, t.inner, from, to)
+	got, err := backend.Resolve(t.inner).Transfer(ctx, from, to)
 	if err == nil {
 		t.c.w.log.granted(o, to, got)
 	}

@@ -55,6 +55,7 @@ func run(ctx context.Context, verb string, l backend.Lease, url string) error {
 	case "transfer":
 		to := l
 		to.Owner, to.Token = "importer", 0
+		//lint:ignore SA1019 the released commit has no Resolve
 		_, err := backend.Transfer(ctx, b, l, to)
 		return err
 	case "refused":
