@@ -33,6 +33,12 @@ func TestEtcdCredentials(t *testing.T) {
 	h := newHost(t, "etcd://app@"+m.Addr+"/team", "DMUTEX_PASSWORD="+password)
 	h.locks()
 	h.doctor(0, "healthy +a lock was taken")
+	for query, ofClock := range map[string]bool{"/clock": true, "/revisions?clock-tokens=false": false} {
+		token := number(t, h.at("etcd://app@"+m.Addr+"/team"+query).ok("run", "a", "--", "sh", "-c", "echo $DMUTEX_TOKEN"))
+		if token > 1e15 != ofClock {
+			t.Errorf("%s: got the token %d", query, token)
+		}
+	}
 	newHost(t, "etcd:///team", "ETCDCTL_ENDPOINTS=http://"+m.Addr, "ETCDCTL_USER=app:"+password).locks()
 	h.with("DMUTEX_PASSWORD="+secret).refuses(69, "authentication failed")
 	h.with("DMUTEX_PASSWORD="+secret).doctor(69, "BROKEN .*authentication failed")

@@ -63,7 +63,9 @@ func unused(t *testing.T, s *site) (host, func() int) {
 		}
 	case s.kube != nil:
 		n := s.kube.NewNamespace(t, "looked-at")
-		return newHost(t, n.URL, n.Env...), func() int { return len(strings.Fields(s.kube.Kubectl(t, "", "get", "leases", "-n", n.Name, "-o", "name"))) }
+		return newHost(t, n.URL, n.Env...), func() int {
+			return len(strings.Fields(s.kube.Kubectl(t, "", "get", "leases", "-n", n.Name, "-o", "name")))
+		}
 	case s.etcd != nil:
 		root := etcdRoot(t, s)
 		return h.at(s.url + "/distmutex-looked-at"), func() int {
@@ -197,9 +199,7 @@ func testDoctorChecksThePrefix(t *testing.T, s *site) {
 	must(t, err)
 	defer lease.Close()
 	must(t, concurrency.NewMutex(lease, "/former").Lock(t.Context()))
-	report := h.at(url+"//former/new").start("doctor")
-	report.code() // the backend may refuse this prefix too
-	matches(t, report.stdout.String(), `has a concurrency.Mutex or Election named "/former"`)
+	h.at(url+"//former/new").doctor(0, `AT RISK +has a concurrency.Mutex or Election named "/former"`)
 }
 
 func testRoleForOneLease(t *testing.T, s *site) {
@@ -226,10 +226,12 @@ func TestMoveWithDmutex(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			from, to := sites[0](t), sites[1](t)
+			newPassword, missing := password, ""
 			if to.sql != nil {
-				execute(t, to.sql.Open(t), "ALTER USER app PASSWORD 'other-"+password+"'")
+				newPassword, missing = "other-"+password, "the table distmutex_locks"
+				execute(t, to.sql.Open(t), "ALTER USER app PASSWORD '"+newPassword+"'")
 			}
-			config := "backend = " + to.url + "\npassword = '" + map[bool]string{true: "other-"}[to.sql != nil] + password + "'\n"
+			config := "backend = " + to.url + "\npassword = '" + newPassword + "'\n"
 			old := from.host(t)
 			both := old.with("DMUTEX_MOVE_TO=" + old.write("new.conf", config))
 			moved := newHost(t, "")
@@ -238,7 +240,6 @@ func TestMoveWithDmutex(t *testing.T) {
 			}
 
 			credential := old.ok("acquire", "--for", "1h", "before")
-			missing := map[bool]string{true: "the table distmutex_locks"}[to.sql != nil]
 			matches(t, both.askSaying(missing, "status", "before"), "^before  held")
 			both.start("run", "-n", "before", "--", "true").want(75, "")
 			both.with("DMUTEX_CREDENTIAL=" + credential).ok("release")

@@ -36,8 +36,9 @@ func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io
 // etcdCluster is the target of a URL of etcd.
 type etcdCluster struct {
 	location
-	config clientv3.Config
-	name   string
+	config      clientv3.Config
+	name        string
+	clockTokens bool
 }
 
 // parseEtcd reads etcd://user:password@host,host/prefix. The variables of etcdctl supply what the
@@ -47,10 +48,14 @@ func parseEtcd(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(l.params) > 0 {
-		return nil, l.mistake("the URL takes no parameters: write etcd://host:2379,host:2379/prefix")
+	if err := l.allow("clock-tokens"); err != nil {
+		return nil, err
 	}
-	e := &etcdCluster{location: l, config: clientv3.Config{
+	clockTokens, err := l.flag("clock-tokens", true)
+	if err != nil {
+		return nil, err
+	}
+	e := &etcdCluster{location: l, clockTokens: clockTokens, config: clientv3.Config{
 		Logger:            zap.NewNop(),
 		DialTimeout:       5 * time.Second,
 		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 3 * time.Second,
@@ -179,7 +184,7 @@ func (e *etcdCluster) open(context.Context, *slog.Logger) (Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := etcd.New(client, &etcd.Options{Prefix: e.path, Name: e.name})
+	b, err := etcd.New(client, &etcd.Options{Prefix: e.path, Name: e.name, NoClockTokens: !e.clockTokens})
 	if err != nil {
 		_ = client.Close()
 		return nil, e.locate(err)

@@ -82,7 +82,7 @@ func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
 		"etcd://u:secret/x":                           "host or host:port",
 		"etcd://u@a":                                  "the user has no password",
 		"etcd://:secret@a":                            "a password and no user",
-		"etcd://a?password=secret":                    "takes no parameters",
+		"etcd://a?password=secret":                    "unknown parameter: etcd takes clock-tokens",
 		"s3://":                                       "has to name a bucket",
 		"s3://host:9000/bucket":                       "has to name a bucket",
 		"s3://id:secret@bucket":                       "takes no credentials",
