@@ -269,23 +269,29 @@ func testEtcdSilentMembers(t *testing.T, s *site) {
 func testEtcdLoginsOfWaiters(t *testing.T, _ *site) {
 	e, ctx := newEtcdScene(t, etcdSite(t).etcd.Endpoints(), "app"), t.Context() // a change of any user can cause a login
 	b := e.backend()
-	for range 2 { // the stream outlasts its waiters
-		first := e.acquire(b, "key")
+	const depth = 10                    // more than the front of a queue
+	for _, keys := range []int{30, 1} { // the stream outlasts its waiters
+		var holders []backend.Lease
 		var waiters errgroup.Group
-		for range 150 {
-			waiters.Go(func() error {
-				held, err := b.Wait(ctx, etcdLease("key"))
-				if err != nil {
-					return err
-				}
-				return b.Release(ctx, held)
+		for i := range keys {
+			holders = append(holders, e.acquire(b, fmt.Sprint(i)))
+			for range depth {
+				waiters.Go(func() error {
+					held, err := b.Wait(ctx, etcdLease(fmt.Sprint(i)))
+					if err != nil {
+						return err
+					}
+					return b.Release(ctx, held)
+				})
+			}
+		}
+		for _, held := range holders {
+			await(t, "the waiters of "+held.Key, func() bool {
+				seen, _ := b.Inspect(ctx, held.Key)
+				return seen.Waiting == depth
 			})
 		}
-		await(t, "all waiters", func() bool {
-			seen, _ := b.Inspect(ctx, "key")
-			return seen.Waiting == 150
-		})
-		must(t, b.Release(ctx, first))
+		each(t, keys, func(i int) error { return b.Release(ctx, holders[i]) })
 		must(t, waiters.Wait())
 	}
 	if got := e.logins.Load(); got != 1 {
