@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxDraws is how many tokens of one batch are drawn at the same time. A Source often has a small
+// maxDraws limits the concurrent draws for one batch. A Source often has a small
 // pool of connections.
 const maxDraws = 16
 

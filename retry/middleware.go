@@ -78,7 +78,7 @@ func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backen
 	}
 }
 
-// attempts is what the attempts for one lease have shown so far.
+// attempts sums up the attempts for one lease so far.
 type attempts struct {
 	sent  bool  // one of them may have reached the server
 	cause error // the caller's error if no attempt follows

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// outcome is how an operation or a call ended.
+// outcome is the result of an operation or a call.
 type outcome struct {
 	word   string
 	failed bool

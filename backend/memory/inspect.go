@@ -15,7 +15,7 @@ var (
 	_ backend.Lister    = (*Backend)(nil)
 )
 
-// description is what a holder says about itself. It includes the token, since the holds that share
+// description is a holder's account of itself. It includes the token, since the holds that share
 // a lease have different ones.
 type description struct {
 	token backend.Token

@@ -82,7 +82,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	return r.withProposal(want), err
 }
 
-// clockReach is how far from the server's clock a proposed token may be.
+// clockReach is the largest distance of a proposed token from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 
 // withProposal fills in the token of a grant that has the proposed one.

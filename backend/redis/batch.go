@@ -45,16 +45,15 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		return nil, b.wrap(ctx, "acquire", wants[0].Key, errors.ErrUnsupported)
 	}
 	b.warnIfUnfit(ctx)
-	s, sent := scripted{b.server, b.guard}, time.Now()
-	started, parts := slices.Clone(wants), make([]*part, len(wants))
+	s := scripted{b.server, b.guard}
+	started, parts := make([]backend.Lease, len(wants)), make([]*part, len(wants))
 	for i, want := range wants {
-		if want.Start.IsZero() {
-			started[i].Start = sent
-		}
+		started[i] = want.Started()
 		if usable && b.isFresh(want) {
 			parts[i] = s.acquirePart(started[i], s.value(want))
 		}
 	}
+	sent := time.Now()
 	b.server.sendParts(ctx, slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p == nil }))
 
 	results := make([]backend.Result, len(wants))
@@ -87,7 +86,7 @@ func (b *Backend) isFresh(want backend.Lease) bool {
 	return b.validate(want) == nil && b.server.owners.state(want) == (ownerState{})
 }
 
-// probePause is how long Probe declines after the server has refused MGET.
+// probePause is the time for which Probe declines after the server has refused MGET.
 const probePause = time.Minute
 
 // Probe reads the locks with one MGET. It declines if the user may not send that command, and if

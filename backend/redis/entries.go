@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// keptFor is how long an entry is remembered after its Release failed.
+// keptFor is the time for which an entry is remembered after its Release failed.
 const keptFor = time.Hour
 
 // entries tracks the queue entries of waiters that have given up, until a Release removes them.

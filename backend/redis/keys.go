@@ -53,7 +53,7 @@ func sampleKey(key string) string {
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"
 
-// counterLife is how long a token counter outlives the last lease of its key. After the counter has
+// counterLife is the time by which a token counter outlives the last lease of its key. After the counter has
 // expired, the servers' clocks keep tokens increasing, unless they are set back by counterLife
 // minus a quarter of MaxTTL. A release may shorten it: see Options.CounterLife.
 const counterLife = 24 * time.Hour

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// batch is what the locks of one script have in common.
+// batch has the settings that the locks of one script share.
 type batch struct {
 	server  *server
 	script  *script        // acquireManyScript, renewManyScript or releaseManyScript

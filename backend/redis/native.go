@@ -12,33 +12,33 @@ import (
 )
 
 // nativeDelete is a server's command that compares a value and deletes it in one step, at a fifth
-// of the cost of a script. Redis has DELEX from 8.4, and Valkey DELIFEQ from 9. The client probes
-// for them, whatever version the server reports.
+// of the cost of a script. Redis has DELEX from 8.4, and Valkey DELIFEQ from 9. The client detects
+// them, whatever version the server reports.
 type nativeDelete struct {
 	name        string // delex or delifeq; empty if the server has neither
-	closedConns uint32 // at the time of the probe; after one more, another server may answer
+	closedConns uint32 // at the time of the detection; after one more, another server may answer
 }
 
-// doAndProbe sends commands for a key. If the server's native command is not known, one call at a
-// time probes for it in the same request, which costs neither a round trip nor a connection.
-func (s *server) doAndProbe(ctx context.Context, key string, cmds ...goredis.Cmder) error {
-	if _, single := s.Redis.(*goredis.Client); !single || s.native.Load() != nil || !s.probing.CompareAndSwap(false, true) {
+// doAndDetect sends commands for a key. If the server's native command is not known, one call at a
+// time detects it in the same request, which costs neither a round trip nor a connection.
+func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cmder) error {
+	if _, single := s.Redis.(*goredis.Client); !single || s.native.Load() != nil || !s.detecting.CompareAndSwap(false, true) {
 		return s.Do(ctx, cmds...)
 	}
-	defer s.probing.Store(false)
-	// The owner does not exist, so the probes change nothing. A real owner would appear in the
+	defer s.detecting.Store(false)
+	// The owner does not exist, so the trials change nothing. A real owner would appear in the
 	// error of a server that lacks the command.
 	nobody, found := crand.Text(), nativeDelete{closedConns: s.ClosedConns()}
-	probes := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
-	if err := s.Do(ctx, append(cmds, probes...)...); err != nil {
+	trials := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
+	if err := s.Do(ctx, append(cmds, trials...)...); err != nil {
 		return err
 	}
-	for _, probe := range probes {
-		switch err := probe.Err(); {
+	for _, trial := range trials {
+		switch err := trial.Err(); {
 		case err == nil:
-			found.name = probe.Name()
+			found.name = trial.Name()
 		case !isMissing(err):
-			return nil // the next call probes again
+			return nil // the next call tries again
 		}
 	}
 	s.native.Store(&found)
@@ -59,7 +59,7 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 	if known == nil {
 		return false, nil
 	}
-	// After a connection was closed, the next script probes again. It is safe to try the old
+	// After a connection was closed, the next script detects it again. It is safe to try the old
 	// command meanwhile: a server that lacks it changes nothing.
 	if known.closedConns != s.ClosedConns() {
 		s.native.CompareAndSwap(known, nil)

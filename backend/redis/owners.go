@@ -31,7 +31,7 @@ type ownerState struct {
 	expiry       *time.Timer
 }
 
-// lateWindow is how long a lease may still appear on the server: by a request that was delayed,
+// lateWindow is the time in which a lease may still appear on the server: by a request that was delayed,
 // and for the term that it would start.
 func (o *owners) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 

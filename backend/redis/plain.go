@@ -26,7 +26,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	}
 	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", want.TTL.Milliseconds())
 	query := queryLock(ctx, want.Key)
-	if err := p.doAndProbe(ctx, want.Key, set, query.pttl, query.get); err != nil {
+	if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
 		return reply{}, err
 	}
 	err := wasSet(set)

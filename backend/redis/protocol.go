@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// protocol is how locks are stored on a server, and how callers wait for them. New and guardAll
+// protocol is a way to store locks on a server, and to wait for them. New and guardAll
 // choose one:
 //
 //	handoff   one server: a release passes the lock to the first waiter (handoff.go)

@@ -10,13 +10,13 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/wake"
 )
 
-// turnLife is how long a server of a quorum reserves a lock for the waiter whose turn it is.
+// turnLife is the time for which a server of a quorum reserves a lock for the waiter whose turn it is.
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
-// firstWaiterGrace is how long the first waiter has to try for a free lock. After that the second
+// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the second
 // waiter asks whose turn it is, since the first may have died or stopped.
-const firstWaiterGrace = 50 * time.Millisecond
+const firstWaiterLead = 50 * time.Millisecond
 
 // queue keeps a queue of the waiters on each server of a quorum, ordered by tickets that the
 // quorum makes. A release notifies the first waiter, and the lock is reserved for it for a
@@ -140,7 +140,7 @@ func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duratio
 		case !free:
 			return false, nil
 		case r.position == 1:
-			end = time.Now().Add(min(time.Until(end), firstWaiterGrace))
+			end = time.Now().Add(min(time.Until(end), firstWaiterLead))
 		}
 	}
 }

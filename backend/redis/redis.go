@@ -41,7 +41,7 @@ type Options struct {
 	// is quarantined for a little longer than MaxTTL.
 	MaxTTL time.Duration
 
-	// CounterLife is how long a key's token counter outlives a release: from a minute to 24 hours,
+	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours,
 	// which zero means. A counter takes about 120 bytes on each server, so shorten it if a program
 	// locks many names, such as order IDs. A quarter of MaxTTL is added, and a counter whose token
 	// is ahead of the server's clock is kept that much longer. If a lock ends without a release,

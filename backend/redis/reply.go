@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// outcome is what a reply means. Scripts use different numbers for the same outcome; scripts.go
+// outcome is the meaning of a reply. Scripts use different numbers for the same outcome; scripts.go
 // translates them.
 type outcome uint8
 
@@ -26,7 +26,7 @@ const (
 	serverChanged                    // a guarded server has another process or other data than expected
 )
 
-// reply is what a server answered. Its form says which fields are set.
+// reply is a server's answer. Its form says which fields are set.
 type reply struct {
 	outcome  outcome
 	token    backend.Token // of the grant or the holder; else the last one of the key

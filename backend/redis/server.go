@@ -26,7 +26,7 @@ type server struct {
 	sentScripts sync.Map                     // the hashes of scripts whose text was sent
 	native      atomic.Pointer[nativeDelete] // nil: not known
 	mgetRefused atomic.Pointer[time.Time]    // when the server last refused MGET; nil: never
-	probing     atomic.Bool                  // a request that finds out is in progress
+	detecting   atomic.Bool                  // a request that finds out is in progress
 }
 
 func newServer(c *client.Client, o Options) *server {
@@ -75,7 +75,7 @@ func (s *server) sendScript(ctx context.Context, by, script any, keys []string, 
 	all = append(append(all, owner), args...)
 	for old := -1; ; old-- {
 		cmd := goredis.NewCmd(ctx, all...)
-		if err := s.doAndProbe(ctx, keys[0], redactedCmd{cmd}); err != nil {
+		if err := s.doAndDetect(ctx, keys[0], redactedCmd{cmd}); err != nil {
 			return nil, err
 		}
 		switch {

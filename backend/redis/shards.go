@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// shards is what is known about the servers behind a single address.
+// shards holds the findings about the servers behind a single address.
 type shards struct {
 	checked  atomic.Bool // checkShards has had an answer
 	checking atomic.Bool // it runs in the background
@@ -41,7 +41,7 @@ const (
 	// gets none of them in one check of 850.
 	samples = 64
 
-	// sampleLife is how long the samples stay if the script does not find them.
+	// sampleLife is the lifetime of the samples if the script does not find them.
 	sampleLife = time.Minute
 )
 

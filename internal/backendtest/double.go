@@ -53,7 +53,7 @@ type (
 	Answer func(ctx context.Context, held backend.Lease) error
 )
 
-// Link is what happens to a call on its way. Its error is the caller's answer.
+// Link acts on a call on its way. Its error is the caller's answer.
 type Link func(ctx context.Context, c Call) error
 
 // Way takes a call of any verb to next, which answers it, and brings the answer back. It

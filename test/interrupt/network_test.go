@@ -176,7 +176,7 @@ func (k link) Park(ctx context.Context, l backend.Lease, d time.Duration, by bac
 
 func (k link) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // backend.CanTransfer sends nothing
+		return backend.Lease{}, err // CanTransfer sends nothing
 	}
 	return send(ctx, k, "transfer", to, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
 		return k.node.Transfer(ctx, from, to)

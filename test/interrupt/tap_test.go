@@ -78,7 +78,7 @@ func (t parkingTap) Park(ctx context.Context, l backend.Lease, d time.Duration, 
 
 func (t tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // backend.CanTransfer is no step
+		return backend.Lease{}, err // CanTransfer is no step
 	}
 	return intercept(ctx, t, "transfer", to, func() (backend.Lease, error) { return backend.Resolve(t.b).Transfer(ctx, from, to) })
 }

@@ -150,7 +150,7 @@ func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
 	return (c.low + c.high) / 2, (c.high-c.low)/2 + slack, c.known
 }
 
-// freshFor is for how long Fresh returns the result of a check.
+// freshFor is the time for which Fresh returns the result of a check.
 const freshFor = time.Second
 
 // Fresh returns the process that answers if the last check was used a moment ago and no call has

@@ -12,7 +12,7 @@ const (
 	// allowedSkew is by how much the clocks of two machines may differ.
 	allowedSkew = time.Second
 
-	// markerDelay is how long a marker may take to reach the server. Replies are matched
+	// markerDelay is the longest time in which a marker reaches the server. Replies are matched
 	// with the previous marker meanwhile, so a new one may seem older than the last reply.
 	markerDelay = time.Second
 
@@ -20,7 +20,7 @@ const (
 	forever = 1000 * backend.MaxTTL
 )
 
-// Quarantine is how long a server does not count after it may have lost locks: until the
+// Quarantine is the time for which a server does not count after it may have lost locks: until the
 // longest lease has ended by all clocks, drift and rounding included.
 func Quarantine(maxTTL time.Duration) time.Duration {
 	return maxTTL + backend.Drift(maxTTL) + time.Second + allowedSkew
@@ -51,7 +51,7 @@ func snapshotOf(info Info, durable bool) snapshot {
 	return s
 }
 
-// lastSeen is what this process remembers of a server.
+// lastSeen is this process's memory of a server.
 type lastSeen struct {
 	generation string    // of the last marker; empty: none was seen
 	seen       time.Time // when that was seen last, by the server's clock

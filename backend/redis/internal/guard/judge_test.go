@@ -81,7 +81,7 @@ func TestJudgementOfWhatAServerForgot(t *testing.T) {
 			if was := guard.Birth(tc.sight.Marker); (guard.Birth(m) == was && was != "") != tc.keeps {
 				t.Errorf("%s: marker %q, then %q; birth kept should be %v", name, tc.sight.Marker, m, tc.keeps)
 			}
-			// Whoever sees the marker next, having seen it, thinks no worse of it.
+			// Judging the same marker again does not lengthen the quarantine.
 			tc.sight.Marker = m
 			again, after := guard.Judge(tc.sight, guard.Birth(m), tc.sight.Server, tc.sight.Local, term)
 			if again != m || after > left {

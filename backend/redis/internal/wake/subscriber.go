@@ -58,7 +58,7 @@ type Config struct {
 	// answer at the address, so the subscription is renewed.
 	ClosedConns func() uint32
 
-	// Heartbeat is how often the connection is checked. Zero means 3 s.
+	// Heartbeat is the interval between checks of the connection. Zero means 3 s.
 	Heartbeat time.Duration
 }
 
@@ -168,7 +168,7 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard *ato
 		if ctx.Err() != nil || errors.Is(err, goredis.ErrClosed) {
 			return
 		}
-		missed := false // a waiter may have missed something; else, as after use, it is not worth a line
+		missed := false // log the failure only if somebody is waiting
 		s.each(func(c *channel) { c.live, missed = false, missed || len(c.waiters) > 0 })
 		if missed && !s.failed.Swap(true) {
 			s.Log.WarnContext(ctx, "distmutex: can't subscribe to notifications, so waiters poll", "server", s.Name, "error", err)

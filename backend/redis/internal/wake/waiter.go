@@ -17,7 +17,7 @@ type Waiter struct {
 	messages []Message // since the last Wait; under s.mu
 }
 
-// confirmation is how long Listen waits for a new subscription to be confirmed.
+// confirmation limits Listen's wait for the server to confirm a subscription.
 const confirmation = 50 * time.Millisecond
 
 // Listen subscribes to channels, and waits a moment for the confirmations. Earlier messages are
