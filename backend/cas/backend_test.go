@@ -273,3 +273,52 @@ func TestBadInput(t *testing.T) {
 		t.Errorf("%d requests were sent", c.requests)
 	}
 }
+
+func TestTermOfAClientWithoutTheStoresClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(0)
+		acquire(t, checked(t, s), lease("k", "holder", time.Minute))
+		s.with(func() { s.tick = exact })
+		refused(t, checked(t, s), "k")
+	})
+}
+
+func TestTermStaysEndedIfTheClockGoesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := checked(t, newServer(exact))
+		acquire(t, c, lease("k", "holder", time.Minute))
+		for _, offset := range []time.Duration{time.Hour, 0} {
+			c.server.with(func() { c.server.offset = offset })
+			if seen, err := c.Inspect(t.Context(), "k"); err != nil || seen.Held {
+				t.Errorf("with the clock %v ahead: %+v, %v; want a free key", offset, seen, err)
+			}
+		}
+	})
+}
+
+func TestNoTokenAfterTheLargest(t *testing.T) {
+	c, want := checked(t, newServer(exact)), lease("k", "a", time.Minute)
+	want.Token = backend.MaxToken
+	is(t, "Release", c.Release(t.Context(), acquire(t, c, want)), nil)
+	for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){c.Acquire, c.Wait} {
+		_, err := verb(t.Context(), lease("k", "b", time.Minute))
+		if _, invalid := errors.AsType[*backend.InvalidError](err); !invalid {
+			t.Errorf("got %v, want an InvalidError", err)
+		}
+	}
+}
+
+func TestRevokeThatLosesARaceFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := checked(t, newServer(exact))
+		holder := checked(t, c.server)
+		held := acquire(t, holder, lease("k", "holder", time.Minute))
+		c.intercept("k", "swap", 0, func(ctx context.Context, r request) error {
+			is(t, "Release", holder.Release(ctx, held), nil)
+			r.apply()
+			return nil
+		})
+		_, err := c.Revoke(t.Context(), "k", held.Token)
+		is(t, "Revoke", err, backend.ErrLost)
+	})
+}

@@ -263,3 +263,43 @@ func TestWaiterWithALargerSkewJoins(t *testing.T) {
 		}
 	})
 }
+
+// The late Swap finds no record again after a sweep, unless the record outlasts that Swap's term.
+func TestReleaseBehindAHolderKeepsTheRecordForALateCreate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(exact)
+		c, other, want := checked(t, s), checked(t, s), lease("k", "late", time.Hour)
+		deliver := c.delay("k", "swap")
+		_, err := c.Acquire(t.Context(), want)
+		is(t, "Acquire", err, backend.ErrUnavailable)
+		acquire(t, other, lease("k", "holder", time.Second))
+		is(t, "Release", c.Release(t.Context(), want), nil)
+		time.Sleep(30 * time.Minute)
+		acquire(t, other, lease("starts a sweep", "a", time.Second))
+		time.Sleep(time.Minute)
+		deliver()
+		acquire(t, other, lease("k", "next", time.Second))
+	})
+}
+
+// Two Transfers of one client fail, and the one that was based on the older version fails last.
+func TestClientRemembersEachUnansweredGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(exact)
+		c, holder := checked(t, s), checked(t, s)
+		held := acquire(t, holder, lease("k", "holder", time.Hour))
+		c.delay("k", "swap")
+		go c.Transfer(t.Context(), held, lease("k", "older", time.Minute))
+		time.Sleep(time.Second)
+		is(t, "Renew", holder.Renew(t.Context(), held), nil)
+		var late request
+		c.intercept("k", "swap", 0, func(_ context.Context, r request) error { late = r; return errReset })
+		newer := lease("k", "newer", time.Minute)
+		_, err := c.Transfer(t.Context(), held, newer)
+		is(t, "Transfer", err, backend.ErrUnavailable)
+		time.Sleep(10 * time.Second)
+		is(t, "Release", c.Release(t.Context(), newer), nil)
+		late.apply()
+		is(t, "Renew", holder.Renew(t.Context(), held), nil)
+	})
+}

@@ -55,8 +55,8 @@ func (l *line) remove(id string) {
 }
 
 // lasting returns the places that have not ended by t.
-func (l *line) lasting(t time.Time) []place {
-	return slices.DeleteFunc(slices.Clone(l.places), func(p place) bool { return !p.until.After(t) })
+func lasting(all []place, t time.Time) []place {
+	return slices.DeleteFunc(slices.Clone(all), func(p place) bool { return !p.until.After(t) })
 }
 
 // lineCall returns the call through which c reads and writes the line of its key.
@@ -113,8 +113,8 @@ func (s *state) callFrom(l *line, gone string) {
 	}
 	l.remove(gone)
 	// The write takes about as long as the read did.
-	if lasting := l.lasting(l.now.Add(l.took)); len(lasting) > 0 {
-		s.setMark(lasting[0].number)
+	if waiting := lasting(l.places, l.now.Add(l.took)); len(waiting) > 0 {
+		s.setMark(waiting[0].number)
 		s.free()
 	} else {
 		s.unmark()
@@ -131,7 +131,7 @@ func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error
 			return seen, ctx.Err()
 		}
 		if l.version != "" {
-			seen.Waiting += len(l.lasting(l.now)) - 1
+			seen.Waiting += len(lasting(l.places, l.now)) - 1
 		}
 	}
 	return seen, nil

@@ -83,7 +83,11 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		m.retryLater(err, lock.took)
 		return false
 	}
-	m.number, m.ahead, m.first, m.failures, m.losses = l.places[i].number, i, l.places[0].number, 0, 0
+	m.number, m.failures, m.losses = l.places[i].number, 0, 0
+	ahead := lasting(l.places[:i], l.now)
+	if m.ahead, m.first = len(ahead), m.number; m.ahead > 0 {
+		m.first = ahead[0].number
+	}
 	if m.due = began.Add(life); life == placeLife {
 		m.due = began.Add(placeLife*2/3 - rand.N(placeLife/6))
 	}

@@ -126,9 +126,12 @@ func (s *state) free() {
 	}
 }
 
-// setMark makes sure that the queue has the mark, and that it stands for this number.
+// setMark makes the mark stand for this number. If it is missing, it is added if there is room.
 func (s *state) setMark(number int64) {
 	if !s.marked() {
+		if len(s.Queue) >= maxQueue {
+			return
+		}
 		s.Queue = append(slices.Clip(s.Queue), mark)
 	}
 	s.next, s.dirty = number, true

@@ -156,7 +156,7 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s
 	placed, refused := w.first > 0 && w.number >= max(s.next, 1), w.failures > 0 && s.next == 0
-	if !s.marked() && len(s.Queue) < maxQueue && (placed || refused) {
+	if !s.marked() && (placed || refused) {
 		changed.setMark(max(s.next, w.first))
 	}
 	if !changed.dirty {
@@ -177,7 +177,7 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	// A coarse clock shows the same rest until its next tick, which is no reason to read without pause.
 	rest := max(s.left.term, s.left.park, s.left.turn, min(w.opts.Poll, s.latest.Sub(s.earliest)))
 	limit := min(rest+time.Millisecond, maxPause)
-	if joined && w.ahead == 0 { // the holder may have found the line empty just before, and remove the mark
+	if joined { // the holder may have found the line empty just before, and remove the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.took))
 	}
 	if w.due.After(s.asked) {

@@ -553,3 +553,106 @@ func TestLineTakesTurnsWithOtherEntries(t *testing.T) {
 		served(s.T, second, 0)
 	})
 }
+
+func TestMarkDoesNotOverfillTheQueue(t *testing.T) {
+	inScene(t, "when the lease runs out", func(s scene) {
+		queue := `,"queue":["old"` + strings.Repeat(`,"old"`, 127) + `]}`
+		data := strings.TrimSuffix(s.data("k"), "}") + queue
+		s.with(func() { s.put("k", []byte(data)) })
+		s.waiter("new")
+		s.with(func() { s.offset += time.Hour - 10*time.Second })
+		s.waiter("newer")
+		time.Sleep(11 * time.Second)
+		s.waiting(128)
+	})
+}
+
+func TestOnlyTheMarkIsOptional(t *testing.T) {
+	full := func(c *client) {
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" && r.key == "k" {
+				return backend.ErrFull
+			}
+			r.apply()
+			return nil
+		})
+	}
+	inScene(t, "a waiter that can't set it goes on, and cancels nothing", func(s scene) {
+		c := s.client()
+		full(c)
+		w := wait(s.Context(), c, "first")
+		time.Sleep(time.Second)
+		refused(s.T, c, "k")
+		c.setRoute(nil)
+		s.release()
+		served(s.T, w, time.Second)
+	})
+	inScene(t, "one that can't start a turn says so", func(s scene) {
+		c := s.client()
+		die(s.T, c, "dead")
+		die(s.T, c, "dead too")
+		s.release()
+		time.Sleep(3 * time.Second)
+		full(c)
+		_, err := c.Wait(s.Context(), lease("k", "third", time.Minute))
+		is(s.T, "Wait", err, backend.ErrFull)
+	})
+}
+
+func TestWaiterThatFindsNoMarkKeepsTheOrder(t *testing.T) {
+	inScene(t, "of the line", func(s scene) {
+		unmarked, c := s.data("k"), s.client()
+		first := wait(s.Context(), c, "first")
+		second := s.waiter("second")
+		time.Sleep(100 * ms)
+		resume := c.hold()
+		s.with(func() { s.put("k", []byte(unmarked)) })
+		s.release()
+		time.Sleep(1500 * ms)
+		resume()
+		s.unlock(served(s.T, first, time.Second))
+		served(s.T, second, 0)
+	})
+}
+
+func TestQuotaSparesLinesThatExist(t *testing.T) {
+	inScene(t, "of other keys", func(s scene) {
+		c := s.client()
+		s.waiter("creates the line")
+		acquire(s.T, s.holder, lease("new", "holder", time.Hour))
+		c.intercept(cas.LineKey("new"), "swap", 0, func(context.Context, request) error { return backend.ErrFull })
+		waitFor(s.Context(), c, lease("new", "polls", time.Minute))
+		wait(s.Context(), c, "joins")
+		s.waiting(2)
+	})
+}
+
+func TestBriefContentionLeavesTheGateOpen(t *testing.T) {
+	inScene(t, "so it has no record", func(s scene) {
+		s.waiter("first")
+		c := s.client()
+		conflict(c, 5)
+		wait(s.Context(), c, "second")
+		time.Sleep(time.Second)
+		if s.waiting(2); s.data(cas.GateKey("k")) != "" {
+			s.Error("five quick conflicts closed the gate")
+		}
+	})
+}
+
+// restless is a store whose Watch never blocks.
+type restless struct{ *link }
+
+func (restless) Watch(context.Context, string, string, string) error { return nil }
+
+func TestWatchThatNeverBlocksCausesNoBusyLoop(t *testing.T) {
+	inScene(t, "but polls", func(s scene) {
+		l := &link{server: s.server}
+		b, err := cas.New(restless{l}, &cas.Options{Poll: 100 * ms})
+		is(s.T, "New", err, nil)
+		l.setRoute(func(_ context.Context, r request) error { time.Sleep(ms); r.apply(); return nil })
+		if n := l.count(func() { wait(s.Context(), &client{b, l}, "waiter"); time.Sleep(time.Second) }); n > 30 {
+			s.Errorf("%d requests in a second", n)
+		}
+	})
+}
