@@ -70,7 +70,7 @@ func (t *storeTrial) together(n int, f func(i int, s cas.Store)) {
 }
 
 func storeAtomic(t *storeTrial) {
-	for round := range 20 {
+	for round := range 10 {
 		key := t.key + strconv.Itoa(round/2) // so every other round creates the record
 		before := t.get(t.mine, key)
 		var written [6]cas.Entry

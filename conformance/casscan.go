@@ -276,10 +276,10 @@ func scanAll(t *storeTrial) {
 // fill creates more records than the usual page holds, and returns their keys.
 func (t *storeTrial) fill() map[string]bool {
 	t.Helper()
-	const records, writers = 1010, 8
+	const records, writers, limit = 1010, 8, 5 * time.Second
 	var made [writers]map[string]bool
 	var errs [writers]error
-	end := time.Now().Add(waitLimit)
+	end := time.Now().Add(limit)
 	t.together(writers, func(w int, s cas.Store) {
 		made[w] = make(map[string]bool)
 		for i := w; i < records && errs[w] == nil && (t.virtual || time.Now().Before(end)); i += writers {
@@ -295,7 +295,7 @@ func (t *storeTrial) fill() map[string]bool {
 		maps.Copy(made[0], made[w])
 	}
 	if len(made[0]) < records {
-		t.Logf("the store took only %d records in %v, so a larger page limit would go unnoticed", len(made[0]), waitLimit)
+		t.Logf("the store took only %d records in %v, so a larger page limit would go unnoticed", len(made[0]), limit)
 	}
 	return made[0]
 }
