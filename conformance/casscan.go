@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -257,35 +258,40 @@ func pageOwned(t *storeTrial) {
 
 func scanAll(t *storeTrial) {
 	e := t.enumerators()[0] // the one that the backend uses
-	left := t.fill()
-	total := len(left)
+	written := t.fill()
+	left, removers := maps.Clone(written), t.removers(t.mine)
 	_, err := t.request(func() error {
 		return e.read(t.key, func(some map[string]cas.Entry) error {
 			for key := range some {
-				delete(left, key)
+				version, unread := left[key]
+				if delete(left, key); unread && len(removers) > 0 && len(written)-len(left) <= 10 {
+					_, _ = removers[0].remove(key, version) // store/delete judges that
+				}
 			}
-			t.discard(some)
 			return nil
 		})
 	})
 	if err != nil || len(left) > 0 {
-		t.Fatalf("%s of %d records, each deleted when it was read if the store can: %d left out, and the error %v", e.name, total, len(left), err)
+		t.Fatalf("%s of %d records, of which the first were deleted if the store can: %d left out, and the error %v", e.name, len(written), len(left), err)
 	}
+	t.discard(written)
 }
 
-// fill creates more records than the usual page holds, and returns their keys.
-func (t *storeTrial) fill() map[string]bool {
+// writers is the number of requests that fill and discard send at once.
+const writers = 8
+
+// fill creates more records than the usual page holds, and returns their versions.
+func (t *storeTrial) fill() map[string]string {
 	t.Helper()
-	const records, writers, limit = 1010, 8, 5 * time.Second
-	var made [writers]map[string]bool
+	const records, limit = 1010, 5 * time.Second
+	var made [writers]map[string]string
 	var errs [writers]error
 	end := time.Now().Add(limit)
 	t.together(writers, func(w int, s cas.Store) {
-		made[w] = make(map[string]bool)
+		made[w] = make(map[string]string)
 		for i := w; i < records && errs[w] == nil && (t.virtual || time.Now().Before(end)); i += writers {
 			key := fmt.Sprintf("%s%04d", t.key, i)
-			_, errs[w] = t.swap(s, key, "", t.record(""))
-			made[w][key] = true
+			made[w][key], errs[w] = t.swap(s, key, "", t.record(""))
 		}
 	})
 	for w := range writers {
@@ -300,26 +306,16 @@ func (t *storeTrial) fill() map[string]bool {
 	return made[0]
 }
 
-// discard deletes the trial's records among entries if the store can. Other cases judge that.
-func (t *storeTrial) discard(entries map[string]cas.Entry) {
-	versions := make(map[string]string)
-	flush := func() {
-		if d, ok := t.mine.(cas.BatchDeleter); ok && len(versions) > 0 {
-			_, _ = d.DeleteBatch(t.ctx, versions)
-		} else if d, ok := t.mine.(cas.Deleter); ok {
-			for key, version := range versions {
-				_ = d.Delete(t.ctx, key, version)
+// discard deletes records if the store can, since they would slow down the scans of later cases.
+func (t *storeTrial) discard(versions map[string]string) {
+	if d, ok := t.mine.(cas.BatchDeleter); ok {
+		_, _ = d.DeleteBatch(t.ctx, versions)
+	} else if d, ok := t.mine.(cas.Deleter); ok {
+		keys := slices.Collect(maps.Keys(versions))
+		t.together(writers, func(w int, _ cas.Store) {
+			for i := w; i < len(keys); i += writers {
+				_ = d.Delete(t.ctx, keys[i], versions[keys[i]])
 			}
-		}
-		clear(versions)
+		})
 	}
-	for key, e := range entries {
-		if strings.HasPrefix(key, t.key) {
-			versions[key] = e.Version
-		}
-		if len(versions) == 1024 {
-			flush()
-		}
-	}
-	flush()
 }
