@@ -1,0 +1,66 @@
+package backend_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
+)
+
+func TestGrantThatEndsBeforeItsCheckRefutesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		layer := backendtest.New(memory.New(nil))
+		layer.OnRequest(func(context.Context, backendtest.Call) error { time.Sleep(time.Hour); return nil })
+		w := backend.Resolve(backendtest.Layer{Double: layer}).Waiter()
+		if got, err := w.Wait(t.Context(), leasesOf("first", "k")[0]); err == nil || got.TTL != 0 || backend.IsDefinite(err) {
+			t.Errorf("got %+v, %v; want no grant, and an unknown outcome", got, err)
+		}
+		layer.OnRequest(nil)
+		if got, err := w.Wait(t.Context(), leasesOf("second", "k")[0]); err != nil || got.TTL == 0 {
+			t.Errorf("the next Wait: got %+v, %v; want a grant", got, err)
+		}
+	})
+}
+
+func TestCheckedParkOfAnEndedLeaseIsLost(t *testing.T) {
+	s := backend.Resolve(backendtest.Layer{Double: backendtest.New(memory.New(nil))})
+	ended := backend.Lease{Key: "k", Owner: "a", TTL: time.Second, Start: time.Now().Add(-time.Hour)}
+	if err := s.Park(t.Context(), ended, time.Hour, backend.Holder{}); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("got %v, want ErrLost", err)
+	}
+}
+
+type privateWaiter interface{ backend.Waiter }
+
+func TestWaitOfAPrivateEmbeddedFieldIsChecked(t *testing.T) {
+	m := memory.New(nil)
+	b := struct {
+		backend.Backend
+		privateWaiter
+	}{backend.Prefix("p/")(m), m}
+	if got, err := backend.Resolve(b).Waiter().Wait(t.Context(), leasesOf("o", "k")[0]); !errors.Is(err, errors.ErrUnsupported) || got.TTL != 0 {
+		t.Errorf("got %+v, %v; want no grant, and ErrUnsupported", got, err)
+	}
+}
+
+func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
+	m := memory.New(nil)
+	for name, c := range map[string]struct {
+		b    backend.Backend
+		want bool
+	}{
+		"a backend":              {m, true},
+		"a complete layer":       {backend.Prefix("p/")(m), true},
+		"a Batcher without Wait": {&printer{backend.Passthrough{Backend: m}}, false},
+		"an embedded backend":    {struct{ *memory.Backend }{m}, false},
+	} {
+		if got := backend.Resolve(c.b).MayWaitFirst(); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
