@@ -121,3 +121,15 @@ func TestAbandonedAttemptsAreForgotten(t *testing.T) {
 		}
 	})
 }
+
+func TestSlotsAreReusedAndNeverShared(t *testing.T) {
+	var mine, theirs slots
+	a, b := mine.take(), mine.take()
+	if other := theirs.take(); a == b || a == other {
+		t.Errorf("got the slots %s and %s, and %s in another backend, want different ones", a, b, other)
+	}
+	mine.giveBack(a)
+	if again, next := mine.take(), mine.take(); again != a || next == a || next == b {
+		t.Errorf("got the slots %s and %s, want %s and a new one", again, next, a)
+	}
+}
