@@ -19,6 +19,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/quorum"
 	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -31,7 +32,7 @@ type locker interface {
 
 const (
 	name = "contended"
-	ttl  = 8 * time.Second
+	ttl  = 30 * time.Second
 )
 
 // patient returns options with which no call to a quorum fails on a busy machine.
@@ -151,7 +152,7 @@ func TestMakesExcludeEachOther(t *testing.T) {
 		servers := start(t, f, 5)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		const each = 30
+		each := effort.Rounds(100)
 		var inside atomic.Int32
 		counter := 0
 		var all sync.WaitGroup

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log"
 	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -60,14 +62,36 @@ func build(t *testing.T) map[string]string {
 	return programs
 }
 
-// compile builds the command in a folder of this package with the distmutex in tree.
+// compiled has the programs that the tests share, by tree and folder. They are in dir.
+var compiled = struct {
+	sync.Mutex
+	dir      string
+	programs map[[2]string]string
+}{programs: map[[2]string]string{}}
+
+func TestMain(m *testing.M) {
+	var err error
+	if compiled.dir, err = os.MkdirTemp("", "interop"); err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(compiled.dir)
+	m.Run()
+}
+
+// compile builds the command in a folder of this package with the distmutex in tree, once.
 func compile(t *testing.T, tree, folder string) string {
+	compiled.Lock()
+	defer compiled.Unlock()
+	if program, ok := compiled.programs[[2]string{tree, folder}]; ok {
+		return program
+	}
 	source, err := filepath.Abs(filepath.Join(folder, "main.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := filepath.Join(t.TempDir(), folder)
-	output(t, tree, "go", "build", "-o", program, source)
+	program := filepath.Join(compiled.dir, fmt.Sprint(folder, len(compiled.programs)))
+	output(t, tree, "go", "build", "-ldflags=-s -w", "-o", program, source)
+	compiled.programs[[2]string{tree, folder}] = program
 	return program
 }
 
