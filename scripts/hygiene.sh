@@ -31,7 +31,7 @@ registry_hosts() {
 # Examples show users' addresses, and a line that only parses one says "never dialled".
 foreign_addresses() {
   {
-    git grep -nE -e '(localhost|\[[0-9a-f:]+\]|\b[0-9]+(\.[0-9]+){3}):[1-9]' \
+    git grep -nE -e '(localhost|\[[0-9a-f:]+\]|\b[0-9]+(\.[0-9]+){3})(:|", ")[1-9]' \
       -e '(Addrs?|Endpoints):[[:space:]]+(\[\]string\{)?"[[:alpha:]][^"]*:[0-9]+"' \
       -- '*_test.go' 'test/internal/*.go' 'internal/*test/*.go' ':!*example_*test.go' || [ $? = 1 ]
   } | { grep -v 'never dialled' || [ $? = 1 ]; }

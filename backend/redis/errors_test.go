@@ -164,7 +164,7 @@ func TestServerThatTakesNoWrites(t *testing.T) {
 			}
 		}
 		t.Run("READONLY", func(t *testing.T) {
-			c.Do(ctx, "replicaof", "127.0.0.1", "1")
+			demote(t, c)
 			acquire("READONLY")
 			c.Do(ctx, "replicaof", "no", "one")
 		})

@@ -70,10 +70,11 @@ func ExampleOpenQuorum() {
 	for range 3 {
 		s := server()
 		defer s.Close()
-		urls = append(urls, "redis://"+s.Addr())
+		urls = append(urls, "redis://"+s.Addr()+"?dial_timeout=5s&read_timeout=5s")
 	}
 	ctx := context.Background()
-	q, err := redis.OpenQuorum(ctx, &redis.Options{Logger: slog.New(slog.DiscardHandler)}, urls...)
+	o := &redis.Options{Quorum: quorum.Options{NodeTimeout: 5 * time.Second}, Logger: slog.New(slog.DiscardHandler)}
+	q, err := redis.OpenQuorum(ctx, o, urls...)
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -10,6 +10,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/fencing"
 )
@@ -124,7 +125,7 @@ func ExampleNewQuorum() {
 		clients = append(clients, client)
 	}
 	ctx := context.Background()
-	q, err := redis.NewQuorum(clients, nil)
+	q, err := redis.NewQuorum(clients, &redis.Options{Quorum: quorum.Options{NodeTimeout: 5 * time.Second}})
 	if err != nil {
 		fmt.Println(err)
 		return

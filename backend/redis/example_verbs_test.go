@@ -9,6 +9,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
@@ -117,7 +118,7 @@ func three() (q *redis.Quorum, end func()) {
 		clients = append(clients, client)
 		ends = append(ends, func() { client.Close() }, s.Close)
 	}
-	q, err := redis.NewQuorum(clients, nil)
+	q, err := redis.NewQuorum(clients, &redis.Options{Quorum: quorum.Options{NodeTimeout: 5 * time.Second}})
 	if err != nil {
 		panic(err)
 	}

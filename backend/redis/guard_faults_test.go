@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -129,7 +130,10 @@ func TestForgetfulNodeDoesNotCount(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
 				t.Run("guarded", func(t *testing.T) { a.guarded(t, f) })
-				t.Run("control", func(t *testing.T) { a.control(t, f) })
+				t.Run("control", func(t *testing.T) {
+					effort.Long(t, "that the same faults make two holders without the guard")
+					a.control(t, f)
+				})
 			})
 		}
 	})
@@ -160,7 +164,7 @@ func (a amnesia) play(t *testing.T, f redistest.Flavour, o redis.Options) (s sce
 	s.next, s.fresh = join(t, o, servers...), join(t, o, servers...)
 	s.next.cycle(t)
 	inject := a.prepare(t, servers)
-	s.held = mustAcquire(t, holder, lease("k", o.MaxTTL))
+	s.held = acquireShort(t, holder, "k", o.MaxTTL)
 	if a.all {
 		onAll(s.held, servers) // else a longer term is tried
 	}

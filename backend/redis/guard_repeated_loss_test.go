@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -43,6 +44,7 @@ func controlled(t *testing.T, nodes int, play plot) {
 			})
 		})
 		t.Run("control", func(t *testing.T) {
+			effort.Long(t, "that the same faults make two holders without the guard")
 			t.Parallel()
 			slower(t, func(term time.Duration) bool {
 				a := play(t, redistest.Start(t, f, nodes), redis.Options{MaxTTL: term, Unguarded: true})
@@ -96,7 +98,7 @@ func TestMinorityAndMajorityOfFiveForget(t *testing.T) {
 		holder, next := join(t, o, s...), join(t, o, s...)
 		declare(t, holder.Quorum)
 		next.cycle(t)
-		held := mustAcquire(t, holder, lease("k", o.MaxTTL))
+		held := acquireShort(t, holder, "k", o.MaxTTL)
 		if !onAll(held, s) {
 			return nil
 		}
@@ -127,7 +129,7 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 		holder, next := join(t, o, s...), join(t, o, nil, s[1], s[2])
 		declare(t, holder.Quorum)
 		next.cycle(t)
-		held := mustAcquire(t, holder, lease("k", o.MaxTTL))
+		held := acquireShort(t, holder, "k", o.MaxTTL)
 		renewed := func() bool {
 			again := held
 			again.Start = time.Now()

@@ -31,8 +31,8 @@ func TestLineOutlivesAClockThatIsSetBack(t *testing.T) {
 		})
 		next := standing(t, b, c, second)
 		mustRelease(t, b, held)
-		mustRelease(t, b, (<-got).of(t, first))
-		mustRelease(t, b, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).of(t, first))
+		releaseShort(t, b, (<-next).of(t, second))
 	})
 }
 
@@ -46,8 +46,8 @@ func TestPlaceInLineOutlivesALostAnswer(t *testing.T) {
 		next := standing(t, other, c, second)
 		<-p.LoseReply(1, first.Owner) // when it asks again
 		mustRelease(t, other, held)
-		mustRelease(t, b, (<-got).of(t, first))
-		mustRelease(t, other, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).of(t, first))
+		releaseShort(t, other, (<-next).of(t, second))
 	})
 }
 

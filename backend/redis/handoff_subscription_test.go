@@ -27,7 +27,7 @@ func TestPlaceInLineOutlivesADeafMoment(t *testing.T) {
 		if ownerOf(c, "k") != first.Owner {
 			t.Fatal("the lock is not the first one's")
 		}
-		mustRelease(t, b, (<-got).of(t, first))
-		mustRelease(t, other, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).of(t, first))
+		releaseShort(t, other, (<-next).of(t, second))
 	})
 }

@@ -94,7 +94,7 @@ func TestLinePassesOverAProcessThatHasGone(t *testing.T) {
 		if owner := ownerOf(c, "k"); owner != second.Owner {
 			t.Error("the lock is not the second one's")
 		}
-		mustRelease(t, b, (<-got).of(t, second))
+		releaseShort(t, b, (<-got).of(t, second))
 	})
 }
 
@@ -116,7 +116,7 @@ func TestLinePassesOverAProcessThatIsStopped(t *testing.T) {
 		if left := c.PTTL(ctx, "k").Val(); ownerOf(c, "k") != "nobody" || left > 2*time.Second {
 			t.Errorf("it is %q for %v, want nobody's for two seconds at most", ownerOf(c, "k"), left)
 		}
-		mustRelease(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).of(t, want))
 	})
 }
 
@@ -139,8 +139,8 @@ func TestPlaceInLineOutlivesTheConnection(t *testing.T) {
 		})
 		eventually(t, "both listen", func() bool { return subscribers(t, c) == 2 })
 		mustRelease(t, other, held)
-		mustRelease(t, b, (<-got).of(t, want))
-		mustRelease(t, other, (<-next).of(t, behind))
+		releaseShort(t, b, (<-got).of(t, want))
+		releaseShort(t, other, (<-next).of(t, behind))
 	})
 }
 
@@ -159,8 +159,8 @@ func TestLockThatIsDeletedByHandIsTheFirstOnes(t *testing.T) {
 			l, err := b.Wait(t.Context(), second)
 			later <- grant{l, err}
 		}()
-		mustRelease(t, b, (<-got).of(t, first))
-		mustRelease(t, b, (<-later).of(t, second))
+		releaseShort(t, b, (<-got).of(t, first))
+		releaseShort(t, b, (<-later).of(t, second))
 	})
 }
 
@@ -187,7 +187,7 @@ func TestLineBesideClientsThatStandInNone(t *testing.T) {
 		want = lease("k", 20*time.Second)
 		got = standing(t, b, c, want)
 		mustRelease(t, hinted, held) // this client knows of no queue
-		mustRelease(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).of(t, want))
 	})
 }
 

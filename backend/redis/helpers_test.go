@@ -5,6 +5,7 @@ import (
 	crand "crypto/rand"
 	"errors"
 	"log/slog"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
@@ -179,6 +180,15 @@ func mustInsist(t *testing.T, b backend.Backend, want backend.Lease) backend.Lea
 		t.Fatalf("acquire: %v", err)
 	}
 	return got
+}
+
+// demote makes a server the replica of a primary that is down.
+func demote(t *testing.T, c *goredis.Client) {
+	t.Helper()
+	host, port, _ := net.SplitHostPort(redistest.Unused(t))
+	if err := c.Do(t.Context(), "replicaof", host, port).Err(); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // ownerOf is whose a lock is on a server, whether or not somebody waits for it.

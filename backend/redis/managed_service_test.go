@@ -106,7 +106,7 @@ func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
 			forbid()
 			clients = append(clients, c)
 		}
-		q, err := redis.NewQuorum(clients, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		q, err := redis.NewQuorum(clients, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,7 +123,7 @@ func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
 func TestGuardedServerStaysGuarded(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		c, forbid := informed(t, s)
-		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -161,7 +161,7 @@ func TestLineWithoutSetRepl(t *testing.T) {
 			if !arrives(unpolled, got, s.Look()) {
 				t.Fatal("nobody told the waiter")
 			}
-			mustRelease(t, waiter, (<-got).of(t, want))
+			releaseShort(t, waiter, (<-got).of(t, want))
 		}
 	})
 }
@@ -224,7 +224,7 @@ func TestLocksOfAClientWhosePoolIsBusy(t *testing.T) {
 		mustRelease(t, b, held)
 		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
 		for _, unguarded := range []bool{true, false} { // a quorum asks its servers who they are
-			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
+			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)
 			}

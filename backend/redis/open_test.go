@@ -2,11 +2,13 @@ package redis_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -20,8 +22,26 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
+// open opens a backend that waits out a stall of the machine, unless the test sets time-outs.
 func open(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	t.Helper()
+	o, urls = new(*cmp.Or(o, new(redis.Options))), slices.Clone(urls)
+	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
+	for i, u := range urls {
+		for _, name := range []string{"dial_timeout=", "read_timeout="} {
+			separator := "?"
+			if strings.Contains(urls[i], "?") {
+				separator = "&"
+			}
+			if !strings.Contains(u, name) {
+				urls[i] += separator + name + longTimeout.String()
+			}
+		}
+	}
+	return openAsIs(t, o, urls...)
+}
+
+func openAsIs(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	b, err := redis.Open(t.Context(), o, urls...)
 	if err == nil {
 		t.Cleanup(func() { b.Close(context.Background()) })
@@ -150,7 +170,7 @@ func TestOpenWhileTheServerIsAway(t *testing.T) {
 		s.Restart()
 		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
 
-		s.Client().Do(t.Context(), "replicaof", "127.0.0.1", "1")
+		demote(t, s.Client())
 		if _, err := open(t, o, "redis://"+s.Addr); err == nil || !strings.Contains(err.Error(), "replica") {
 			t.Errorf("a replica: got %v", err)
 		}
@@ -203,7 +223,7 @@ func TestIdentity(t *testing.T) {
 		if _, err := b.Identity(ctx); err == nil || !strings.Contains(err.Error(), "volatile-lru") {
 			t.Errorf("eviction: got %v", err)
 		}
-		c.Do(ctx, "replicaof", "127.0.0.1", "1")
+		demote(t, c)
 		if _, err := b.Identity(ctx); err == nil || !strings.Contains(err.Error(), "replica") {
 			t.Errorf("a replica: got %v", err)
 		}

@@ -40,7 +40,7 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 func TestURLWithSpaceAroundItAndWithoutTimeout(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		for _, u := range []string{" redis://" + s.Addr + "/0\n", "redis://" + s.Addr + "?dial_timeout=0", "redis://" + s.Addr + "?dial_timeout=0&read_timeout=0\r\n"} {
-			b, err := open(t, nil, u)
+			b, err := openAsIs(t, nil, u)
 			if err != nil {
 				t.Errorf("%q: %v", u, err)
 				continue

@@ -86,7 +86,7 @@ func TestNewcomersDoNotKeepTheLineWaiting(t *testing.T) {
 			}
 			select {
 			case got := <-second:
-				mustRelease(t, b, got.of(t, want))
+				releaseShort(t, b, got.of(t, want))
 				return
 			default:
 			}
@@ -114,7 +114,7 @@ func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 			t.Errorf("renew: %v", err)
 		}
 		mustRelease(t, b, held)
-		mustRelease(t, other, (<-waits).of(t, want))
+		releaseShort(t, other, (<-waits).of(t, want))
 	})
 }
 

@@ -47,6 +47,6 @@ func TestSubscriptionLastsUntilTheNext(t *testing.T) {
 			t.Errorf("nobody heard, %d times in a row", longest)
 		}
 		mustRelease(t, other, held)
-		mustRelease(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).of(t, want))
 	})
 }

@@ -296,6 +296,6 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 			t.Errorf("nobody listened at %d of %d dials", deaf.Load(), dials.Load())
 		}
 		mustRelease(t, b, held)
-		mustRelease(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).of(t, want))
 	})
 }
