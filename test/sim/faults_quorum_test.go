@@ -44,6 +44,7 @@ var votes = []fault{
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
 		{verdictGo, "case refusals < s.need && (answers < s.need || s.grantedBefore):", "case answers == 0:"},
+		{"backend/quorum/leftover.go", "backend.ErrSplit; answers", "backend.ErrSplit; b.countFunc(isSuspect) == 0 || answers"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
 		{verdictGo, "case no > spare:", "case no > 0:"},
