@@ -19,7 +19,10 @@ var needNoRow = []string{
 	"identify %s", "declare %s new", "mutex: ",
 	// No call returns them.
 	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "no token is left", "collecting starts again", "runtime.Goexit was called",
-	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive",
+	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",
+	"another client has taken over the sweep",
+	// They say what to do, or what is wrong with a store of one's own.
+	"search_path names no schema", "a Swap with a wrong version must return", "the store returned a page whose Next",
 	// All is well.
 	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: hold ended", "distmutex: lock acquired",
 	"distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
