@@ -12,40 +12,37 @@ func TestRender(t *testing.T) {
 	const text, table = "UPDATE {table} SET a = ? WHERE b = ? AND c > -?", `"a?$1".t`
 	args := []any{"'; --?{table}", []byte("\\\xff"), int64(-7)}
 	for _, test := range []struct {
-		dialect Dialect
-		isPgx   bool
-		want    string
-		params  []any
+		route  route
+		want   string
+		params []any
 	}{
-		{MySQL, false, `UPDATE "a?$1".t SET a = ? WHERE b = ? AND c > -?`, args},
-		{PostgreSQL, true, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, args},
-		{PostgreSQL, false, `UPDATE "a?$1".t SET a = convert_from(decode('273b202d2d3f7b7461626c657d', 'hex'), pg_client_encoding())` +
+		{route{binding: positional}, `UPDATE "a?$1".t SET a = ? WHERE b = ? AND c > -?`, args},
+		{route{binding: numbered}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, args},
+		{route{binding: numbered, options: []any{"mode"}}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, append([]any{"mode"}, args...)},
+		{route{binding: inline}, `UPDATE "a?$1".t SET a = convert_from(decode('273b202d2d3f7b7461626c657d', 'hex'), pg_client_encoding())` +
 			` WHERE b = decode('5cff', 'hex') AND c > -(-7)`, nil},
 	} {
-		got, params := bindingFor(test.dialect, test.isPgx).render(text, table, args)
+		got, params := test.route.render(text, table, args)
 		if got != test.want || !reflect.DeepEqual(params, test.params) {
 			t.Errorf("got %s with %q, want %s with %q", got, params, test.want, test.params)
 		}
 	}
 }
 
-// wrapper is a driver around another.
-type wrapper struct {
-	name string
-	driver.Driver
-}
-
-func TestHasDriver(t *testing.T) {
-	type funcDriver struct{ driver.Driver }
-	loop := new(wrapper)
-	loop.Driver = loop
-	here := reflect.TypeFor[wrapper]().PkgPath()
-	if !hasDriver(loop, here) || !hasDriver(struct{ driver.Driver }{&struct{ driver.Driver }{funcDriver{}}}, here) {
-		t.Error("a driver was not found")
+func TestConnOf(t *testing.T) {
+	type loop struct{ driver.Conn }
+	type hidden interface{ driver.Conn }
+	inner, here := new(conn), reflect.TypeFor[conn]().PkgPath()
+	for _, raw := range []any{inner, struct{ driver.Conn }{inner}, &struct{ hidden }{struct{ *conn }{inner}}} {
+		if got := connOf(raw, here); !got.IsValid() || got.Interface() != inner {
+			t.Errorf("%T: got %v", raw, got)
+		}
 	}
-	for _, d := range []driver.Driver{nil, (*wrapper)(nil), wrapper{name: "empty"}, loop} {
-		if hasDriver(d, pgxPackage) {
-			t.Errorf("%T counts as pgx", d)
+	endless := new(loop)
+	endless.Conn = endless
+	for _, raw := range []any{nil, (*loop)(nil), loop{}, endless} {
+		if connOf(raw, pgxPackage).IsValid() || execMode(raw) != nil {
+			t.Errorf("%T counts as pgx", raw)
 		}
 	}
 }
@@ -65,15 +62,17 @@ func TestParseSearchPath(t *testing.T) {
 
 func TestChooseSchema(t *testing.T) {
 	for _, test := range []struct {
-		name, known string
-		path        []string // the present one; without a SET it is me, public
-		tables      []string // the schemas that have the table
-		want        string
-		exists      bool
-		err         error
+		name, known    string
+		path           []string // the present one; without a SET it is me, public
+		tables         []string // the schemas that have the table
+		want           string
+		pooled, exists bool
+		err            error
 	}{
 		{name: "first use", path: []string{"public"}, want: "public"},
 		{name: "first use by a tenant", path: []string{"a"}, tables: []string{"b"}, want: "a"},
+		{name: "first use after a SET behind a pooler", path: []string{"a", "public"}, pooled: true, err: ErrSearchPath},
+		{name: "first use after a harmless SET", path: []string{"public"}, pooled: true, want: "public"},
 		{name: "an empty path", tables: []string{"b"}},
 		{name: "later in the path", path: []string{"me", "public"}, tables: []string{"a", "public"}, want: "public", exists: true},
 		{name: "a tenant's table", path: []string{"a"}, tables: []string{"a", "public"}, want: "a", exists: true},
@@ -85,7 +84,7 @@ func TestChooseSchema(t *testing.T) {
 		{name: "a tenant's was dropped", known: "a", path: []string{"a"}, tables: []string{"public"}, want: "a"},
 		{name: "moved within the path", known: "public", path: []string{"me", "public"}, tables: []string{"me"}, want: "me", exists: true},
 	} {
-		row := catalogRow{user: "me", defaultPath: `"$user", public`}
+		row := catalogRow{user: "me", defaultPath: `"$user", public`, wasSet: true}
 		if len(test.path) > 0 {
 			row.current = test.path[0]
 		}
@@ -95,7 +94,7 @@ func TestChooseSchema(t *testing.T) {
 			row.schema, row.visible = schema, first >= 0 && test.path[first] == schema
 			rows = append(rows[:i], row)
 		}
-		got, exists, err := chooseSchema(test.known, rows)
+		got, exists, err := chooseSchema(test.known, test.pooled, rows)
 		if got != test.want || exists != test.exists || !errors.Is(err, test.err) {
 			t.Errorf("%s: got %q, %v, %v; want %q, %v, %v", test.name, got, exists, err, test.want, test.exists, test.err)
 		}

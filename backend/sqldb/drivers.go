@@ -15,45 +15,78 @@ const (
 	pqPackage  = "github.com/lib/pq"
 )
 
-// isFrom reports whether the type of v, or of what v points to, is from a package below path.
-func isFrom(v reflect.Value, path string) bool {
-	v = reflect.Indirect(v)
-	return v.IsValid() && strings.HasPrefix(v.Type().PkgPath(), path)
+// maxWrappers limits the search for a connection, since a wrapper may refer to itself.
+const maxWrappers = 8
+
+// connOf returns raw if it is a connection from a package below path, or such a connection that raw
+// wraps, as those for tracing do. Otherwise it returns the zero Value.
+func connOf(raw any, path string) reflect.Value {
+	return findConn(reflect.ValueOf(raw), path, maxWrappers)
 }
 
-// hasDriver reports whether d is from a package below path, or wraps such a driver, as those for
-// tracing do.
-func hasDriver(d driver.Driver, path string) bool {
-	const maxWrappers = 8 // a wrapper may refer to itself
-	v := reflect.ValueOf(d)
-	for range maxWrappers {
-		if isFrom(v, path) {
-			return true
-		}
-		outer := reflect.Indirect(v)
-		if outer.Kind() != reflect.Struct {
-			break
-		}
-		for i := range outer.NumField() {
-			if f := outer.Field(i); f.Type() == reflect.TypeFor[driver.Driver]() {
-				v = f.Elem()
+func findConn(v reflect.Value, path string, depth int) reflect.Value {
+	if v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	outer := reflect.Indirect(v)
+	if outer.Kind() != reflect.Struct || depth < 0 {
+		return reflect.Value{}
+	}
+	if v.Kind() == reflect.Pointer && strings.HasPrefix(outer.Type().PkgPath(), path) {
+		return reflect.NewAt(outer.Type(), v.UnsafePointer()) // the value of an unexported field can't be called
+	}
+	for i := range outer.NumField() {
+		if f := outer.Field(i); f.Type().Implements(reflect.TypeFor[driver.Conn]()) {
+			if inner := findConn(f, path, depth-1); inner.IsValid() {
+				return inner
 			}
 		}
 	}
-	return false
+	return reflect.Value{}
+}
+
+// execMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5 that gets such an argument
+// unchanged, and otherwise nil.
+func execMode(raw any) any {
+	mode := field(call(connOf(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
+	wrapper, ok := raw.(interface {
+		driver.NamedValueChecker
+		driver.ExecerContext
+		driver.QueryerContext
+	})
+	if !ok || !mode.CanInt() {
+		return nil
+	}
+	mode = reflect.New(mode.Type()).Elem()
+	const queryExecModeExec = 4
+	mode.SetInt(queryExecModeExec)
+	arg := driver.NamedValue{Ordinal: 1, Value: mode.Interface()}
+	if wrapper.CheckNamedValue(&arg) != nil || arg.Value != mode.Interface() {
+		return nil
+	}
+	return arg.Value
+}
+
+// greetingPID returns the process ID that PostgreSQL, or a pooler, has named at the login.
+func greetingPID(raw any) (int64, bool) {
+	pq := connOf(raw, pqPackage)
+	for _, v := range []reflect.Value{call(connOf(raw, pgxPackage), "Conn", "PgConn", "PID"), field(pq, "pid"), field(pq, "processID")} {
+		if pid, ok := integer(v); ok {
+			return pid, true
+		}
+	}
+	return 0, false
 }
 
 // discard closes a connection, where conn.Close would return it to the pool.
 func discard(conn *sql.Conn) {
 	_ = conn.Raw(func(raw any) error {
 		// stdlib.OpenDBFromPool would return it to a pool of pgx, which drops only a closed one.
-		if v := reflect.ValueOf(raw); isFrom(v, pgxPackage) {
-			if inner, ok := call(v, "Conn"); ok {
-				if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
-					ctx, cancel := context.WithTimeout(context.Background(), pingLimit)
-					defer cancel()
-					_ = c.Close(ctx)
-				}
+		if inner := call(connOf(raw, pgxPackage), "Conn"); inner.IsValid() {
+			if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
+				ctx, cancel := context.WithTimeout(context.Background(), pingLimit)
+				defer cancel()
+				_ = c.Close(ctx)
 			}
 		}
 		return driver.ErrBadConn
@@ -67,18 +100,42 @@ func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool
 	intact = func() bool { return true }
 	_ = conn.Raw(func(raw any) error {
 		// Its Close may run beside a statement: it writes no buffer of the connection.
-		if c, ok := raw.(driver.Conn); ok && isFrom(reflect.ValueOf(raw), pqPackage) {
-			intact = context.AfterFunc(ctx, func() { _ = c.Close() })
+		if inner := connOf(raw, pqPackage); inner.IsValid() {
+			intact = context.AfterFunc(ctx, func() { _ = inner.Interface().(driver.Conn).Close() })
 		}
 		return nil
 	})
 	return intact
 }
 
-// call returns the result of a method without arguments, if v has it.
-func call(v reflect.Value, method string) (reflect.Value, bool) {
-	if m := v.MethodByName(method); m.IsValid() && m.Type().NumIn() == 0 && m.Type().NumOut() == 1 {
-		return m.Call(nil)[0], true
+// call calls a chain of methods without arguments. It returns the zero Value if one is missing.
+func call(v reflect.Value, methods ...string) reflect.Value {
+	for _, name := range methods {
+		if !v.IsValid() {
+			break
+		}
+		m := v.MethodByName(name)
+		if !m.IsValid() || m.Type().NumIn() != 0 || m.Type().NumOut() != 1 {
+			return reflect.Value{}
+		}
+		v = m.Call(nil)[0]
 	}
-	return reflect.Value{}, false
+	return v
+}
+
+func field(v reflect.Value, name string) reflect.Value {
+	if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
+		return v.FieldByName(name)
+	}
+	return reflect.Value{}
+}
+
+func integer(v reflect.Value) (int64, bool) {
+	switch {
+	case v.CanInt():
+		return v.Int(), true
+	case v.CanUint():
+		return int64(v.Uint()), true
+	}
+	return 0, false
 }

@@ -23,7 +23,7 @@ const (
 	unavailable               // it passes by itself
 	demoted                   // the server takes no writes, and a new connection may lead to one that does
 	full                      // out of disk or memory
-	collision                 // rolled back because of another statement, so it can be repeated
+	collision                 // it had no effect, as after a deadlock, so it can be repeated
 	duplicate                 // the row exists
 	missingTable              // the table does not exist
 	unprepared                // a pooler has lost the driver's prepared statement
@@ -35,6 +35,8 @@ func (d Dialect) classify(err error) class {
 		return unavailable
 	case errors.Is(err, errReadOnly):
 		return demoted
+	case errors.Is(err, errReplaced):
+		return collision
 	case c == unknown && (isBrokenConnection(err) || containsAny(err, noPrimary...)):
 		return unavailable
 	default:
@@ -168,7 +170,7 @@ func classifyMySQL(err error) class {
 
 func classifySQLite(err error) class {
 	result, ok := code(err, func(v reflect.Value) reflect.Value {
-		if result, ok := call(v, "Code"); ok {
+		if result := call(v, "Code"); result.IsValid() {
 			return result
 		}
 		return field(v, "Code")
@@ -195,19 +197,9 @@ func classifySQLite(err error) class {
 // no common interface for their codes, and this package imports none of them.
 func code(err error, find func(reflect.Value) reflect.Value) (int64, bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
-		switch v := find(reflect.ValueOf(err)); {
-		case v.CanInt():
-			return v.Int(), true
-		case v.CanUint():
-			return int64(v.Uint()), true
+		if number, ok := integer(find(reflect.ValueOf(err))); ok {
+			return number, true
 		}
 	}
 	return 0, false
-}
-
-func field(v reflect.Value, name string) reflect.Value {
-	if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
-		return v.FieldByName(name)
-	}
-	return reflect.Value{}
 }

@@ -143,9 +143,13 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan struct{}) error {
 	limited, cancel := context.WithTimeout(ctx, muteAfter)
 	defer cancel()
-	text, args := l.binding.render("SELECT pg_notify('"+channel+"', ?)", "", []any{test})
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
 		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn) (sql.Result, error) {
+			r, err := l.routeOf(ctx, conn)
+			if err != nil {
+				return nil, err
+			}
+			text, args := r.render("SELECT pg_notify('"+channel+"', ?)", "", []any{test})
 			return conn.ExecContext(ctx, text, args...)
 		})
 		if err != nil && ctx.Err() == nil {

@@ -44,6 +44,7 @@ type pool struct {
 	dialect Dialect
 	slots   func() chan struct{} // a semaphore with a place for each connection
 	reached atomic.Bool          // the pool has given a connection
+	file    atomic.Pointer[file] // only of SQLite
 	running inflight.Counter
 
 	mu         sync.Mutex
@@ -148,7 +149,7 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 		}
 		p.reached.Store(true)
 		intact := closeWhenCancelled(ctx, conn)
-		err = work(conn)
+		err = p.onFile(ctx, conn, generation, work)
 		if err != nil && p.dialect.classify(err) == demoted {
 			p.refresh(generation)
 		}
@@ -165,10 +166,15 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 // refresh ends a generation of connections, unless it has ended already or has just begun. It
 // reports whether the generation is over.
 func (p *pool) refresh(generation int) bool {
+	// The connections of SQLite don't go silent, and may have settings that the program has made.
+	return p.dialect != SQLite && p.retire(generation, refreshEvery)
+}
+
+// retire is refresh for any database, and for a generation of at least this age.
+func (p *pool) retire(generation int, age time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// The connections of SQLite can't go stale, and may have settings that the program has made.
-	if p.dialect == SQLite || generation != p.generation || time.Since(p.refreshed) < refreshEvery {
+	if generation != p.generation || time.Since(p.refreshed) < age {
 		return generation != p.generation
 	}
 	drained := make(chan struct{})

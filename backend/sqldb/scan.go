@@ -3,6 +3,7 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,9 +39,9 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err error) {
 	// No key has a NUL, or is as long as end. Some drivers would send an empty start as NULL.
 	start, end := max(q.Prefix, q.Cursor, "\x00"), q.Prefix+strings.Repeat("\xff", backend.MaxKey+1-len(q.Prefix))
-	where := "l.name >= ? AND l.name < ?"
+	db, where := dialects[s.dialect], "l.name >= ? AND l.name < ?"
 	if q.Owned {
-		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT l.name FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", where, filterSpan),
+		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexName, where, filterSpan),
 			[]byte(start), []byte(end))
 		if err != nil {
 			return cas.Page{}, err
@@ -50,8 +51,8 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 		}
 		where += " AND " + mayBeOwned
 	}
-	rows, err := query(ctx, s, s.readNamed, fmt.Sprintf("SELECT %s, l.name, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
-		dialects[s.dialect].clock, recordColumn, where, pageSize), []byte(start), []byte(end))
+	rows, err := query(ctx, s, s.readNamed, fmt.Sprintf("SELECT %s, %s, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
+		db.clock, db.hexName, recordColumn, where, pageSize), []byte(start), []byte(end))
 	if err != nil {
 		return cas.Page{}, err
 	}
@@ -65,9 +66,23 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 	return page, nil
 }
 
-func readName(rows *sql.Rows) (name string, err error) {
-	err = rows.Scan(&name)
-	return name, err
+// hexName scans the column dialect.hexName.
+type hexName string
+
+func (n *hexName) Scan(value any) error {
+	var digits sql.NullString
+	if err := digits.Scan(value); err != nil {
+		return err
+	}
+	name, err := hex.DecodeString(digits.String)
+	*n = hexName(name)
+	return err
+}
+
+func readName(rows *sql.Rows) (string, error) {
+	var name hexName
+	err := rows.Scan(&name)
+	return string(name), err
 }
 
 type namedEntry struct {
@@ -77,10 +92,11 @@ type namedEntry struct {
 
 func (s *store) readNamed(rows *sql.Rows) (namedEntry, error) {
 	var now int64
-	var key, version string
+	var key hexName
+	var version string
 	var record []byte
 	err := rows.Scan(&now, &key, &version, &record)
-	return namedEntry{key, s.entry(now, version, record)}, err
+	return namedEntry{string(key), s.entry(now, version, record)}, err
 }
 
 // DeleteBatch need not pair the names with their versions: each write draws a random version, so a

@@ -127,7 +127,7 @@ func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedVa
 	case strings.HasPrefix(text, "SELECT file"):
 		return &oneRow{"locks.db"}, err
 	}
-	return &oneRow{int64(1), true, readOnly, version, nil}, err
+	return &oneRow{int64(1), true, false, readOnly, version, nil}, err
 }
 
 type oneRow []driver.Value
@@ -487,17 +487,17 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 		catalog oneRow
 		verbs   []string
 	}{
-		{oneRow{"a", "me", "a", "a", true}, []string{"INSERT INTO", "UPDATE"}},
-		{oneRow{"a", "me", "a", "", false}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
+		{oneRow{"a", "me", "a", false, "a", true}, []string{"INSERT INTO", "UPDATE"}},
+		{oneRow{"a", "me", "a", false, "", false}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
 	} {
 		inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
 			r.table, _ = newTable(PostgreSQL, "locks")
-			r.server.catalog = oneRow{"b", "me", "a", "a", false}
+			r.server.catalog = oneRow{"b", "me", "a", true, "a", false}
 			r.is(r.swap(), ErrSearchPath)
 			r.server.catalog = first.catalog
 			_, err := r.Swap(t.Context(), "k", "", nil)
 			r.is(err, nil)
-			r.server.catalog = oneRow{"b", "me", "a", "b", true}
+			r.server.catalog = oneRow{"b", "me", "a", true, "b", true}
 			r.is(r.swap(), nil)
 			if !slices.EqualFunc(r.server.writes, first.verbs, func(text, verb string) bool { return strings.HasPrefix(text, verb+` "a"."locks" `) }) {
 				t.Errorf("got %q, want %q in the schema a", r.server.writes, first.verbs)

@@ -37,9 +37,9 @@ var (
 	// database has refused to create it.
 	ErrNoTable = errors.New("no table")
 
-	// ErrSearchPath reports that a connection to PostgreSQL would lead to the table but for a SET of
-	// its search_path. That may be another client's, which a pooler has passed on, so the backend
-	// creates no second table. Name the schema in Options.Table.
+	// ErrSearchPath reports that a SET of search_path on a connection to PostgreSQL hides the table,
+	// or that behind a pooler it would put a new one where other connections don't look. The SET may
+	// be another client's, so the backend creates nothing. Name the schema in Options.Table.
 	ErrSearchPath = errors.New("a SET search_path on the connection hides the table of locks")
 )
 
@@ -119,8 +119,7 @@ func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
 		return nil, &backend.InvalidError{Field: "Listen", Reason: "is only for PostgreSQL"}
 	}
 	s := &store{
-		pool: newPool(db, d), dialect: d, binding: bindingFor(d, hasDriver(db.Driver(), pgxPackage)), table: table,
-		noCreate: opts.NoCreate,
+		pool: newPool(db, d), dialect: d, table: table, noCreate: opts.NoCreate,
 		report: func(op string, err error) {
 			if opts.Report != nil {
 				opts.Report(&backend.Error{Op: op, Key: channel, Node: opts.Name, Err: err})

@@ -23,19 +23,6 @@ const (
 	inline                    // in the text, in hex, for PostgreSQL
 )
 
-// bindingFor chooses the binding. lib/pq sends a statement and its parameters in two round trips,
-// between which a pooler may change the server's connection: the parameters then go to another
-// client's statement. Only pgx is known not to do that, so no other driver gets parameters.
-func bindingFor(d Dialect, isPgx bool) binding {
-	switch {
-	case d != PostgreSQL:
-		return positional
-	case isPgx:
-		return numbered
-	}
-	return inline
-}
-
 // tableMark stands for the table in the text of a statement.
 const tableMark = "{table}"
 
@@ -81,8 +68,8 @@ func (s *store) exec(ctx context.Context, text string, args ...any) (int64, erro
 }
 
 func (s *store) execOn(ctx context.Context, table, text string, args []any) (int64, error) {
-	text, args = s.binding.render(text, table, args)
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn) (int64, error) {
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (int64, error) {
+		text, args := r.render(text, table, args)
 		return s.primary.guard(ctx, conn, func() (int64, error) {
 			result, err := conn.ExecContext(ctx, text, args...)
 			if err != nil {
@@ -96,15 +83,12 @@ func (s *store) execOn(ctx context.Context, table, text string, args []any) (int
 // query sends a statement that reads, and returns what read makes of each row. text and args are
 // as for render. read may still be running when query returns an error.
 func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
-	return onTable(ctx, s, func(table string) ([]T, error) {
-		text, args := s.binding.render(text, table, args)
-		return querySQL(ctx, s, read, text, args...)
-	})
+	return onTable(ctx, s, func(table string) ([]T, error) { return queryOn(ctx, s, read, table, text, args) })
 }
 
-// querySQL is query for SQL that is sent as it is.
-func querySQL[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn) (all []T, _ error) {
+func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), table, text string, args []any) ([]T, error) {
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (all []T, _ error) {
+		text, args := r.render(text, table, args)
 		rows, err := conn.QueryContext(ctx, text, args...)
 		if err != nil {
 			return nil, err
@@ -123,14 +107,15 @@ func querySQL[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, err
 
 // run executes a statement, and marks its error. It repeats the statement after the database has
 // rolled it back because of another.
-func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn) (T, error)) (T, error) {
+func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route) (T, error)) (T, error) {
 	var collided error
 	for attempt := 0; ; attempt++ {
 		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn) (none T, _ error) {
-			if err := s.requireFile(ctx, conn); err != nil {
+			r, err := s.routeOf(ctx, conn)
+			if err != nil {
 				return none, err
 			}
-			return statement(ctx, conn)
+			return statement(ctx, conn, r)
 		})
 		if err == nil {
 			return result, nil
@@ -146,22 +131,4 @@ func run[T any](ctx context.Context, s *store, statement func(context.Context, *
 			return result, backend.Unavailable(err)
 		}
 	}
-}
-
-var errInMemory = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
-
-// requireFile refuses an SQLite database in memory. It asks until it has seen a file.
-func (s *store) requireFile(ctx context.Context, conn *sql.Conn) error {
-	if s.dialect != SQLite || s.hasFile.Load() {
-		return nil
-	}
-	var file sql.NullString
-	if err := conn.QueryRowContext(ctx, "SELECT file FROM pragma_database_list WHERE name = 'main'").Scan(&file); err != nil {
-		return err
-	}
-	if file.String == "" {
-		return errInMemory
-	}
-	s.hasFile.Store(true)
-	return nil
 }

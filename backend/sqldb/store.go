@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,13 +18,13 @@ import (
 type store struct {
 	pool     *pool
 	dialect  Dialect
-	binding  binding
 	table    *table
 	primary  *primaryCheck
 	noCreate bool
 	report   func(op string, err error)
 
-	hasFile      atomic.Bool               // SQLite has reported a file
+	route        atomic.Pointer[route]     // nil before the first connection
+	lazyCommits  atomic.Bool               // a read has met a connection with synchronous_commit = off
 	notifyFailed atomic.Pointer[time.Time] // the last failure of pg_notify
 }
 
@@ -65,26 +66,29 @@ func (s *store) read(ctx context.Context, key string) (reading, error) {
 		var (
 			now      int64
 			commits  bool
+			lazy     bool
 			readOnly string
 			version  sql.NullString
 			record   []byte
 		)
-		switch err := rows.Scan(&now, &commits, &readOnly, &version, &record); {
+		switch err := rows.Scan(&now, &commits, &lazy, &readOnly, &version, &record); {
 		case err != nil:
 			return reading{}, err
 		case !commits:
 			return reading{}, errNoAutocommit
 		case version.Valid && version.String == "":
 			return reading{}, errNoVersion
+		case lazy:
+			s.lazyCommits.Store(true)
 		}
 		return reading{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
 	}
 	db := dialects[s.dialect]
-	server := "SELECT " + db.clock + ", " + db.commits + ", " + db.readOnly
+	server := "SELECT " + db.clock + ", " + db.commits + ", " + db.lazy + ", " + db.readOnly
 	// The join returns the clock even if there is no row.
 	all, err := query(ctx, s, scan, server+", l.version, "+recordColumn+" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
 	if s.notCreatedYet(err) {
-		all, err = querySQL(ctx, s, scan, server+", NULL, NULL")
+		all, err = queryOn(ctx, s, scan, "", server+", NULL, NULL", nil)
 	}
 	if err != nil {
 		return reading{}, err
@@ -120,7 +124,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 
 // insert creates a row, and the table if that is missing.
 func (s *store) insert(ctx context.Context, args ...any) error {
-	text := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)" + dialects[s.dialect].ifAbsent
+	text := "INSERT INTO {table} (record, version, name) VALUES (?, ?, ?)" + dialects[s.dialect].ifAbsent + s.returning()
 	err := s.changeRow(ctx, text, args...)
 	if !s.notCreatedYet(err) {
 		return err
@@ -141,19 +145,32 @@ const notifyPause = time.Minute
 func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	const text = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
 	if failed := s.notifyFailed.Load(); waiter == "" || failed != nil && time.Since(*failed) < notifyPause {
-		return s.changeRow(ctx, text, args...)
+		return s.changeRow(ctx, text+s.returning(), args...)
 	}
-	notifyErr := s.changeRow(ctx, text+" RETURNING pg_notify('"+channel+"', ?)", append(args, waiter)...)
+	notifyErr := s.changeRow(ctx, text+s.returning("pg_notify('"+channel+"', ?)"), append(args, waiter)...)
 	if _, refused := errors.AsType[refusal](notifyErr); !refused {
 		return notifyErr
 	}
 	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by reading.
-	err := s.changeRow(ctx, text, args...)
+	err := s.changeRow(ctx, text+s.returning(), args...)
 	if err == nil {
 		s.notifyFailed.Store(new(time.Now()))
 		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
 	}
 	return err
+}
+
+// returning returns the clause with which a write to PostgreSQL calls functions, if it has to call
+// any. Without synchronous_commit a crash would lose a lock that was granted, so the write turns
+// that on for its own transaction.
+func (s *store) returning(calls ...string) string {
+	if s.lazyCommits.Load() {
+		calls = append(calls, "set_config('synchronous_commit', 'on', true)")
+	}
+	if len(calls) == 0 {
+		return ""
+	}
+	return " RETURNING " + strings.Join(calls, ", ")
 }
 
 // changeRow executes a statement, and returns cas.ErrConflict if it has changed no row.

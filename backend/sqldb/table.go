@@ -94,19 +94,20 @@ func (s *store) createTable(ctx context.Context) error {
 // the schema in which to create it.
 func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error) {
 	// One statement, since the next one may get a connection with another path.
-	rows, err := querySQL(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
-		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.schema, &r.visible)
+	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
+		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.wasSet, &r.schema, &r.visible)
 		return r, err
-	}, `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false)`+
+	}, "", `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, s.setting <> s.reset_val,`+
+		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false)`+
 		` FROM pg_catalog.pg_settings s LEFT JOIN (pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)`+
 		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.pg_table_is_visible(c.oid) OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
-		` WHERE s.name = 'search_path'`)
+		` WHERE s.name = 'search_path'`, nil)
 	if err != nil {
 		return "", false, err
 	}
 	for {
 		known := s.table.schema.Load()
-		schema, exists, err = chooseSchema(*cmp.Or(known, new("")), rows)
+		schema, exists, err = chooseSchema(*cmp.Or(known, new("")), s.route.Load().pooled, rows)
 		if !exists || s.table.schema.CompareAndSwap(known, &schema) {
 			return schema, exists, err
 		}
@@ -118,14 +119,16 @@ type catalogRow struct {
 	current     string // the first schema of the present path; empty if it has none
 	user        string
 	defaultPath string // search_path without any SET
+	wasSet      bool   // the present path is another
 	schema      string // empty if no schema has such a table
 	visible     bool   // the present path leads to this table
 }
 
 // chooseSchema decides where the table is, or else where to create it. known is the schema in
 // which it was found before, if any.
-func chooseSchema(known string, rows []catalogRow) (schema string, exists bool, _ error) {
+func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, exists bool, _ error) {
 	var current, present, byDefault string
+	var astray bool // connections without the SET would not find a table in current
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
 	}
@@ -138,6 +141,7 @@ func chooseSchema(known string, rows []catalogRow) (schema string, exists bool, 
 		if i := slices.IndexFunc(path, has); i >= 0 {
 			byDefault = path[i]
 		}
+		astray = rows[0].wasSet && current != "" && !slices.Contains(path, current)
 	}
 	switch {
 	case has(known):
@@ -148,6 +152,8 @@ func chooseSchema(known string, rows []catalogRow) (schema string, exists bool, 
 		return known, false, nil
 	case byDefault != "": // a tenant's own SET looks just like one that a pooler has passed on
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, byDefault)
+	case astray && pooled:
+		return "", false, fmt.Errorf("%w from the pooler's other connections, if it is created in the schema %q; set Options.Table to schema.name", ErrSearchPath, current)
 	}
 	return current, false, nil
 }

@@ -71,6 +71,8 @@ func TestPgBouncer(t *testing.T) {
 	d := served(sqldb.PostgreSQL, sqltest.PgBouncer(t, pg), pg)
 	d.long(t, "mute listener", testMuteListener)
 	d.run(t, "errors", testPgBouncerErrors)
+	d.run(t, "modes of pgx", testModesOfPgx)
+	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
 	d.common(t)
 	d.long(t, "goose", testGoose)
 	d.long(t, "conformance", testConformance)
@@ -108,6 +110,7 @@ func TestSQLite(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.run(t, "errors", testSQLiteErrors)
+	d.run(t, "deleted file", testDeletedFile)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
 	d.full(t, "conformance", testConformance)

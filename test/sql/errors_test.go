@@ -95,24 +95,16 @@ func testPgBouncerErrors(t *testing.T, d *database) {
 	needsAction(t, d.try(t, strings.Replace(d.dsn, "/postgres?", "/other?", 1), o), "08P01")
 
 	// The pooler's only connection is busy.
-	small := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "query_wait_timeout = 1", "max_prepared_statements = 0")
+	small := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "query_wait_timeout = 1")
 	tx, err := small.Open(t).Begin()
 	must(t, err)
 	is(t, d.try(t, small.DSN(small.Addr), o), backend.ErrUnavailable)
 	must(t, tx.Rollback())
-	try := func(dsn string) (err error) { // a stall can exceed the pooler's time-out too
-		eventually(t, "the pooler answers", func() bool {
-			err = d.try(t, dsn, o)
-			return !errors.Is(err, backend.ErrUnavailable)
-		})
-		return err
-	}
-	must(t, try(small.DSN(small.Addr)))
-
-	// The second client prepares its statements under the names that the first one has used.
-	preparing := strings.Replace(small.DSN(small.Addr), "=exec", "=cache_statement", 1)
-	must(t, try(preparing))
-	needsAction(t, try(preparing), "max_prepared_statements")
+	eventually(t, "the pooler answers", func() bool { // a stall can exceed the pooler's time-out too
+		err = d.try(t, small.DSN(small.Addr), o)
+		return !errors.Is(err, backend.ErrUnavailable)
+	})
+	must(t, err)
 }
 
 func testMySQLErrors(t *testing.T, d *database) {

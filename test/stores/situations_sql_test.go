@@ -237,7 +237,7 @@ func testPqThroughPooler(t *testing.T, s *site) {
 func testPgxThroughPooler(t *testing.T, s *site) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "max_prepared_statements = 100")
 	var pools []*sql.DB
-	for _, mode := range []string{"cache_statement", "cache_describe", "exec", "simple_protocol"} {
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
 		pools = append(pools, sqltest.Open(t, "pgx", s.sql.DSN(pooler.Addr)+"&default_query_exec_mode="+mode))
 	}
 	contendThrough(t, pooler, "pooled", pools...)
@@ -315,10 +315,15 @@ type pqDialer struct {
 
 // lib/pq does not give up on a silent connection, which would keep the only place in this pool.
 func testSilentPq(t *testing.T, s *site) {
+	t.Run("plain", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return c }) })
+	t.Run("traced", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return traced{c} }) })
+}
+
+func silencePq(t *testing.T, s *site, wrap func(driver.Connector) driver.Connector) {
 	w, connector := new(wire), pqConnector(t, s.sql.DSN(s.sql.Addr))
 	connector.Dialer(pqDialer{wire: w})
-	b := openTable(t, pool(sql.OpenDB(connector), 1), sqldb.PostgreSQL, sqldb.Options{Table: "silent_pq"})
-	held := trySQL(t, b, "k", nil)
+	b := openTable(t, pool(sql.OpenDB(wrap(connector)), 1), sqldb.PostgreSQL, sqldb.Options{Table: "silent_pq"})
+	held := trySQL(t, b, t.Name(), nil)
 	w.silence()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

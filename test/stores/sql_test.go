@@ -71,7 +71,7 @@ func TestPostgreSQLDoctor(t *testing.T) {
 	h.doctor(69, "BROKEN .*GRANT INSERT, UPDATE, DELETE ON distmutex_locks")
 	execute(t, db, "GRANT INSERT, UPDATE ON distmutex_locks TO app", "ALTER USER app SET synchronous_commit = off",
 		"CREATE SCHEMA other", "CREATE TABLE other.distmutex_locks (LIKE distmutex_locks INCLUDING ALL)")
-	h.doctor(0, "AT RISK .*GRANT DELETE", "AT RISK .*set synchronous_commit = on", `AT RISK .*also in other: give all hosts \?table=public.distmutex_locks`)
+	h.doctor(0, "AT RISK .*GRANT DELETE", "healthy +keeps its locks over a crash", `AT RISK .*also in other: give all hosts \?table=public.distmutex_locks`)
 	execute(t, db, "ALTER TABLE other.distmutex_locks SET UNLOGGED")
 	h.at("postgres://postgres@"+pg.Addr+"/postgres?table=other.distmutex_locks").doctor(0, "AT RISK .*ALTER TABLE other.distmutex_locks SET LOGGED")
 	h.at("postgres://postgres@"+pg.Addr+"/postgres?default_transaction_read_only=on").doctor(69, "BROKEN +is read-only")

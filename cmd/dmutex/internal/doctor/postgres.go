@@ -38,15 +38,13 @@ func (d *database) postgres(ctx context.Context) {
 		d.add(Unknown, "does not say whether the table survives a crash: %v", err)
 	case unlogged:
 		d.add(AtRisk, "forgets all locks when it crashes: ALTER TABLE %s SET LOGGED", d.Table)
-	case commit == "off":
-		d.add(AtRisk, "forgets the last locks when it crashes: set synchronous_commit = on, at least for this user")
 	case !fsync:
 		d.add(AtRisk, "may forget locks when its machine crashes: set fsync = on")
 	default:
 		d.add(Healthy, "keeps its locks over a crash")
 	}
 	d.otherTables(ctx, schema)
-	d.standbys(ctx, synchronous != "" && commit != "off" && commit != "local")
+	d.standbys(ctx, synchronous != "" && commit != "local")
 	d.clock(ctx, "SELECT extract(epoch FROM clock_timestamp())::float8")
 	d.notifications(ctx)
 }

@@ -1,0 +1,56 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"io/fs"
+	"os"
+)
+
+var (
+	errInMemory = errors.New("the database is in memory, where each connection may see another one; use a file, or package memory")
+	errReplaced = errors.New("the file of the database was deleted or replaced")
+)
+
+// file is what one generation of connections to SQLite has opened.
+type file struct {
+	generation int
+	path       string
+	info       fs.FileInfo // nil if the driver's files are not the operating system's
+}
+
+// onFile calls work. If the database is SQLite's, it fails unless conn has the file that new
+// connections get. An open file outlives its name, so a holder would renew where nobody else looks.
+func (p *pool) onFile(ctx context.Context, conn *sql.Conn, generation int, work func(*sql.Conn) error) error {
+	if p.dialect != SQLite {
+		return work(conn)
+	}
+	f := p.file.Load()
+	if f == nil || f.generation != generation {
+		var path sql.NullString
+		if err := conn.QueryRowContext(ctx, "SELECT file FROM pragma_database_list WHERE name = 'main'").Scan(&path); err != nil {
+			return err
+		}
+		if path.String == "" {
+			return errInMemory
+		}
+		f = &file{generation: generation, path: path.String}
+		f.info, _ = os.Stat(f.path)
+		p.file.Store(f)
+	}
+	err := work(conn)
+	if now, _ := p.current(); now != generation || f.isReplaced() {
+		p.retire(generation, 0)
+		return errReplaced
+	}
+	return err
+}
+
+func (f *file) isReplaced() bool {
+	if f.info == nil {
+		return false
+	}
+	now, err := os.Stat(f.path)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(now, f.info)
+}

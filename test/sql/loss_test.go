@@ -1,0 +1,66 @@
+package sql_test
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/test/internal/sqltest"
+)
+
+// The server would keep its last commits in memory for ten seconds.
+func TestCrashWithoutSynchronousCommit(t *testing.T) {
+	effort.Full(t, "a crash of PostgreSQL")
+	t.Parallel()
+	pg := sqltest.PostgreSQL(t, "synchronous_commit=off", "wal_writer_delay=10s")
+	d, o := served(sqldb.PostgreSQL, pg, pg), sqldb.Options{Table: "public.locks"}
+	db := d.open(t, "")
+	db.SetMaxOpenConns(1)
+	b := d.backend(t, db, o)
+	must(t, b.Release(t.Context(), acquire(t, b, "updated", "a")))
+	for _, key := range []string{"updated", "inserted"} {
+		execute(t, db, "CHECKPOINT")
+		acquire(t, b, key, "b")
+		if count(t, db, "pg_settings WHERE name = 'synchronous_commit' AND setting = 'off'") != 1 {
+			t.Error("the setting of the connection has changed")
+		}
+		pg.Kill()
+		pg.Restart(t)
+		db = d.open(t, "")
+		b = d.backend(t, db, o)
+		_, err := b.Acquire(t.Context(), lease(key, "c"))
+		is(t, err, backend.ErrHeld)
+	}
+
+	execute(t, db, "CREATE USER app", "GRANT ALL ON locks TO app", "REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC")
+	d.everything(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
+}
+
+// A holder must not go on renewing in a file that nobody else can open.
+func testDeletedFile(t *testing.T, d *database) {
+	if runtime.GOOS == "windows" {
+		t.Skip("an open file can't be deleted")
+	}
+	for _, rivalIsFirst := range []bool{true, false} {
+		dsn := sqliteDSN(t)
+		path, _, _ := strings.Cut(strings.TrimPrefix(dsn, "file:"), "?")
+		holder, rival := d.backend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{}), d.backend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{})
+		held := acquire(t, holder, "k", "a")
+		files, _ := filepath.Glob(path + "*")
+		for _, file := range files {
+			must(t, os.Remove(file))
+		}
+		if rivalIsFirst {
+			acquire(t, rival, "k", "b")
+		}
+		is(t, holder.Renew(t.Context(), held), backend.ErrLost)
+		acquire(t, rival, "k", "b")
+		_, err := holder.Acquire(t.Context(), lease("k", "c"))
+		is(t, err, backend.ErrHeld)
+	}
+}

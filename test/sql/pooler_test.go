@@ -1,0 +1,100 @@
+package sql_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/test/internal/sqltest"
+)
+
+// traced hides the connections of a driver, as a package for tracing does.
+type (
+	traced     struct{ driver.Connector }
+	tracedConn struct {
+		hidden
+		driver.ExecerContext
+		driver.QueryerContext
+		driver.NamedValueChecker
+	}
+	hidden interface{ driver.Conn }
+)
+
+func (c traced) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return tracedConn{conn, conn.(driver.ExecerContext), conn.(driver.QueryerContext), conn.(driver.NamedValueChecker)}, nil
+}
+
+// The pooler keeps no prepared statements, and takes its connections in turn. So it parts any two
+// round trips of a statement.
+func testModesOfPgx(t *testing.T, d *database) {
+	admin := d.primary.Open(t)
+	execute(t, admin, "ALTER DATABASE postgres SET bytea_output = escape")
+	defer execute(t, admin, "ALTER DATABASE postgres RESET bytea_output")
+	pooler := sqltest.PgBouncer(t, d.primary, "server_round_robin = 1", "max_prepared_statements = 0")
+	app := pooler.Open(t)
+	var busy [3]*sql.Tx // the pooler opens a connection for each
+	for i := range busy {
+		var err error
+		busy[i], err = app.Begin()
+		must(t, err)
+	}
+	for _, tx := range busy {
+		must(t, tx.Rollback())
+	}
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
+		config, err := pgx.ParseConfig(pooler.DSN(pooler.Addr) + "&default_query_exec_mode=" + mode)
+		must(t, err)
+		plain := stdlib.GetConnector(*config)
+		for name, connector := range map[string]driver.Connector{mode: plain, mode + " traced": traced{plain}} {
+			t.Run(name, func(t *testing.T) {
+				const key = "\xff\\é"
+				db := sql.OpenDB(connector)
+				defer db.Close()
+				b := d.backend(t, db, sqldb.Options{Table: newTable()})
+				held := acquire(t, b, key, "a")
+				if all, err := b.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Key != key {
+					t.Errorf("List: %+v, %v", all, err)
+				}
+				must(t, b.Release(t.Context(), held))
+			})
+		}
+	}
+}
+
+// There is no table yet, and another client has left its search_path on the pooler's connection.
+func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
+	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
+	stranger := pooler.Open(t)
+	execute(t, stranger, "CREATE SCHEMA tenant")
+	for _, driver := range []string{"pgx", "postgres"} {
+		table := newTable()
+		try := func(db *sql.DB) error {
+			_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+			return err
+		}
+		dsn := func(s *sqltest.Server) string { return "postgres://postgres@" + s.Addr + "/postgres?sslmode=disable" }
+		execute(t, stranger, "SET search_path = tenant, public")
+		is(t, try(sqltest.Open(t, driver, dsn(pooler))), sqldb.ErrSearchPath)
+		execute(t, stranger, "SET search_path = public")
+		must(t, try(sqltest.Open(t, driver, dsn(pooler))))
+		is(t, try(sqltest.Open(t, driver, dsn(d.primary))), backend.ErrHeld)
+
+		// Without a pooler, a SET is the program's own.
+		table = newTable()
+		tenant := sqltest.Open(t, driver, dsn(d.primary))
+		tenant.SetMaxOpenConns(1)
+		execute(t, tenant, "SET search_path = tenant")
+		must(t, try(tenant))
+		count(t, stranger, "tenant."+table)
+	}
+}
