@@ -157,7 +157,7 @@ func classifyMySQL(err error) class {
 		1205, 1317, 1969, 3024, // the statement timed out, or was killed
 		2002, 2003, 2006, 2013, 9001, 9002: // a proxy has lost its server, or finds none
 		return unavailable
-	case 1290, 1792, 1836, // read-only
+	case 1290, 1792, 1836, 1036, 1874, // the server, the transaction or InnoDB is read-only
 		1047, 3100: // the node is cut off from its cluster
 		return demoted
 	case 1105: // unknown error, in which Vitess names its own code

@@ -147,6 +147,7 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 		{sqldb.MySQL, &withNumber{cause, 1040}, backend.ErrUnavailable, false},
 		{sqldb.MySQL, &withNumber{cause, 1045}, nil, false},
 		{sqldb.MySQL, &withNumber{cause, 1290}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &withNumber{cause, 1036}, backend.ErrUnavailable, false},
 		{sqldb.MySQL, &withNumber{cause, 3032}, backend.ErrUnavailable, false},
 		{sqldb.MySQL, &withNumber{cause, 9001}, backend.ErrUnavailable, false},
 		{sqldb.MySQL, &withNumber{errors.New("primary is not serving"), 1105}, backend.ErrUnavailable, false},
