@@ -43,8 +43,8 @@ func (h Harness) forecast() string {
 	return text
 }
 
-// estimate adds up the waiting in the cases that the harness can run. The figures are averages of
-// runs on Redis.
+// estimate adds up the waiting in the cases that the harness can run. The figures are rough:
+// a case lets about three terms pass, and a fault takes about a second.
 func (h Harness) estimate(parallel int) (total time.Duration) {
 	for _, g := range groups() {
 		var together, longest time.Duration

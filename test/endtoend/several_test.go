@@ -2,12 +2,14 @@ package endtoend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -33,12 +35,14 @@ func TestSeveralLocksOnServers(t *testing.T) {
 					weight := []int{1, 1, 2, 3}[i]
 					wg.Go(func() {
 						for range 10 {
+							began := time.Now()
 							err := s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return accounts.by(1) })
-							if err != nil {
+							if err != nil && !lostInAStall(err, began) {
 								t.Errorf("accounts: %v", err)
 							}
+							began = time.Now()
 							err = s.Semaphore("pool", 3).Do(t.Context(), weight, func(context.Context) error { return slots.by(weight) })
-							if err != nil {
+							if err != nil && !lostInAStall(err, began) {
 								t.Errorf("weight %d: %v", weight, err)
 							}
 						}
@@ -48,6 +52,13 @@ func TestSeveralLocksOnServers(t *testing.T) {
 			})
 		}
 	})
+}
+
+// lostInAStall reports whether a call lost its lock, and lasted long enough for that. A server passes
+// a lock on to a waiter with a first term of two seconds, whatever the TTL.
+func lostInAStall(err error, began time.Time) bool {
+	const passedTerm = 2 * time.Second
+	return errors.Is(err, mutex.ErrLost) && time.Since(began) >= passedTerm-backend.Drift(passedTerm)
 }
 
 // use is how many are at work.

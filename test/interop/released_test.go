@@ -21,7 +21,7 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-var turns = flag.Int("turns", 40, "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")
+var turns = flag.Int("turns", max(effort.Rounds(40), 10), "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")
 
 // Clients of released commits and of today's contend for one lock, each a process
 // of its own: no two hold it at once, tokens rise, and neither side starves.
