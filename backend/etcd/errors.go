@@ -58,6 +58,10 @@ func classify(err error) error {
 		return backend.Unavailable(known)
 	case codes.DeadlineExceeded, codes.Canceled:
 		return backend.Unavailable(known)
+	case codes.Internal:
+		if brokenStream(s.Message()) {
+			return backend.Unavailable(known)
+		}
 	}
 	if errors.Is(err, io.EOF) || passing[s.Message()] {
 		return backend.Unavailable(known)
@@ -79,6 +83,13 @@ var passing = map[string]bool{
 // refusedTLS recognizes a failed handshake, which gRPC reports only as text.
 func refusedTLS(message string) bool {
 	return strings.Contains(message, "x509: ") || strings.Contains(message, "tls: ")
+}
+
+// brokenStream recognizes a request that was cut short, as by a proxy that has lost its member. gRPC
+// gives it the code of a message that can't be decoded.
+func brokenStream(message string) bool {
+	return strings.Contains(message, "RST_STREAM") || strings.Contains(message, "without sending trailers") ||
+		strings.Contains(message, io.ErrUnexpectedEOF.Error())
 }
 
 // mayStillArrive reports whether a request that failed with err can take effect later.

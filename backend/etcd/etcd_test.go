@@ -88,11 +88,14 @@ func TestClassify(t *testing.T) {
 			rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCCanceled,
 			rpctypes.ErrGRPCNotSupportedForLearner, rpctypes.ErrNoLeader, // the last as a login returns it
 			status.Error(codes.Unknown, "raft proposal dropped"), status.Error(codes.Unavailable, "connection refused"), io.EOF,
+			status.Error(codes.Internal, "stream terminated by RST_STREAM with error code: INTERNAL_ERROR"),
+			status.Error(codes.Internal, "server closed the stream without sending trailers"), status.Error(codes.Internal, "unexpected EOF"),
 		},
 		nil: {
 			rpctypes.ErrGRPCAuthFailed, rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCCorrupt,
 			rpctypes.ErrGRPCRequestTooLarge, rpctypes.ErrGRPCTooManyOps, status.Error(codes.Unimplemented, "unknown service"),
 			status.Error(codes.Unavailable, "error reading server preface: remote error: tls: certificate required"),
+			status.Error(codes.Internal, "grpc: failed to unmarshal the received message"),
 		},
 	} {
 		for _, err := range errs {
