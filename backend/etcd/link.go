@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 )
@@ -59,13 +60,30 @@ func (s *links) redial(silent *link) {
 		return
 	}
 	next := s.shared
-	if conn, err := s.client.Dial(endpoints[s.dials%len(endpoints)]); err == nil { // it does not block
+	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil { // it does not block
 		stop := context.AfterFunc(s.client.Ctx(), func() { conn.Close() })
 		next = &link{conn: conn, close: func() { stop(); conn.Close() }}
 	}
 	s.dials++
 	s.use(next)
 }
+
+// dial returns a channel to one member, with the settings and the auth token of client.
+//
+// A channel logs in through the field Auth of the client that has dialled it, and the program's Auth
+// uses the channel that has fallen silent. So a copy dials, whose Auth uses the new channel.
+func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
+	twin := shallowCopy(client)
+	conn, err := twin.Dial(endpoint)
+	if err == nil {
+		twin.Auth = clientv3.NewAuthFromAuthClient(pb.NewAuthClient(conn), nil)
+	}
+	return conn, err
+}
+
+// shallowCopy suits a clientv3.Client, whose mutex and token are behind pointers. Only the pointer to
+// its logger is atomic, and the copy may keep the present one.
+func shallowCopy[T any](p *T) *T { return new(*p) }
 
 // abandon goes back to the client's link, which knows all members and paces its reconnections.
 func (s *links) abandon(failed *link) {

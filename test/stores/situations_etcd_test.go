@@ -30,6 +30,7 @@ var etcdCells = []cell{
 	{besideOtherLock, onEtcd, "concurrency.Mutex", testEtcdOldMutex},
 	{credentialsChange, onEtcd, "tokens expire", testEtcdTokensExpire},
 	{silentConnections, onEtcd, "of all members", testEtcdSilentMembers},
+	{silentConnections, onEtcd, "and the token expires", testEtcdSilentLogin},
 	{manyWaiters, onEtcd, "logins", testEtcdLoginsOfWaiters},
 	{behindProxy, onEtcd, "grpc-proxy", testEtcdProxy},
 	{longUse, onEtcd, "deleted keys", testEtcdKeysAreReused},
@@ -264,6 +265,17 @@ func testEtcdSilentMembers(t *testing.T, s *site) {
 		defer w.mu.Unlock()
 		return len(w.open) < before
 	})
+}
+
+// Both happen to a program that is idle for five minutes behind a NAT gateway.
+func testEtcdSilentLogin(t *testing.T, s *site) {
+	w, user := new(wire), newEtcdUser(t, s, "locks")
+	e := newEtcdScene(t, s.etcd.Endpoints(), user, overWire(w))
+	held := e.acquire(e.backend(), "key")
+	w.silence()
+	setEtcdPassword(t, s, user, password)
+	b := etcdBackend(t, e.Client, etcd.Options{Prefix: e.prefix, Timeout: 2 * time.Second})
+	await(t, "a renewal", func() bool { return b.Renew(t.Context(), held) == nil })
 }
 
 func testEtcdLoginsOfWaiters(t *testing.T, _ *site) {
