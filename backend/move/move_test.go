@@ -269,3 +269,35 @@ func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 		is(t, f.session(q).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
 	})
 }
+
+// A process that uses both stores has the key in the old one until the new one has refused it.
+func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
+	for name, old := range map[string]func() (backend.Backend, error){
+		"one server": func() (backend.Backend, error) { return memory.New(nil), nil },
+		"a quorum": func() (backend.Backend, error) {
+			return quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				from, err := old()
+				is(t, err, nil)
+				t.Cleanup(func() { is(t, backend.Close(context.Background(), from), nil) })
+				f := fleet{t: t, stores: [2]backend.Backend{from, memory.New(nil)}}
+				h, err := f.session(f.stores[1]).Mutex("k").Hold(t.Context())
+				is(t, err, nil)
+				credential, _, err := h.Export(t.Context(), time.Hour)
+				is(t, err, nil)
+
+				distant := before(f.stores[1], func(backend.Op) error { time.Sleep(200 * time.Millisecond); return nil })
+				rival, tried := f.session(both(t, from, distant)).Mutex("k"), make(chan error, 1)
+				go func() { tried <- rival.TryLock(t.Context()) }()
+				time.Sleep(10 * time.Millisecond)
+				_, err = f.moving().Import(t.Context(), credential)
+				is(t, <-tried, mutex.ErrHeld)
+				is(t, err, nil)
+				is(t, f.session(from).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+			})
+		})
+	}
+}

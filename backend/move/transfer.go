@@ -32,7 +32,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := worst(errs); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return backend.Lease{}, err
 	}
-	lacks := func(i int) bool { return errs[i] == nil && !seen[i].Held && seen[1-i].Held }
+	lacks := func(i int) bool { return errs[i] == nil && lacksLease(seen, i) }
 
 	var got [2]backend.Lease
 	var err error
@@ -43,7 +43,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		got[i], err = s.Transfer(ctx, from, to)
 		switch {
 		case err == nil:
-		case i == 0 || lacks(0):
+		case i == 0:
 			return backend.Lease{}, err
 		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
 			return backend.Lease{}, b.sides[0].undo(ctx, to, err)
@@ -64,6 +64,15 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, notHeld(ctx, to.Key, err)
 	}
 	return both, nil
+}
+
+// lacksLease reports whether only the other store can have the exported lease. A lease of both looks
+// the same in both. If the stores differ, the old one shows a process that the new one is about to
+// refuse, or an importer that has not yet asked the new one.
+func lacksLease(seen [2]backend.Inspection, i int) bool {
+	old, next := seen[0], seen[1]
+	differ := next.Parked && !old.Parked || old.Token != next.Token && min(old.Token, next.Token) != 0
+	return seen[1-i].Held && (!seen[i].Held || i == 0 && differ)
 }
 
 // notHeld returns the error of a Transfer that has one store, and whose Acquire in the other has failed.
