@@ -46,11 +46,14 @@ type reply struct {
 	code   string
 	header http.Header
 	fromS3 bool // and not from the source of the credentials
+
+	toSession bool // the request had temporary credentials
 }
 
 func replyOf(err error) (r reply) {
 	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
 		r.status, r.header = e.Response.StatusCode, e.Response.Header
+		r.toSession = e.Response.Request != nil && e.Response.Request.Header.Get("X-Amz-Security-Token") != ""
 	}
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
 		r.code = e.ErrorCode()
@@ -108,7 +111,8 @@ func (s *store) mark(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
-	case r.code == "ExpiredToken" || r.code == "TokenRefreshRequired":
+	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
+		r.code == "InvalidAccessKeyId" && r.toSession && s.accepted.Load(): // MinIO's answer to an expired session
 		// The cache goes by this machine's clock, which may be behind the server's.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()

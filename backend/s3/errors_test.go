@@ -259,6 +259,36 @@ func TestCredentialsThatHaveWorkedAreAnOutage(t *testing.T) {
 	})
 }
 
+// MinIO forgets temporary credentials when they expire, and then calls their key unknown.
+func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
+	for token, want := range map[string]error{"session": backend.ErrUnavailable, "": nil} {
+		fetches, f := 0, newFake()
+		b := newBackend(t, f.client(func(o *awss3.Options) {
+			o.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+				fetches++
+				return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy", SessionToken: token}, nil
+			}))
+		}), &s3.Options{Timeout: time.Minute})
+		forget := func(r *http.Request, _ func() *http.Response) (*http.Response, error) {
+			refusal := failure(http.StatusForbidden, "InvalidAccessKeyId")
+			refusal.Request = r
+			return refusal, nil
+		}
+		f.hook = forget
+		hasOnlyMark(t, try(t, b, "k", "a"), nil) // the key has never worked
+
+		f.hook = nil
+		held := acquire(t, b, "k", "b")
+		f.hook = forget
+		hasOnlyMark(t, b.Renew(t.Context(), held), want)
+		f.hook = nil
+		is(t, b.Renew(t.Context(), held), nil)
+		if (fetches > 1) != (want != nil) {
+			t.Errorf("with the session token %q, the credentials were fetched %d times", token, fetches)
+		}
+	}
+}
+
 // The self-test sends its wrong conditions in quotes, so it proves nothing about the other form.
 func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 	f := newFake()
