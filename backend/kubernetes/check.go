@@ -42,7 +42,7 @@ func (s *store) mayLockNamedLease(ctx context.Context) bool {
 	return err == nil && allowNamedLease(review.Status.ResourceRules)
 }
 
-// allowNamedLease reports whether rules name a Lease that the user may get and patch. It need not
+// allowNamedLease reports whether rules name a Lease that the user may get and change. It need not
 // be allowed to create it: a chart may have done that.
 func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	has := func(list []string, item string) bool {
@@ -56,6 +56,8 @@ func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	}
 	return slices.ContainsFunc(rules, func(r authorizationv1.ResourceRule) bool {
 		return has(r.APIGroups, coordinationv1.GroupName) &&
-			slices.ContainsFunc(r.ResourceNames, func(name string) bool { return allow("get", name) && allow("patch", name) })
+			slices.ContainsFunc(r.ResourceNames, func(name string) bool {
+				return allow("get", name) && (allow("patch", name) || allow("update", name))
+			})
 	})
 }

@@ -46,6 +46,12 @@ func isConflict(err error) bool {
 	return status.Code == http.StatusConflict && aboutLease(err)
 }
 
+// lacksRight tells a refusal for want of a Role from one by a quota or an admission policy.
+func lacksRight(err error) bool {
+	status := statusOf(err)
+	return status.Code == http.StatusForbidden && strings.Contains(status.Message, ` resource "leases" in API group`)
+}
+
 // mark adds to err what callers of the backend look for, or what to do about it.
 func mark(err error) error {
 	if err == nil {
@@ -65,7 +71,7 @@ func mark(err error) error {
 	case http.StatusUnauthorized:
 		return fmt.Errorf("the API server does not accept the credentials: %w", err)
 	case http.StatusForbidden:
-		if strings.Contains(status.Message, ` resource "leases" in API group`) {
+		if lacksRight(err) {
 			return fmt.Errorf("%w; bind the Role of doc/stores/kubernetes.md to this user", err)
 		}
 	case http.StatusRequestTimeout, http.StatusTooManyRequests,

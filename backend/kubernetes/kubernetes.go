@@ -6,8 +6,9 @@
 // program can move from one to the other pod by pod. Other people's labels, annotations and owner
 // references on a Lease are kept.
 //
-// A lock needs the verbs get, create and patch on its Lease. The Role in the folder deploy also has
-// those for waking waiters and for removing unused Leases. Package cas has the rules of the locks.
+// A lock needs the verbs get, create, and patch or update on its Lease. The Role in the folder deploy
+// also has those for waking waiters and for removing unused Leases. Package cas has the rules of the
+// locks.
 //
 // No lock can keep a paused process from acting late. See package fencing.
 package kubernetes

@@ -123,8 +123,7 @@ func valueOf[T any](p *T) (v T) {
 }
 
 // change returns the fields that a write sets: the whole Lease if old is zero, and otherwise a JSON
-// merge patch that applies only to old. An update would drop the fields that this version of
-// client-go does not know, and could create a deleted Lease anew.
+// merge patch that applies only to old.
 func change(key string, old version, record []byte, term cas.Term, o *Options) *coordinationv1.Lease {
 	l := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
 		Name: LeaseName(key), UID: old.UID, ResourceVersion: old.ResourceVersion,

@@ -8,11 +8,11 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -23,6 +23,7 @@ type store struct {
 	*client
 	opts    Options
 	denials denials
+	updates atomic.Bool // the user may update Leases, but not patch them
 
 	mu      sync.Mutex
 	watches map[string]*leaseWatch // by the name of the Lease, or allLeases
@@ -68,11 +69,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	if err := cmp.Or(versionErr, recordErr, encodeErr); err != nil {
 		return "", err
 	}
-	r := s.leases("PATCH").Name(LeaseName(key)).SetHeader("Content-Type", string(types.MergePatchType))
-	if version == "" {
-		r = s.leases("POST").SetHeader("Content-Type", "application/json")
-	}
-	l, _, err := send[coordinationv1.Lease](ctx, s.client, key, r.Param("fieldManager", creator).Body(body))
+	l, err := s.write(ctx, key, version != "", body)
 	if isConflict(err) || isMissing(err) {
 		return "", cas.ErrConflict
 	}

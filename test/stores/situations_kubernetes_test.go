@@ -28,6 +28,7 @@ var kubernetesCells = []cell{
 	{wakingForbidden, onKubernetes, "no watch", testKubernetesWithoutWatch},
 	{endlessConflicts, onKubernetes, "409", testKubernetesEndlessConflicts},
 	{leastRights, onKubernetes, "a Role for one Lease", testLocksWithOneLease},
+	{leastRights, onKubernetes, "update without patch", testLocksByUpdate},
 }
 
 func kubernetesSite(t *testing.T) *site {
@@ -67,10 +68,14 @@ func through(config *rest.Config, f func(*http.Request, http.RoundTripper) (*htt
 // withRules returns a function that opens backends in a new namespace, whose Role has only rules.
 // None of those lets it list Leases.
 func (s *site) withRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
+	return s.withRulesThrough(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
+}
+
+func (s *site) withRulesThrough(t *testing.T, namespace, rules string, f func(*http.Request, http.RoundTripper) (*http.Response, error)) (open func() *cas.Backend) {
 	n := s.kube.NewNamespace(t, namespace)
 	s.kube.Kubectl(t, "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: distmutex}, rules: ["+rules+"]}", "replace", "-n", namespace, "-f", "-")
 	open = func() *cas.Backend {
-		return openKubernetes(t, n.Config, namespace, &kubernetes.Options{Timeout: patience})
+		return openKubernetes(t, through(n.Config, f), namespace, &kubernetes.Options{Timeout: patience})
 	}
 	b := open()
 	await(t, "new Role", func() bool { // the server reads Roles from a cache
@@ -95,6 +100,50 @@ func testLocksWithOneLease(t *testing.T, s *site) {
 	}
 	if err := s.withRules(t, "read-only", "{"+onLeases+", resourceNames: ["+name+"], verbs: [get]}")().Check(t.Context()); err == nil {
 		t.Error("Check has passed without the right to patch any Lease")
+	}
+}
+
+// These are the verbs that client-go's leader election uses.
+func testLocksByUpdate(t *testing.T, s *site) {
+	const namespace, name = "by-update", "leader"
+	kubectl := func(verb string, args ...string) string {
+		return s.kube.Kubectl(t, "", append([]string{verb, "lease", name, "-n", namespace}, args...)...)
+	}
+	var patches atomic.Int64
+	var beforeUpdate atomic.Pointer[func()]
+	open := s.withRulesThrough(t, namespace, "{"+onLeases+", verbs: [create]}, {"+onLeases+", resourceNames: ["+name+"], verbs: [get, update]}",
+		func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+			switch r.Method {
+			case http.MethodPatch:
+				patches.Add(1)
+			case http.MethodPut:
+				if f := beforeUpdate.Swap(nil); f != nil {
+					(*f)()
+				}
+			}
+			return next.RoundTrip(r)
+		})
+	b, ctx := open(), t.Context()
+	must(t, b.Check(ctx))
+	must(t, cycle(t, b, name))
+	kubectl("label", "team=billing")
+	must(t, cycle(t, b, name))
+	if label := kubectl("get", "-o", "jsonpath={.metadata.labels.team}"); label != "billing" || patches.Load() != 1 {
+		t.Errorf("got the label %q and %d patches, want that the label stays, and one refused patch", label, patches.Load())
+	}
+	getsByPolling(t, b, open(), name)
+
+	// The Lease changes between the read and the update.
+	rival, want := open(), backend.Lease{Key: name, Owner: "rival", TTL: longTerm}
+	var held backend.Lease
+	var rivalErr error
+	beforeUpdate.Store(new(func() { held, rivalErr = rival.Acquire(ctx, want) }))
+	if _, err := open().Acquire(ctx, backend.Lease{Key: name, Owner: "slower", TTL: longTerm}); !errors.Is(err, backend.ErrHeld) || rivalErr != nil {
+		t.Fatalf("got %v, and %v for the rival, want that only the rival has the lock", err, rivalErr)
+	}
+	beforeUpdate.Store(new(func() { kubectl("delete") }))
+	if err := rival.Renew(ctx, held); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("Renew of a deleted Lease: got %v, want ErrLost, since an update must not bring it back", err)
 	}
 }
 

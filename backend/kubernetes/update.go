@@ -1,0 +1,65 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// write stores the result of change. It patches a Lease that exists, or updates it if the user may do
+// only that, which is all that the leader election of client-go needs.
+func (s *store) write(ctx context.Context, key string, exists bool, body []byte) (*coordinationv1.Lease, error) {
+	if !exists {
+		return s.submit(ctx, key, "POST", runtime.ContentTypeJSON, body)
+	}
+	if s.updates.Load() {
+		if l, err := s.update(ctx, key, body); !lacksRight(err) {
+			return l, err
+		}
+		s.updates.Store(false)
+	}
+	l, err := s.submit(ctx, key, "PATCH", string(types.MergePatchType), body)
+	if lacksRight(err) {
+		if l, err := s.update(ctx, key, body); !lacksRight(err) {
+			s.updates.Store(true)
+			return l, err
+		}
+	}
+	return l, err
+}
+
+// update applies a merge patch to the Lease's JSON, which keeps the fields that this version of
+// client-go does not know. The resourceVersion and the UID in the patch make the update conditional,
+// and the UID also keeps it from creating a deleted Lease anew.
+func (s *store) update(ctx context.Context, key string, patch []byte) (*coordinationv1.Lease, error) {
+	present, _, err := send[runtime.Unknown](ctx, s.client, key, s.leases("GET").Name(LeaseName(key)))
+	if err != nil {
+		return nil, err
+	}
+	return s.submit(ctx, key, "PUT", runtime.ContentTypeJSON, merge(present.Raw, patch))
+}
+
+func (s *store) submit(ctx context.Context, key, method, contentType string, body []byte) (*coordinationv1.Lease, error) {
+	r := s.leases(method).SetHeader("Content-Type", contentType).Param("fieldManager", creator).Body(body)
+	if method != "POST" {
+		r = r.Name(LeaseName(key))
+	}
+	l, _, err := send[coordinationv1.Lease](ctx, s.client, key, r)
+	return l, err
+}
+
+// merge applies a JSON merge patch (RFC 7386) that removes no field.
+func merge(target, patch json.RawMessage) json.RawMessage {
+	var fields, changes map[string]json.RawMessage
+	if json.Unmarshal(target, &fields) != nil || json.Unmarshal(patch, &changes) != nil || fields == nil {
+		return patch
+	}
+	for name, value := range changes {
+		fields[name] = merge(fields[name], value)
+	}
+	merged, _ := json.Marshal(fields) // all values were decoded
+	return merged
+}
