@@ -34,8 +34,8 @@ func (e *InvalidError) Error() string { return "invalid " + e.Field + ": it " + 
 // *InvalidError. Repeating the call would give the same answer. After any other error the outcome
 // is unknown.
 func IsDefinite(err error) bool {
-	var invalid *InvalidError
-	return errors.Is(err, ErrHeld) || errors.Is(err, ErrLost) || errors.As(err, &invalid)
+	_, invalid := errors.AsType[*InvalidError](err)
+	return invalid || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost)
 }
 
 // TypedError is an optional interface of a backend's error. Package telemetry uses it for an

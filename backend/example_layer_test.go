@@ -2,7 +2,6 @@ package backend_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -56,7 +55,7 @@ func ExampleNewLayer_prefix() {
 
 // A layer that refuses some keys.
 func ExampleNewLayer_refuse() {
-	errReserved := errors.New("the key is reserved")
+	errReserved := &backend.InvalidError{Field: "Key", Reason: "is reserved"}
 	reserved := func(key string) bool { return strings.HasPrefix(key, "system/") }
 	guard := backend.NewLayer(backend.Hooks{
 		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -72,7 +71,7 @@ func ExampleNewLayer_refuse() {
 	fmt.Println(s.All("report", "system/clock").Do(context.Background(), func(context.Context, *mutex.Holds) error { return nil }))
 	fmt.Println("faults:", conformance.CheckLayer(guard, "system/clock"))
 	// Output:
-	// acquire "system/clock": the key is reserved
+	// acquire "system/clock": invalid Key: it is reserved
 	// faults: []
 }
 

@@ -5,6 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Middleware makes a layer over a Backend. [NewLayer] returns one.
@@ -41,7 +45,8 @@ type Hooks struct {
 	Unkey func(stored string) (key string, ok bool)
 
 	// Around is called for every call, with the caller's keys. It returns the results of c.Next, or
-	// an error of its own to refuse the call. The keys of a refused batch come again one by one.
+	// an error of its own to refuse the call: an *InvalidError if repeating the call would not help.
+	// The keys of a refused batch come again one by one.
 	Around func(ctx context.Context, c Call) (Reply, error)
 
 	prefix string // Prefix sets it: all results of Key begin with it
@@ -75,20 +80,17 @@ type Call struct {
 	wants []Lease  // of AcquireBatch
 	keys  []string // of Probe
 	s     *Stack
+	trip  trip
 	send  func(context.Context, Call) Reply
 }
 
 // Keys returns the keys of the call, which are several only in a batch. For List it is the prefix.
 func (c Call) Keys() []string {
-	if c.Batch {
-		return batchKeys(c.keys, c.wants)
+	if !c.Batch {
+		return []string{c.lease.Key}
 	}
-	return []string{c.lease.Key}
-}
-
-func batchKeys(keys []string, wants []Lease) []string {
-	keys = append(make([]string, 0, len(keys)+len(wants)), keys...)
-	for _, want := range wants {
+	keys := append(make([]string, 0, len(c.keys)+len(c.wants)), c.keys...)
+	for _, want := range c.wants {
 		keys = append(keys, want.Key)
 	}
 	return keys
@@ -100,8 +102,26 @@ func (c Call) Token() Token { return c.lease.Token }
 // String returns the kind and the keys, and never an owner.
 func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
 
-// Next passes the call to the backend below. It must have returned before Around does.
-func (c Call) Next(ctx context.Context) (r Reply, err error) {
+// Next passes the call to the backend below. It may be called again, but never concurrently, and it
+// must have returned before Around does.
+func (c Call) Next(ctx context.Context) (Reply, error) {
+	t := c.trip
+	t.stage.CompareAndSwap(t.begun, t.begun+called)
+	before := t.stage.Load() - t.begun
+	if before >= over {
+		return Reply{}, errors.New("Call.Next was called after Hooks.Around had returned")
+	}
+	r := c.pass(ctx)
+	if r.trip = t; r.err != nil && before == sent {
+		r.err = mask.Repeated(r.err)
+	} else if r.err == nil || !IsDefinite(r.err) && !Unsent(r.err) {
+		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
+	}
+	return r, r.err
+}
+
+// pass sends the call with the key that the backend below sees.
+func (c Call) pass(ctx context.Context) (r Reply) {
 	key := c.lease.Key
 	if c.s.hooks.Key == nil || c.Batch || c.Op == OpList {
 		r = c.send(ctx, c)
@@ -109,17 +129,30 @@ func (c Call) Next(ctx context.Context) (r Reply, err error) {
 		r = c.send(ctx, c)
 		r.lease, r.err = restore(r.lease, r.err, c.lease.Key, key)
 	}
-	r.valid = true
-	return r, r.err
+	return r
 }
 
-// Reply is the answer of the backend below. Only [Call.Next] can make one, so a layer can't confirm
-// what the backend has not.
+// trip identifies one call of Around. Its stages count from begun, so the next call can reuse the counter.
+type trip struct {
+	stage *atomic.Uint64
+	begun uint64
+}
+
+const (
+	called = iota + 1 // Around has called Next
+	sent              // a Next may have had an effect
+	over              // Around has returned
+)
+
+var stages = sync.Pool{New: func() any { return new(atomic.Uint64) }}
+
+// Reply is the answer of the backend below. Only [Call.Next] can make one, and it answers no other
+// call. So a layer can't confirm what the backend has not.
 type Reply struct {
 	lease   Lease
 	results []Result
 	err     error
-	valid   bool
+	trip    trip
 }
 
 // Lease returns the result of Acquire, Wait or Transfer.
@@ -128,16 +161,24 @@ func (r Reply) Lease() Lease { return r.lease }
 // Results returns the results of AcquireBatch.
 func (r Reply) Results() []Result { return r.results }
 
-var errNoReply = errors.New("Hooks.Around returned neither an error nor the Reply of Call.Next")
+var errNoReply = errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next")
 
 // do takes a call through the hooks to send.
 func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
 	if c.s, c.send = s, send; s.hooks.Around == nil {
-		return c.Next(ctx)
+		r := c.pass(ctx)
+		return r, r.err
 	}
+	stage := stages.Get().(*atomic.Uint64)
+	c.trip = trip{stage, stage.Load()}
 	r, err := s.hooks.Around(ctx, c)
-	if err == nil && !r.valid {
-		err = &Error{Op: string(c.Op), Key: c.Keys()[0], Err: errNoReply}
+	refused := stage.Swap(c.trip.begun+over) == c.trip.begun
+	stages.Put(stage)
+	if r.trip != c.trip {
+		r, err = Reply{}, cmp.Or(err, errNoReply)
+	}
+	if refused {
+		err = &Error{Op: string(c.Op), Key: c.Keys()[0], Err: err, Unsent: true, For: UnavailableFor(err)}
 	}
 	return r, cmp.Or(err, r.err)
 }

@@ -60,18 +60,80 @@ func TestAroundCannotConfirmWhatTheBackendHasNot(t *testing.T) {
 	}
 }
 
+func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
+	var first *backend.Reply
+	caching := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if first == nil {
+			r, _ := c.Next(ctx)
+			first = &r
+		}
+		return *first, nil
+	})(memory.New(nil))
+	if _, err := caching.Acquire(t.Context(), leasesOf("first", "k")[0]); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := caching.Acquire(t.Context(), leasesOf("second", "k")[0]); err == nil || got.Owner != "" {
+		t.Errorf("the second owner got %+v, %v; want an error and no lease", got, err)
+	}
+}
+
+func TestRefusedCallIsUnsentAndStaysSo(t *testing.T) {
+	var refused backend.Call
+	store := backendtest.New(memory.New(nil))
+	_, err := around(func(_ context.Context, c backend.Call) (backend.Reply, error) {
+		refused = c
+		return backend.Reply{}, &backend.Error{Err: backend.ErrUnavailable, For: time.Minute}
+	})(store).Acquire(t.Context(), leasesOf("o", "k")[0])
+	if !backend.Unsent(err) || !errors.Is(err, backend.ErrUnavailable) || backend.UnavailableFor(err) != time.Minute {
+		t.Errorf("got %v, want the layer's error, and Unsent", err)
+	}
+	if _, err := refused.Next(t.Context()); err == nil || len(store.Verbs()) > 0 {
+		t.Errorf("a late Next: got %v and the calls %v, want an error and none", err, store.Verbs())
+	}
+}
+
+func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
+	lostReply, unsent := errors.New("no reply"), &backend.Error{Err: backend.ErrUnavailable, Unsent: true}
+	for _, c := range []struct {
+		attempts []error
+		again    bool
+	}{
+		{[]error{lostReply, unsent}, true},
+		{[]error{lostReply, backend.ErrLost, backend.ErrLost}, true},
+		{[]error{unsent, unsent}, false},
+		{[]error{backend.ErrLost, backend.ErrLost}, false},
+	} {
+		var n int
+		store := backendtest.New(memory.New(nil))
+		store.OnRequest(func(context.Context, backendtest.Call) error { return c.attempts[n] })
+		err := around(func(ctx context.Context, call backend.Call) (r backend.Reply, err error) {
+			for n = range c.attempts {
+				r, err = call.Next(ctx)
+			}
+			return r, err
+		})(store).Release(t.Context(), leasesOf("o", "k")[0])
+		if _, again := errors.AsType[backend.RepeatedError](err); again != c.again || !errors.Is(err, c.attempts[n]) {
+			t.Errorf("after %v: got %v, sent again %v; want the last error, and %v", c.attempts, err, again, c.again)
+		}
+	}
+}
+
 func TestErrorOfAroundForABatch(t *testing.T) {
 	errOwn, wants := errors.New("the layer's own"), leasesOf("o", "a", "b")
 	before := around(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, errOwn })
 	if _, err := backend.AcquireBatch(t.Context(), before(memory.New(nil)), wants); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("before Next: got %v, want the batch declined", err)
 	}
-	after := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-		r, _ := c.Next(ctx)
-		return r, errOwn
-	})
-	if got, err := backend.AcquireBatch(t.Context(), after(memory.New(nil)), wants); err != nil || len(got) != 2 || got[1].Err != errOwn {
-		t.Errorf("after Next: got %v, %v; want the error for each lease, since they were granted", got, err)
+	for _, drops := range []bool{false, true} {
+		after := around(func(ctx context.Context, c backend.Call) (r backend.Reply, _ error) {
+			if r, _ = c.Next(ctx); drops {
+				r = backend.Reply{}
+			}
+			return r, errOwn
+		})
+		if got, err := backend.AcquireBatch(t.Context(), after(memory.New(nil)), wants); err != nil || len(got) != 2 || got[1].Err != errOwn {
+			t.Errorf("after Next, Reply dropped %v: got %v, %v; want the error for each lease, since they were granted", drops, got, err)
+		}
 	}
 }
 

@@ -3,9 +3,9 @@ package backend
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/bypass"
@@ -155,17 +155,19 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 	if !s.CanBatch() {
 		return nil, unsupported(OpAcquire, wants[0].Key)
 	}
+	var answered atomic.Bool // Around may drop the Reply
 	r, err := s.do(ctx, Call{Op: OpAcquire, Batch: true, wants: wants}, func(ctx context.Context, c Call) (r Reply) {
 		r.results, r.err = c.s.hooks.acquireBatch(ctx, c.s.top.(Batcher), c.wants)
+		answered.CompareAndSwap(false, r.err == nil)
 		return r
 	})
 	switch {
-	case err == nil, errors.Is(r.err, errors.ErrUnsupported):
-		return r.results, err
-	case r.results == nil: // Around then decides on each key by itself
+	case err != nil && answered.Load(): // the batch has had an effect
+		return slices.Repeat([]Result{{Err: err}}, len(wants)), nil
+	case err != nil && r.err == nil: // Around then decides on each key by itself
 		return nil, fmt.Errorf("%w: %v", unsupported(OpAcquire, wants[0].Key), err)
 	}
-	return slices.Repeat([]Result{{Err: err}}, len(wants)), nil // the batch has had an effect
+	return r.results, r.err
 }
 
 // Probe implements [Batcher].

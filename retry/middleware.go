@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -88,7 +89,7 @@ type attempts struct {
 // caller's error if none does.
 func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 	if a.sent && errors.Is(err, backend.ErrLost) {
-		return false, sentAgain{err}
+		return false, mask.Repeated(err)
 	}
 	if err == nil || backend.IsDefinite(err) {
 		return false, err
@@ -98,21 +99,13 @@ func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 		a.cause = err
 	}
 	if a.sent = a.sent || !backend.Unsent(err); a.sent && backend.Unsent(a.cause) {
-		a.cause = sentAgain{a.cause}
+		a.cause = mask.Repeated(a.cause)
 	}
 	if ctx.Err() != nil {
 		return false, ended(ctx, a.cause)
 	}
 	return true, a.cause
 }
-
-// sentAgain is the backend.RepeatedError of an attempt after another that may have reached the
-// server. If it is ErrLost, the other attempt may have freed the key. Package mutex can tell, since
-// it knows until when the lease was valid.
-type sentAgain struct{ error }
-
-func (e sentAgain) Unwrap() error   { return e.error }
-func (e sentAgain) SentAgain() bool { return true }
 
 // ended returns an error that wraps both cause and the error of ctx.
 func ended(ctx context.Context, cause error) error {

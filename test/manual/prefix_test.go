@@ -16,7 +16,7 @@ func TestLayer(t *testing.T) {
 	guard := backend.NewLayer(backend.Hooks{
 		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if c.Op == backend.OpAcquire && slices.Contains(c.Keys(), "system") {
-				return backend.Reply{}, errors.New("the key is reserved")
+				return backend.Reply{}, &backend.InvalidError{Field: "Key", Reason: "is reserved"}
 			}
 			return c.Next(ctx)
 		},
