@@ -28,7 +28,7 @@ type Stack struct {
 	misled atomic.Bool // a route was refuted, so no call skips a layer any more
 }
 
-// Resolve finds out what b and the layers in it offer. It sends nothing.
+// Resolve finds out what b and the layers in it offer. It sends nothing, and calls each Unwrap only now.
 //
 // A layer from [NewLayer] sees every call. For one that is written by hand, the rules are:
 //
@@ -84,7 +84,7 @@ func unwrap(b Backend) Backend {
 type route[T any] struct {
 	to       T
 	found    bool
-	skips    bool    // it skips a layer that is not bypass.Safe
+	skips    bool    // it skips a layer that is not bypass.Safe, here or further down
 	doubtful bool    // it may bypass code, here or further down
 	arrival  Backend // where it arrives if it does; nil if that is unknown
 	refuted  atomic.Bool
@@ -92,11 +92,14 @@ type route[T any] struct {
 
 // find looks for the outermost T, but not below a layer for which stop is true.
 func (r *route[T]) find(b Backend, stop func(Backend) bool) {
-	for ; b != nil; b = unwrap(b) {
-		if r.to, r.found = b.(T); r.found || stop != nil && stop(b) {
-			return
+	for skipped := false; b != nil; b = unwrap(b) {
+		to, has := b.(T)
+		if !r.found {
+			if r.to, r.found = to, has; !has && stop != nil && stop(b) {
+				return
+			}
 		}
-		r.skips = r.skips || !bypass.IsSafe(b)
+		r.skips, skipped = r.skips || has && skipped, skipped || !has && !bypass.IsSafe(b)
 	}
 }
 

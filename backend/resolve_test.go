@@ -48,6 +48,41 @@ func TestWaitOfAPrivateEmbeddedFieldIsChecked(t *testing.T) {
 	}
 }
 
+// Base has a Wait on its pointer, and is embedded by value.
+type Base struct{ backend.Backend }
+
+func (b *Base) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return b.Acquire(ctx, want)
+}
+
+type neverRenews struct{ Base }
+
+func (*neverRenews) Renew(context.Context, backend.Lease) error { return backend.ErrLost }
+
+func TestRefutedGrantOfAnEmbeddedValueIsReleased(t *testing.T) {
+	m := memory.New(nil)
+	_, err := backend.Resolve(&neverRenews{Base{m}}).Waiter().Wait(t.Context(), leasesOf("o", "k")[0])
+	if seen, _ := m.Inspect(t.Context(), "k"); !errors.Is(err, errors.ErrUnsupported) || seen.Held {
+		t.Errorf("got %v and %+v, want ErrUnsupported and a free key", err, seen)
+	}
+}
+
+func TestNoCallSkipsARefutedLayerBelowAnother(t *testing.T) {
+	for name, layer := range ourLayers(t) {
+		foreign := backendtest.New(memory.New(nil))
+		foreign.OnRenew(func(context.Context, backend.Lease) error { return backend.ErrLost })
+		s := backend.Resolve(layer(backendtest.Layer{Double: foreign}))
+		_, refuted := s.Waiter().Wait(t.Context(), leasesOf("o", "k")[0])
+		_, inspected := s.Inspect(t.Context(), "k")
+		_, revoked := s.Revoke(t.Context(), "k", 1)
+		for _, err := range []error{refuted, inspected, revoked} {
+			if !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("%s: got %v, want ErrUnsupported", name, err)
+			}
+		}
+	}
+}
+
 func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
 	m := memory.New(nil)
 	for name, c := range map[string]struct {
@@ -57,6 +92,7 @@ func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
 		"a backend":              {m, true},
 		"a complete layer":       {backend.Prefix("p/")(m), true},
 		"a Batcher without Wait": {&printer{backend.Passthrough{Backend: m}}, false},
+		"a layer over that":      {backend.Prefix("p/")(&printer{backend.Passthrough{Backend: m}}), false},
 		"an embedded backend":    {struct{ *memory.Backend }{m}, false},
 	} {
 		if got := backend.Resolve(c.b).MayWaitFirst(); got != c.want {

@@ -29,7 +29,11 @@ func Inherited[T any](v any) (from any, ok bool) {
 		if !f.Anonymous || !f.Type.Implements(t) && !reflect.PointerTo(f.Type).Implements(t) {
 			continue
 		}
-		if field, err := s.FieldByIndexErr(f.Index); err == nil && field.CanInterface() && !field.IsZero() {
+		field, err := s.FieldByIndexErr(f.Index)
+		if field.Kind() == reflect.Struct && field.CanAddr() {
+			field = field.Addr() // a copy would lack the pointer's methods, and race with them
+		}
+		if err == nil && field.CanInterface() && !field.IsZero() {
 			return field.Interface(), true
 		}
 		ok = true
