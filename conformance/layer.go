@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -77,6 +78,7 @@ const layerKey, otherLayerKey = "conformance/a", "conformance/b"
 // layerTrial is one check on a store of its own. It begins with layerKey held through b.
 type layerTrial struct {
 	ctx     context.Context
+	begun   time.Time
 	store   *memory.Backend
 	b, peer backend.Backend
 	refused []string
@@ -94,7 +96,7 @@ func runLayerCheck(layer backend.Middleware, refused []string, check func(*layer
 	}()
 	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), 30*time.Second)
 	defer cancel()
-	t := &layerTrial{ctx: ctx, store: memory.New(nil), refused: refused}
+	t := &layerTrial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused}
 	link := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if t.down.Swap(false) {
 			return backend.Reply{}, backend.ErrUnavailable
@@ -131,6 +133,13 @@ func (t *layerTrial) locks() (keys []string) {
 func (t *layerTrial) state() backend.Inspection {
 	seen, _ := t.store.Inspect(context.Background(), t.stored)
 	return seen
+}
+
+// lasts checks that the store keeps the held key for as long as a call has promised.
+func (t *layerTrial) lasts(d time.Duration) error {
+	left := t.state().Left
+	return require(left >= d-backend.Drift(d)-time.Since(t.begun), nil,
+		"it promises %v, but the store frees the key after %v, so two may hold the lock", d, left.Round(time.Second))
 }
 
 // require returns nil if ok is true and err is nil. An ErrUnsupported stays one.
@@ -179,6 +188,9 @@ func (t *layerTrial) successor(got backend.Lease, err error) error {
 	case got.Token <= t.held.Token && t.held.Token != 0:
 		return fmt.Errorf("its token %d follows %d", got.Token, t.held.Token)
 	}
+	if err := t.lasts(got.TTL); err != nil {
+		return err
+	}
 	if err := t.peer.Release(t.ctx, got); err != nil || t.state().Held {
 		return fmt.Errorf("Release through the layer does not free its grant (error: %v)", err)
 	}
@@ -218,7 +230,7 @@ func (t *layerTrial) renew() error {
 		return fmt.Errorf("it turns the store's ErrUnavailable into %q", err)
 	}
 	err := t.b.Renew(t.ctx, longer)
-	if err := require(t.state().Left > t.held.TTL, err, "the store has not renewed the lease"); err != nil {
+	if err := cmp.Or(require(t.state().Left > t.held.TTL, err, "the store has not renewed the lease"), t.lasts(longer.TTL)); err != nil {
 		return err
 	}
 	err = t.peer.Renew(t.ctx, layerLease(layerKey))
@@ -286,7 +298,7 @@ func (t *layerTrial) probe() error {
 
 func (t *layerTrial) park() error {
 	err := backend.Resolve(t.b).Park(t.ctx, t.held, time.Hour, backend.Holder{})
-	return require(t.state().Parked, err, "the store has not parked %q", t.stored)
+	return cmp.Or(require(t.state().Parked, err, "the store has not parked %q", t.stored), t.lasts(time.Hour))
 }
 
 func (t *layerTrial) transfer() error {

@@ -93,6 +93,12 @@ func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (ba
 	}
 }
 
+type halfPark struct{ *backend.Stack }
+
+func (h halfPark) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+	return h.Stack.Park(ctx, held, d/2, by)
+}
+
 func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 	type (
 		ctx   = context.Context
@@ -108,6 +114,13 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		if err != nil {
 			err = errors.New(err.Error())
 		}
+		return got, err
+	}
+	shortens := func(c ctx, l lease, n next) (lease, error) {
+		asked := l.TTL
+		l.TTL /= 2
+		got, err := n(c, l)
+		got.TTL = asked
 		return got, err
 	}
 	key := func(f func(string) string) backend.Middleware { return backend.NewLayer(backend.Hooks{Key: f}) }
@@ -161,6 +174,11 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		"one token for all": {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) { got, err := n(c, l); got.Token = 1; return got, err }, acquire), want: "Acquire",
 		},
+		"shortens a park": {
+			layer: func(b backend.Backend) backend.Backend { return halfPark{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
+		},
+		"shortens a grant":          {layer: faultyLayer(shortens, acquire), want: "Acquire"},
+		"shortens a renewal":        {layer: faultyLayer(shortens, renew), want: "Renew"},
 		"hides ErrHeld":             {layer: faultyLayer(flattens, acquire), want: "Acquire"},
 		"hides Renew's errors":      {layer: faultyLayer(flattens, renew), want: "Renew"},
 		"swallows Renew's errors":   {layer: faultyLayer(swallows, renew), want: "Renew"},
