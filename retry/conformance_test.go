@@ -33,13 +33,16 @@ func TestConformanceOverALossyLink(t *testing.T) {
 }
 
 // lossy loses the reply of the first Acquire of each owner, and its first Release
-// before it arrives.
+// before it arrives. A stranger's Release arrives, so that the suite sees a plain ErrLost.
 func lossy() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	var seen sync.Map
 	lose := func(verb string) backendtest.Link {
 		return func(ctx context.Context, c backendtest.Call) error {
 			if c.Verb != verb || ctx.Err() != nil || c.Lease.Validate() != nil {
+				return nil
+			}
+			if _, acquired := seen.Load(backendtest.Acquire + c.Lease.Owner); verb == backendtest.Release && !acquired {
 				return nil
 			}
 			if _, again := seen.LoadOrStore(verb+c.Lease.Owner, true); again {
