@@ -161,8 +161,6 @@ func (r Reply) Lease() Lease { return r.lease }
 // Results returns the results of AcquireBatch.
 func (r Reply) Results() []Result { return r.results }
 
-var errNoReply = errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next")
-
 // do takes a call through the hooks to send.
 func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
 	if c.s, c.send = s, send; s.hooks.Around == nil {
@@ -175,7 +173,7 @@ func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call)
 	refused := stage.Swap(c.trip.begun+over) == c.trip.begun
 	stages.Put(stage)
 	if r.trip != c.trip {
-		r, err = Reply{}, cmp.Or(err, errNoReply)
+		r, err = Reply{}, cmp.Or(err, errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next"))
 	}
 	if refused {
 		err = &Error{Op: string(c.Op), Key: c.Keys()[0], Err: err, Unsent: true, For: UnavailableFor(err)}

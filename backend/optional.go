@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -83,13 +84,9 @@ type Transferrer interface {
 // ValidateTransfer returns an *InvalidError unless from and to are valid leases of one key with
 // different owners.
 func ValidateTransfer(from, to Lease) error {
-	if err := from.Validate(); err != nil {
+	switch err := cmp.Or(from.Validate(), to.Validate()); {
+	case err != nil:
 		return err
-	}
-	if err := to.Validate(); err != nil {
-		return err
-	}
-	switch {
 	case from.Key != to.Key:
 		return &InvalidError{Field: "Key", Reason: "is not that of the lease to be transferred"}
 	case from.Owner == to.Owner:

@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,21 +139,25 @@ func (r *route[T]) refusal(s *Stack, op Op, key string) error {
 
 // check compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
 // layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
-func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer error) error {
-	if !r.doubtful || answer != nil && !errors.Is(answer, ErrLost) || bypass.Trusted(ctx) {
+func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
+	granted := answer.err == nil && answer.lease.TTL > 0
+	if !r.doubtful || !granted && !errors.Is(answer.err, ErrLost) || bypass.Trusted(ctx) {
 		return answer
+	}
+	if got := answer.lease; granted {
+		l.TTL, l.Token, l.Start = got.TTL, got.Token, cmp.Or(got.Start, l.Started().Start)
 	}
 	renewal := l
 	renewal.Start = time.Now()
 	err := s.top.Renew(ctx, renewal)
 	switch lost := errors.Is(err, ErrLost); {
-	case err != nil && !lost, lost && answer == nil && !time.Now().Before(l.Until()):
+	case err != nil && !lost, lost && granted && !time.Now().Before(l.Until()):
 		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err) // neither definite nor Unsent
 		if errors.Is(err, ErrUnavailable) {
 			unknown = Unavailable(unknown)
 		}
-		return WrapError(ctx, string(op), l.Key, "", unknown)
-	case lost == (answer != nil):
+		return Reply{err: WrapError(ctx, string(op), l.Key, "", unknown)}
+	case lost != granted:
 		return answer
 	case lost && r.arrival != nil:
 		_ = r.arrival.Release(ctx, l) // or else the grant ends with its term
@@ -162,7 +167,7 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer e
 		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: the call bypassed a layer of %T, and a Renew through all layers contradicts "+
 			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, s.top))
 	}
-	return &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}
+	return Reply{err: &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}}
 }
 
 // Waiter returns the stack's Waiter, or nil if it has none.

@@ -30,8 +30,7 @@ var ErrFull = errors.New("the server is full")
 // A layer that repeats calls must not report that if any attempt may have been sent. It wraps the
 // error in a [RepeatedError], as retry.Middleware does.
 func Unsent(err error) bool {
-	var repeated RepeatedError
-	if errors.As(err, &repeated) && repeated.SentAgain() {
+	if repeated, ok := errors.AsType[RepeatedError](err); ok && repeated.SentAgain() {
 		return false
 	}
 	if q, ok := errors.AsType[*QuorumError](err); ok {

@@ -41,26 +41,10 @@ func (s waiting) Wait(ctx context.Context, want Lease) (Lease, error) {
 		return Lease{}, unsupported("wait", want.Key)
 	}
 	r, err := s.do(ctx, Call{Op: OpAcquire, Wait: true, lease: want}, func(ctx context.Context, c Call) (r Reply) {
-		if r.lease, r.err = c.s.waiter.to.Wait(ctx, c.lease); r.err == nil && r.lease.TTL > 0 {
-			r = granted(r.lease, c.s.waiter.check(ctx, c.s, "wait", c.lease.with(r.lease), nil))
-		}
-		return r
+		r.lease, r.err = c.s.waiter.to.Wait(ctx, c.lease)
+		return c.s.waiter.check(ctx, c.s, "wait", c.lease, r)
 	})
 	return r.lease, err
-}
-
-// with returns the lease that results from a grant of l.
-func (l Lease) with(got Lease) Lease {
-	l.TTL, l.Token, l.Start = got.TTL, got.Token, cmp.Or(got.Start, l.Started().Start)
-	return l
-}
-
-// granted returns the reply for a grant after its check.
-func granted(got Lease, err error) Reply {
-	if err != nil {
-		got = Lease{}
-	}
-	return Reply{lease: got, err: err}
 }
 
 // Transfer implements [Transferrer].
@@ -70,13 +54,12 @@ func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
 	} else if err != nil {
 		return Lease{}, err
 	}
-	r, err := s.do(ctx, Call{Op: OpTransfer, lease: to}, func(ctx context.Context, c Call) Reply {
+	r, err := s.do(ctx, Call{Op: OpTransfer, lease: to}, func(ctx context.Context, c Call) (r Reply) {
 		from.Key = c.lease.Key
-		got, err := s.transferrer.to.Transfer(ctx, from, c.lease)
-		if err != nil {
-			return Reply{lease: got, err: s.transferrer.check(ctx, s, c.Op, from, err)}
+		if r.lease, r.err = s.transferrer.to.Transfer(ctx, from, c.lease); r.err != nil {
+			return s.transferrer.check(ctx, s, c.Op, from, r)
 		}
-		return granted(got, s.transferrer.check(ctx, s, c.Op, c.lease.with(got), nil))
+		return s.transferrer.check(ctx, s, c.Op, c.lease, r)
 	})
 	return r.lease, err
 }
@@ -87,13 +70,10 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 		return err
 	}
 	return s.tell(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
-		if r.err = s.parker.refusal(s, c.Op, c.lease.Key); r.err != nil {
-			return r
+		if r.err = s.parker.refusal(s, c.Op, c.lease.Key); r.err == nil {
+			r.err = s.parker.to.Park(ctx, c.lease, d, by) // a park of another key would be ErrLost
 		}
-		if err := s.parker.to.Park(ctx, c.lease, d, by); err != nil { // a park of another key would be ErrLost
-			r.err = s.parker.check(ctx, s, c.Op, c.lease, err)
-		}
-		return r
+		return s.parker.check(ctx, s, c.Op, c.lease, r)
 	})
 }
 
