@@ -74,3 +74,18 @@ func CanTransfer(b Backend) bool { return unchecked(b).CanTransfer() }
 func Describe(ctx context.Context, b Backend, held Lease, by Holder) error {
 	return unchecked(b).Describe(ctx, held, by)
 }
+
+// Deprecated: Use [Resolve] and [Stack.Inspect].
+func Inspect(ctx context.Context, b Backend, key string) (Inspection, error) {
+	return unchecked(b).Inspect(ctx, key)
+}
+
+// Deprecated: Use [Resolve] and [Stack.List].
+func List(ctx context.Context, b Backend, prefix string) ([]Listing, error) {
+	return unchecked(b).List(ctx, prefix)
+}
+
+// Deprecated: Use [Resolve] and [Stack.Revoke].
+func Revoke(ctx context.Context, b Backend, key string, token Token) (left time.Duration, err error) {
+	return unchecked(b).Revoke(ctx, key, token)
+}

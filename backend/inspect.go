@@ -57,11 +57,6 @@ type Describer interface {
 // DescribedFor is the time for which a backend keeps a description.
 const DescribedFor = 2 * time.Minute
 
-// Inspect is [Stack.Inspect] for one call.
-func Inspect(ctx context.Context, b Backend, key string) (Inspection, error) {
-	return unchecked(b).Inspect(ctx, key)
-}
-
 // Lister is an optional interface of a Backend, which tells an operator what is locked.
 type Lister interface {
 	// List returns the keys that begin with prefix and are held, parked or revoked, sorted by
@@ -79,11 +74,6 @@ type Lister interface {
 type Listing struct {
 	Key string
 	Inspection
-}
-
-// List is [Stack.List] for one call.
-func List(ctx context.Context, b Backend, prefix string) ([]Listing, error) {
-	return unchecked(b).List(ctx, prefix)
 }
 
 // ValidatePrefix returns an *InvalidError if no valid key begins with prefix.

@@ -108,8 +108,3 @@ type Revoker interface {
 	// an error that is errors.ErrUnsupported.
 	Revoke(ctx context.Context, key string, token Token) (left time.Duration, err error)
 }
-
-// Revoke is [Stack.Revoke] for one call.
-func Revoke(ctx context.Context, b Backend, key string, token Token) (left time.Duration, err error) {
-	return unchecked(b).Revoke(ctx, key, token)
-}

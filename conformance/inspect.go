@@ -15,7 +15,7 @@ var inspectChecks = []check{
 
 // inspects reports whether the backend offers Inspect, and describes the same of Describe.
 func (t *trial) inspects() bool {
-	_, err := backend.Inspect(t.ctx, raw(t.b), t.key)
+	_, err := backend.Resolve(raw(t.b)).Inspect(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
@@ -28,7 +28,7 @@ func (t *trial) describes() bool {
 func (t *trial) inspect() (seen backend.Inspection) {
 	t.Helper()
 	err := t.persist(func() (err error) {
-		seen, err = backend.Inspect(t.ctx, raw(t.peer), t.key)
+		seen, err = backend.Resolve(raw(t.peer)).Inspect(t.ctx, t.key)
 		return err
 	})
 	if err != nil {

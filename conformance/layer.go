@@ -309,7 +309,7 @@ func (t *layerTrial) transfer() error {
 }
 
 func (t *layerTrial) inspect() error {
-	seen, err := backend.Inspect(t.ctx, t.peer, layerKey)
+	seen, err := backend.Resolve(t.peer).Inspect(t.ctx, layerKey)
 	return require(seen.Held && (seen.Token == 0 || seen.Token == t.held.Token), err,
 		"a key that is held with token %d shows Held %v and token %d", t.held.Token, seen.Held, seen.Token)
 }
@@ -323,11 +323,11 @@ func (t *layerTrial) revoke() error {
 	if t.held.Token == 0 {
 		return errors.ErrUnsupported
 	}
-	_, err := backend.Revoke(t.ctx, t.peer, layerKey, t.held.Token)
+	_, err := backend.Resolve(t.peer).Revoke(t.ctx, layerKey, t.held.Token)
 	return require(t.state().Revoked, err, "the store has not revoked %q", t.stored)
 }
 
 func (t *layerTrial) list() error {
-	all, err := backend.List(t.ctx, t.peer, strings.TrimSuffix(layerKey, "a"))
+	all, err := backend.Resolve(t.peer).List(t.ctx, strings.TrimSuffix(layerKey, "a"))
 	return require(len(all) == 1 && all[0].Key == layerKey, err, "it lists %d keys, and not just %q", len(all), layerKey)
 }

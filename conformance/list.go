@@ -22,7 +22,7 @@ var listChecks = []check{
 
 // lists reports whether the backend offers List.
 func (t *trial) lists() bool {
-	_, err := backend.List(t.ctx, raw(t.b), t.key)
+	_, err := backend.Resolve(raw(t.b)).List(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
@@ -31,7 +31,7 @@ func (t *trial) list(prefix string) map[string]backend.Inspection {
 	t.Helper()
 	var all []backend.Listing
 	err := t.persist(func() (err error) {
-		all, err = backend.List(t.ctx, raw(t.peer), prefix)
+		all, err = backend.Resolve(raw(t.peer)).List(t.ctx, prefix)
 		return err
 	})
 	if err != nil {
@@ -129,7 +129,7 @@ func listPrefix(t *trial) {
 	}
 	t.listsAll("", holds)
 
-	l, _ := backend.As[backend.Lister](raw(t.b)) // backend.List would refuse it itself
+	l, _ := backend.As[backend.Lister](raw(t.b)) // Stack.List would refuse it itself
 	var invalid *backend.InvalidError
 	if _, err := l.List(t.ctx, t.key+"\x00"); !errors.As(err, &invalid) {
 		t.Errorf("List of a prefix with a NUL byte: %v, want an *InvalidError", err)

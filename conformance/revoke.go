@@ -15,14 +15,14 @@ var revokeChecks = []check{
 
 // revokes reports whether the backend offers Revoke.
 func (t *trial) revokes() bool {
-	_, err := backend.Revoke(t.ctx, raw(t.b), t.key, 1)
+	_, err := backend.Resolve(raw(t.b)).Revoke(t.ctx, t.key, 1)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
 // revoke has another client than the holder's take the key from the hold with a token.
 func (t *trial) revoke(token backend.Token) (left time.Duration, err error) {
 	err = t.persist(func() (err error) {
-		left, err = backend.Revoke(t.ctx, raw(t.peer), t.key, token)
+		left, err = backend.Resolve(raw(t.peer)).Revoke(t.ctx, t.key, token)
 		return err
 	})
 	return left, err

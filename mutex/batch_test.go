@@ -118,7 +118,7 @@ type oneByOne struct{ *batcher }
 
 func wantLocked(t *testing.T, b backend.Backend, want ...string) {
 	t.Helper()
-	all, err := backend.List(t.Context(), b, "")
+	all, err := backend.Resolve(b).List(t.Context(), "")
 	var got []string
 	for _, l := range all {
 		got = append(got, l.Key)

@@ -90,7 +90,7 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 				b.OnRequest(func(context.Context, backendtest.Call) error { return errLink }) // the process has ended
 
 				time.Sleep(time.Until(begin.Add(minHold - ms)))
-				seen, err := backend.Inspect(t.Context(), b.Inner, "k")
+				seen, err := backend.Resolve(b.Inner).Inspect(t.Context(), "k")
 				if err != nil || !seen.Parked || seen.Holder == nil || seen.Holder.Label != "nightly" {
 					t.Errorf("just before the end of MinHold: %+v, %v", seen, err)
 				}

@@ -158,7 +158,7 @@ func TestBothSidesReportAnotherN(t *testing.T) {
 		large.want(t, "fewer than 8")
 		wantNoErr(t, errors.Join(writer.Unlock(t.Context()), reader.Unlock(t.Context())))
 		time.Sleep(3 * time.Second)
-		if held, _ := backend.List(t.Context(), b, ""); len(held) > 0 {
+		if held, _ := backend.Resolve(b).List(t.Context(), ""); len(held) > 0 {
 			t.Errorf("an unused semaphore leaves %+v", held)
 		}
 	})

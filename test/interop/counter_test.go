@@ -39,7 +39,7 @@ func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
 		w := launch(t, answers, side, program, "default", servers)[0]
 		w.tell("lock")
 		got, _ := expect(t, answers, "held")
-		seen, err := backend.Inspect(t.Context(), b, name)
+		seen, err := backend.Resolve(b).Inspect(t.Context(), name)
 		if token := backend.Token(got.token); token <= held.Token || err != nil || seen.Token != token || life() != 24*time.Hour {
 			t.Errorf("%s client: token %d after %d, inspected as %d (%v), and kept for %v", side, token, held.Token, seen.Token, err, life())
 		}

@@ -48,11 +48,11 @@ func TestVerbsOfAReleasedClientOnAPark(t *testing.T) {
 			}
 			released(verb)
 			if verb == "revoke" { // which leaves it locked for the whole park, until today's client repeats it
-				if _, err := backend.Revoke(t.Context(), b, held.Key, held.Token); err != nil {
+				if _, err := backend.Resolve(b).Revoke(t.Context(), held.Key, held.Token); err != nil {
 					t.Error(err)
 				}
 			}
-			seen, err := backend.Inspect(t.Context(), b, held.Key)
+			seen, err := backend.Resolve(b).Inspect(t.Context(), held.Key)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -97,7 +97,7 @@ func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
 					}
 					if how == "revoked" {
 						time.Sleep(time.Second) // in which they begin to wait
-						if _, err := backend.Revoke(t.Context(), b, name, held.Token); err != nil {
+						if _, err := backend.Resolve(b).Revoke(t.Context(), name, held.Token); err != nil {
 							t.Fatal(err)
 						}
 						earliest = held.Until()

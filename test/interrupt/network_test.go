@@ -197,7 +197,7 @@ func (k link) Inspect(ctx context.Context, key string) (backend.Inspection, erro
 
 func (k link) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	return send(ctx, k, "list", backend.Lease{Key: prefix}, func(ctx context.Context, _ backend.Lease) ([]backend.Listing, error) {
-		return backend.List(ctx, k.node, prefix)
+		return backend.Resolve(k.node).List(ctx, prefix)
 	})
 }
 

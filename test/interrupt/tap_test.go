@@ -84,13 +84,13 @@ func (t tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Leas
 }
 
 func (t tap) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-	return intercept(ctx, t, "revoke", backend.Lease{Key: key}, func() (time.Duration, error) { return backend.Revoke(ctx, t.b, key, token) })
+	return intercept(ctx, t, "revoke", backend.Lease{Key: key}, func() (time.Duration, error) { return backend.Resolve(t.b).Revoke(ctx, key, token) })
 }
 
 func (t tap) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	return intercept(ctx, t, "inspect", backend.Lease{Key: key}, func() (backend.Inspection, error) { return backend.Inspect(ctx, t.b, key) })
+	return intercept(ctx, t, "inspect", backend.Lease{Key: key}, func() (backend.Inspection, error) { return backend.Resolve(t.b).Inspect(ctx, key) })
 }
 
 func (t tap) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
-	return intercept(ctx, t, "list", backend.Lease{Key: prefix}, func() ([]backend.Listing, error) { return backend.List(ctx, t.b, prefix) })
+	return intercept(ctx, t, "list", backend.Lease{Key: prefix}, func() ([]backend.Listing, error) { return backend.Resolve(t.b).List(ctx, prefix) })
 }

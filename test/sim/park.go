@@ -77,7 +77,7 @@ func (w waiter) Park(ctx context.Context, held backend.Lease, d time.Duration, b
 }
 
 func (w waiter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	return backend.Inspect(ctx, w.Backend, key)
+	return backend.Resolve(w.Backend).Inspect(ctx, key)
 }
 
 func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {

@@ -43,12 +43,12 @@ func (d *driver) Revoke(ctx context.Context, key string, token backend.Token) (t
 }
 
 func (w waiter) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-	return backend.Revoke(ctx, w.Backend, key, token)
+	return backend.Resolve(w.Backend).Revoke(ctx, key, token)
 }
 
 func (t *tap) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	t.c.point(int(opRevoke), keyOf(key))
-	left, err := backend.Revoke(ctx, t.inner, key, token)
+	left, err := backend.Resolve(t.inner).Revoke(ctx, key, token)
 	t.c.point(int(opRevoke), keyOf(key), 1)
 	return left, err
 }

@@ -38,6 +38,7 @@ func run(ctx context.Context, verb string, l backend.Lease, url string) error {
 	}
 	defer b.Close(ctx)
 	// With its first script the backend finds the server's native commands, and then uses them.
+	//lint:ignore SA1019 the released commit has no Resolve
 	seen, err := backend.Inspect(ctx, b, l.Key)
 	if err != nil {
 		return err
@@ -50,6 +51,7 @@ func run(ctx context.Context, verb string, l backend.Lease, url string) error {
 	case "release":
 		return b.Release(ctx, l)
 	case "revoke":
+		//lint:ignore SA1019 the released commit has no Resolve
 		_, err := backend.Revoke(ctx, b, l.Key, l.Token)
 		return err
 	case "transfer":

@@ -58,7 +58,7 @@ func (o *onlooker) Inspect(ctx context.Context, key string) (seen backend.Inspec
 		return seen, err
 	}
 	err = o.unlessMissing(func() error {
-		seen, err = backend.Inspect(ctx, o.Backend, key)
+		seen, err = backend.Resolve(o.Backend).Inspect(ctx, key)
 		return err
 	})
 	return seen, err
@@ -69,7 +69,7 @@ func (o *onlooker) List(ctx context.Context, prefix string) (all []backend.Listi
 		return nil, err
 	}
 	err = o.unlessMissing(func() error {
-		all, err = backend.List(ctx, o.Backend, prefix)
+		all, err = backend.Resolve(o.Backend).List(ctx, prefix)
 		return err
 	})
 	return all, err
