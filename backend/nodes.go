@@ -61,10 +61,9 @@ func (e *QuorumError) Unwrap() []error {
 		all = append(all, e.Verdict)
 	}
 	for _, err := range e.Nodes {
-		var invalid *InvalidError
-		switch {
+		switch _, invalid := errors.AsType[*InvalidError](err); {
 		case err == nil, errors.Is(err, ErrHeld), errors.Is(err, ErrLost):
-		case errors.As(err, &invalid):
+		case invalid:
 			refused = append(refused, err)
 		default:
 			all = append(all, mask.Errors(err, ErrUnavailable)) // the quorum decides that itself

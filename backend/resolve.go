@@ -116,11 +116,10 @@ func (r *route[T]) audit(b Backend) {
 		case has && inherits:
 			b, _ = from.(Backend)
 			r.doubtful, r.arrival = true, b
-		case has, safe:
-			b = unwrap(b)
 		default:
-			b = unwrap(b)
-			r.doubtful, r.arrival = true, b
+			if b = unwrap(b); !has && !safe {
+				r.doubtful, r.arrival = true, b
+			}
 		}
 	}
 }

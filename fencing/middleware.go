@@ -46,9 +46,9 @@ func Middleware(s Source) backend.Middleware {
 		panic("fencing: Middleware of a nil Source")
 	}
 	return func(b backend.Backend) backend.Backend {
-		l := &layer{inner: b, stack: backend.Resolve(b), source: s}
-		if w := l.stack.Waiter(); w != nil {
-			return &waitingLayer{layer: l, waiter: w}
+		l := &layer{stack: backend.Resolve(b), source: s}
+		if l.stack.Waiter() != nil {
+			return &waitingLayer{layer: l}
 		}
 		return l
 	}
@@ -57,8 +57,7 @@ func Middleware(s Source) backend.Middleware {
 // layer does not embed its stack, since each call that it offers has to deal with tokens.
 type layer struct {
 	_      bypass.Safe
-	inner  backend.Backend
-	stack  *backend.Stack // of inner
+	stack  *backend.Stack
 	source Source
 	holds  holds
 }
@@ -67,10 +66,9 @@ type layer struct {
 type waitingLayer struct {
 	_ bypass.Safe
 	*layer
-	waiter backend.Waiter
 }
 
-func (l *layer) Unwrap() backend.Backend { return l.inner }
+func (l *layer) Unwrap() backend.Backend { return l.stack.Unwrap() }
 
 func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
@@ -82,7 +80,7 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 			return got, err
 		} // otherwise a grant now begins another hold
 	}
-	got, err := l.inner.Acquire(ctx, bare(want))
+	got, err := l.Unwrap().Acquire(ctx, bare(want))
 	return l.acquired(ctx, want, got, err)
 }
 
@@ -102,7 +100,7 @@ func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Le
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	got, err := l.waiter.Wait(ctx, bare(want))
+	got, err := l.stack.Waiter().Wait(ctx, bare(want))
 	if err != nil || got.TTL == 0 {
 		return bare(got), err
 	}
@@ -114,7 +112,7 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	held = held.Started()
-	err := l.inner.Renew(ctx, bare(held))
+	err := l.Unwrap().Renew(ctx, bare(held))
 	if errors.Is(err, backend.ErrLost) {
 		l.holds.forget(held)
 	}
@@ -167,7 +165,7 @@ func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	l.holds.forget(held)
-	return l.inner.Release(ctx, held)
+	return l.Unwrap().Release(ctx, held)
 }
 
 // grant gives a token to a lease that the backend has just granted.

@@ -62,8 +62,7 @@ func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backen
 	var pace backoff.BackOff
 	var tries attempts
 	for {
-		err := call(l)
-		if again, err := tries.note(ctx, err); !again {
+		if again, err := tries.note(ctx, call(l)); !again {
 			return err
 		}
 		if pace == nil {
