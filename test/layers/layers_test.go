@@ -33,7 +33,7 @@ var layers = map[string]layer{
 	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},
-	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
 	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
