@@ -76,7 +76,7 @@ var named = []schedule{
 		{keeperGo, "	if e.renewed &&", "	if t.start.At = now.At; e.renewed &&"},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRepeatsKeepTheMomentOfTheCall", "has Start", []edit{
-		{retryGo, "		err := call(l)\n", "		l.Start = time.Now()\n		err := call(l)\n"},
+		{retryGo, "		if again, err := tries.note(", "		l.Start = time.Now()\n		if again, err := tries.note("},
 	}},
 	{"one owner for all attempts", "mutex", "TestOwnersAreRandomAndForOneAttempt", "an owner was used twice", []edit{
 		{lockGo, "	c.want.Owner = c.s.ownerFor(c.key)\n	if c.s.waiter", "	if c.s.waiter"},
