@@ -102,7 +102,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	want = want.Started()
 	me, c := digest(want.Owner), b.call("acquire", want.Key)
 	err = c.update(ctx, func(s *state) (err error) {
-		if c.admit(ctx, s, me, ticketOf(want).number, false) {
+		if c.admit(ctx, s, me, want.TTL, ticketOf(want).number, false) {
 			got, err = s.grant(me, want)
 			return err
 		}

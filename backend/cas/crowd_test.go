@@ -136,6 +136,22 @@ func TestFarWaiterIsServed(t *testing.T) {
 	}
 }
 
+// The grants are far apart, but the record never rests for one of the waiter's round trips.
+func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
+	for _, test := range []struct{ work, idle, far time.Duration }{{300 * ms, 250 * ms, 400 * ms}, {520 * ms, 0, 700 * ms}} {
+		eachCrowd(t, fmt.Sprint(test), func(t *testing.T, c *crowd) {
+			near := c.session(c.client(2 * ms))
+			c.running.Go(func() {
+				for c.use(c.ctx, near, test.work) == nil {
+					time.Sleep(test.idle)
+				}
+			})
+			time.Sleep(time.Second)
+			c.serves(test.far, 2*time.Second+30*test.far)
+		})
+	}
+}
+
 func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
 	eachCrowd(t, "no clock", func(t *testing.T, c *crowd) {
 		c.server.tick = 0

@@ -87,14 +87,17 @@ func (s *state) isFirst(number int64) bool {
 }
 
 // lookIsDue reports whether the taker of a free key reads the line although there is no mark. A far
-// waiter can't set one while the key is taken in quick succession, so then one grant in each second
-// looks. If tokens don't follow the clock, one in 32 does.
-func (s *state) lookIsDue() bool {
+// waiter can't set one while the record changes in quick succession. So a grant looks if it closely
+// follows the last grant or release, once in each second. If tokens don't follow the clock, one in 32
+// looks.
+func (s *state) lookIsDue(ttl time.Duration) bool {
 	const second = 1e6
 	if s.clock <= s.Token { // a hash, since a holder may use up tokens in steps of any size
 		return s.version != "" && uint64(s.Token)*0x9e3779b97f4a7c15>>59 == 0
 	}
-	return s.clock-s.Token < second/2 && s.clock/second != s.Token/second
+	// A busy process has released the key with the TTL for which it asks now.
+	sinceRelease := s.latest.Add(ttl).UnixMicro() - s.Keep
+	return min(int64(s.clock-s.Token), sinceRelease) < second/2 && s.clock/second != s.Token/second
 }
 
 // grant makes me the owner, or starts its term anew.

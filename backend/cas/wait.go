@@ -20,7 +20,7 @@ const maxPause = turnLength / 2
 //
 // A refusal that changes nothing never depends on the line. So no Swap that was based on the same
 // version can grant the key after it.
-func (c *call) admit(ctx context.Context, s *state, me string, number int64, waits bool) bool {
+func (c *call) admit(ctx context.Context, s *state, me string, ttl time.Duration, number int64, waits bool) bool {
 	switch {
 	case s.isRetired(me):
 		return false
@@ -28,7 +28,7 @@ func (c *call) admit(ctx context.Context, s *state, me string, number int64, wai
 		return s.Owner == me
 	case s.isFirst(number):
 	case len(s.Queue) == 0:
-		if number > 0 || s.lookIsDue() {
+		if number > 0 || s.lookIsDue(ttl) {
 			c.callNext(ctx, s, "")
 		}
 	case !s.reserved():
@@ -108,7 +108,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	if s.isRetired(w.me) {
 		return &backend.Lease{}, nil
 	}
-	if w.admit(ctx, s, w.me, w.number, true) {
+	if w.admit(ctx, s, w.me, w.want.TTL, w.number, true) {
 		return w.take(ctx, s)
 	}
 	w.contended, w.lostRace = true, false
