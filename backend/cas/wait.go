@@ -36,11 +36,11 @@ func (c *call) admit(ctx context.Context, s *state, me string, ttl time.Duration
 		if s.Turn.isSet() {
 			s.pop()
 		}
-		if !waits {
-			return true
-		}
 		if s.free(); lineMissed {
 			s.unmark() // or a client that can't read the line would call numbers for ever
+		}
+		if !waits {
+			return true
 		}
 		c.callNext(ctx, s, "")
 	case s.newTurn && s.marked(): // a foreign holder has left

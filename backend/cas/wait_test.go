@@ -465,19 +465,28 @@ func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
 			}
 		})
 	}
+	onlyTheLock := func(_ context.Context, r request) error {
+		if r.key != "k" {
+			return forbidden
+		}
+		r.apply()
+		return nil
+	}
 	inScene(t, "behind the mark of a dead waiter", func(s scene) {
 		die(s.T, s.client(), "dead")
 		c := s.client()
-		c.setRoute(func(_ context.Context, r request) error {
-			if r.key != "k" {
-				return forbidden
-			}
-			r.apply()
-			return nil
-		})
+		c.setRoute(onlyTheLock)
 		w := wait(s.Context(), c, "restricted")
 		s.release()
 		served(s.T, w, 3*time.Second)
+	})
+	inScene(t, "and a client that only tries drops that mark", func(s scene) {
+		die(s.T, s.client(), "dead")
+		s.holder.setRoute(onlyTheLock)
+		s.release()
+		time.Sleep(3 * time.Second)
+		s.unlock(acquire(s.T, s.holder, lease("k", "after the turn", time.Second)))
+		acquire(s.T, s.holder, lease("k", "at once", time.Second))
 	})
 }
 
