@@ -36,8 +36,9 @@ func (c *call) writeOptional(ctx context.Context, s *state) error {
 
 const maxRest = time.Minute
 
-// breaker suspends requests that fail. A single outage error costs nothing, and further ones double
-// the rest, from a second to maxRest. An error that does not pass by itself costs maxRest at once.
+// breaker suspends requests that fail. A single failure costs nothing, since a rest ends the places
+// of all keys. After that, errors of an outage double the rest from a second to maxRest, and any
+// other costs maxRest at once.
 type breaker struct {
 	mu    sync.Mutex
 	rest  time.Duration // after the next failure
@@ -60,7 +61,7 @@ func (b *breaker) do(ctx context.Context, request func() error) error {
 		b.rest = 0
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these concern one record
 	case ctx.Err() != nil, now.Before(b.until): // the caller gave up, or a concurrent request has counted
-	case errors.Is(err, backend.ErrUnavailable):
+	case b.rest == 0, errors.Is(err, backend.ErrUnavailable):
 		b.until, b.rest = now.Add(b.rest), min(max(2*b.rest, time.Second), maxRest)
 	default:
 		b.until = now.Add(maxRest)

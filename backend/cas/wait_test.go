@@ -292,11 +292,15 @@ func TestPlaceSurvivesAFailedRequest(t *testing.T) {
 		s.unlock(served(s.T, w, 0))
 		served(s.T, later, 0)
 	})
-	for _, op := range []string{"get", "swap"} {
-		inScene(t, "of the line: "+op, func(s scene) {
+	unmarked := errors.New("not marked as an outage")
+	for _, test := range []struct {
+		op  string
+		err error
+	}{{"get", errReset}, {"swap", errReset}, {"get", unmarked}, {"swap", unmarked}} {
+		inScene(t, fmt.Sprint("of the line: ", test.op, ", ", test.err), func(s scene) {
 			c := s.client()
 			w, later := wait(s.Context(), c, "first"), s.waiter("later")
-			failed := c.intercept(cas.LineKey("k"), op, 0, fails)
+			failed := c.intercept(cas.LineKey("k"), test.op, 0, func(context.Context, request) error { return test.err })
 			if time.Sleep(40 * time.Second); !failed() {
 				s.Fatal("no request has failed")
 			}
@@ -428,9 +432,9 @@ func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
 		err  error
 		most int64
 	}{
-		"forbidden":          {"get", forbidden, 1},
+		"forbidden":          {"get", forbidden, 2},
 		"seems to be down":   {"get", errReset, 7},
-		"over a quota":       {"swap", backend.ErrFull, 1},
+		"over a quota":       {"swap", backend.ErrFull, 2},
 		"conflicts for ever": {"swap", cas.ErrConflict, 100},
 	} {
 		inScene(t, name, func(s scene) {
@@ -629,8 +633,15 @@ func TestQuotaSparesLinesThatExist(t *testing.T) {
 		c := s.client()
 		s.waiter("creates the line")
 		acquire(s.T, s.holder, lease("new", "holder", time.Hour))
-		c.intercept(cas.LineKey("new"), "swap", 0, func(context.Context, request) error { return backend.ErrFull })
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" && r.key == cas.LineKey("new") {
+				return backend.ErrFull
+			}
+			r.apply()
+			return nil
+		})
 		waitFor(s.Context(), c, lease("new", "polls", time.Minute))
+		time.Sleep(time.Second)
 		wait(s.Context(), c, "joins")
 		s.waiting(2)
 	})
