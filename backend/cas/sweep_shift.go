@@ -38,11 +38,11 @@ type shift struct {
 	progress sync.Mutex // guards pass, which one goroutine advances and another saves
 	pass     pass
 
-	unused     map[string]string // the versions of the records for the next round
-	gathering  time.Time         // when the first of them was found
-	scanned    string            // the cursor after the last whole page
-	widenAt    time.Time
-	unreadable error
+	unused    map[string]string // the versions of the records for the next round
+	gathering time.Time         // when the first of them was found
+	scanned   string            // the cursor after the last whole page
+	widenAt   time.Time
+	skipped   error // of the first record that could not be read or deleted
 }
 
 // claimShift begins a pass, or takes over an incomplete one. It returns nil if neither is due.
@@ -116,7 +116,7 @@ func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 	if saveErr == errRelieved {
 		saveErr = nil
 	}
-	return cmp.Or(err, sh.unreadable, ignoreConflict(saveErr))
+	return cmp.Or(err, sh.skipped, ignoreConflict(saveErr))
 }
 
 // save stores the progress, with the time until which no other shift begins.
@@ -176,9 +176,7 @@ func (sh *shift) sweep(ctx context.Context) error {
 func (sh *shift) consider(key string, e Entry) {
 	r, err := parse(e.Data)
 	if err != nil {
-		if sh.unreadable == nil {
-			sh.unreadable = inRecord(key, err)
-		}
+		sh.skipped = cmp.Or(sh.skipped, inRecord(key, err))
 		return
 	}
 	if last, known := r.lastUse(); known && !e.Earliest.IsZero() && last < e.Earliest.Add(-sh.opts.Retain).UnixMicro() {
@@ -216,9 +214,12 @@ func (sh *shift) round(ctx context.Context) error {
 	}
 	began, unused := time.Now(), sh.unused
 	sh.unused = make(map[string]string, len(unused))
-	if _, err := sh.remove(ctx, unused); err != nil {
+	_, err := sh.remove(ctx, unused)
+	if err != nil && (ctx.Err() != nil || isUnavailable(ctx, err)) {
 		return err
 	}
+	// The test has shown that the client may delete, so a refusal concerns only some records.
+	sh.skipped = cmp.Or(sh.skipped, err)
 	sh.progress.Lock()
 	defer sh.progress.Unlock()
 	switch now := time.Now(); {

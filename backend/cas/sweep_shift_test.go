@@ -277,6 +277,25 @@ func TestSweepAfterAnError(t *testing.T) {
 	}
 }
 
+func TestSweepPassesARecordThatCannotBeDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, protected := due(t, 200), errors.New("a policy protects the record")
+		var reported error
+		c := connect(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "delete" && r.key == "old00100" {
+				return protected
+			}
+			r.apply()
+			return nil
+		})
+		use(t, c, "k")
+		if is(t, "Report", reported, protected); s.having("old") != 1 {
+			t.Errorf("%d unused records are left, want 1", s.having("old"))
+		}
+	})
+}
+
 func TestNoSweepWithAnUnconditionalDeleteBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := due(t, 20)
