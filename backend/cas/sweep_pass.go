@@ -28,7 +28,9 @@ func (p pass) stamp() string {
 	return fmt.Sprintf(passFormat, p.shift, p.began.UnixMicro(), until, p.width, "/"+base64.RawURLEncoding.EncodeToString([]byte(p.cursor)))
 }
 
-// pass returns false if the control record has no pass, as after an earlier version has swept.
+// pass returns false if the control record has no pass, as after an earlier version has swept. One
+// that began in the future does not count either: it would stop the sweeps of short-lived processes
+// until the store's clock is there again.
 func (s *state) pass() (p pass, ok bool) {
 	var began, until int64
 	var encoded string
@@ -40,7 +42,7 @@ func (s *state) pass() (p pass, ok bool) {
 	if until != 0 {
 		p.until = time.UnixMicro(until)
 	}
-	return p, err == nil
+	return p, err == nil && (s.latest.IsZero() || !p.began.After(s.latest))
 }
 
 // setPass stores p. The next pass is due one Retain after a complete one began. The period of an

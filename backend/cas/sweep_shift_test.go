@@ -237,6 +237,20 @@ func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
 	})
 }
 
+func TestShortJobsSweepAfterTheClockWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(exact)
+		s.offset = 365 * 24 * time.Hour
+		checked(t, s)
+		s.offset = 0
+		s.fill("old", 20, time.Now())
+		time.Sleep(time.Hour)
+		if use(t, paged(t, s, nil), "k"); s.having("old") > 0 {
+			t.Error("the unused records are left")
+		}
+	})
+}
+
 func TestSweepAfterAnError(t *testing.T) {
 	forbidden := errors.New("forbidden")
 	for name, test := range map[string]struct {
