@@ -93,16 +93,28 @@ func New(s Store, o *Options) (*Backend, error) {
 	return &Backend{store: s, opts: opts, prober: newProber()}, nil
 }
 
+// maxOvertaken limits the races that one Acquire loses. A far caller may find a busy key free in
+// each read, and has to get on to Wait.
+const maxOvertaken = 3
+
 // Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
-// seconds at most, other owners get ErrHeld.
+// seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
+// three times.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
 	want = want.Started()
 	me, c := digest(want.Owner), b.call("acquire", want.Key)
+	lastToken, overtaken := backend.MaxToken, 0
 	err = c.update(ctx, func(s *state) (err error) {
-		if c.admit(ctx, s, me, want.TTL, ticketOf(want).number, false) {
+		if s.Owner == me {
+			overtaken = 0
+		} else if s.version != "" && s.Token > lastToken {
+			overtaken++
+		}
+		lastToken = s.Token
+		if overtaken < maxOvertaken && c.admit(ctx, s, me, want.TTL, ticketOf(want).number, false) {
 			got, err = s.grant(me, want)
 			return err
 		}

@@ -21,6 +21,7 @@ type call struct {
 	op, key string
 	urgent  bool  // it keeps, passes on or frees a held lock, and never pauses after contention
 	sent    bool  // a Swap may have taken effect
+	looked  bool  // it has read the line without a mark
 	line    *call // see lineCall
 
 	refused  string // the version of the last Swap that ended in a conflict

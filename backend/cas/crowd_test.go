@@ -179,6 +179,20 @@ func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 	})
 }
 
+// A Lock begins with Acquire, which must not go on racing for a key that it always finds free.
+func TestFarLockIsServedBesideBriefHolds(t *testing.T) {
+	eachCrowd(t, "every 20 ms", func(t *testing.T, c *crowd) {
+		near := c.session(c.client(100 * time.Microsecond))
+		c.running.Go(func() {
+			for c.use(c.ctx, near, 0) == nil {
+				time.Sleep(20 * ms)
+			}
+		})
+		time.Sleep(200 * ms)
+		c.serves(50*ms, 3*time.Second)
+	})
+}
+
 func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
 	effort.Full(t, "half a minute of 20 impatient processes")
 	for name, limit := range map[string]patience{"deadline": deadline(time.Second), "cancel": cancelledAfter(time.Second)} {

@@ -28,7 +28,9 @@ func (c *call) admit(ctx context.Context, s *state, me string, ttl time.Duration
 		return s.Owner == me
 	case s.isFirst(number):
 	case len(s.Queue) == 0:
-		if number > 0 || s.lookIsDue(ttl) {
+		// A second look would lose each race against callers that only read and write.
+		if number > 0 || !c.looked && s.lookIsDue(ttl) {
+			c.looked = true
 			c.callNext(ctx, s, "")
 		}
 	case !s.reserved():
