@@ -1,6 +1,7 @@
 package cas
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -58,6 +59,7 @@ func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entr
 	if !ok {
 		return b.store.(Scanner).Scan(ctx, q.Prefix, visit)
 	}
+	var unreadable error
 	for {
 		var page Page
 		err := b.request(ctx, func(ctx context.Context) (err error) {
@@ -72,9 +74,9 @@ func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entr
 				return err
 			}
 		}
-		switch page.Next {
+		switch unreadable = cmp.Or(unreadable, page.Unreadable); page.Next {
 		case "":
-			return nil
+			return unreadable
 		case q.Cursor:
 			return errSameCursor
 		}

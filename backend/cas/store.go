@@ -117,6 +117,10 @@ type PageQuery struct {
 type Page struct {
 	Entries map[string]Entry // by key
 	Next    string           // the next page's cursor, of at most MaxCursor bytes; empty on the last page
+
+	// Unreadable is the error of a record that the page lacks, and wraps ErrBadRecord. The backend
+	// goes on with the other records, and then fails with it.
+	Unreadable error
 }
 
 // MaxCursor is the size of the longest cursor, in bytes.

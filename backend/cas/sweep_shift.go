@@ -18,6 +18,10 @@ const (
 	saveSlack              = 2 * time.Second
 	maxSaveTries           = 32
 
+	// lastSave is the part of closeGrace that is kept for saving. A read says little about that
+	// time, since a write may wait for a disk.
+	lastSave = closeGrace / 4
+
 	minWidth, maxWidth = 8, 1024
 
 	gatherFor = 100 * time.Millisecond // the limit for filling a round of Deletes
@@ -30,6 +34,7 @@ var errRelieved = errors.New("another client has taken over the sweep")
 type shift struct {
 	*Backend
 	roundTrip time.Duration
+	overdue   bool // the pass began more than Retain before the shift
 
 	stale   string        // a version that the control record no longer has
 	tested  chan struct{} // closed when a Delete of that version has returned
@@ -40,6 +45,7 @@ type shift struct {
 
 	unused    map[string]string // the versions of the records for the next round
 	gathering time.Time         // when the first of them was found
+	resumed   string            // the cursor with which the shift began
 	scanned   string            // the cursor after the last whole page
 	widenAt   time.Time
 	skipped   error // of the first record that could not be read or deleted
@@ -67,7 +73,8 @@ func (b *Backend) claimShift(ctx context.Context) (*shift, error) {
 		p = pass{began: s.earliest, width: minWidth}
 	}
 	p.shift, p.until = newStamp(), s.latest.Add(firstSave+saveSlack)
-	sh := &shift{Backend: b, roundTrip: time.Since(s.asked), stale: s.version, pass: p, scanned: p.cursor, unused: map[string]string{}}
+	sh := &shift{Backend: b, roundTrip: time.Since(s.asked), stale: s.version, pass: p, resumed: p.cursor, scanned: p.cursor, unused: map[string]string{}}
+	sh.overdue = s.age(p) > b.opts.Retain
 	s.setPass(p, b.opts.Retain)
 	if err = c.write(ctx, s); errors.Is(err, ErrConflict) { // perhaps only with a self-test
 		b.delaySweep(saveSlack)
@@ -87,7 +94,6 @@ func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
 	for pause := firstSave; ; {
 		select {
 		case end := <-closing:
-			lastSave := min(10*sh.roundTrip, closeGrace/4)
 			defer time.AfterFunc(time.Until(end)-lastSave, stop).Stop()
 		case <-time.After(pause):
 			pause = min(2*pause, longestSave)
@@ -110,6 +116,10 @@ func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 		err, until = nil, func(s *state) time.Time { return s.earliest }
 	case isUnavailable(ctx, err):
 		sh.pass.width /= 4 // the next shift doubles it
+		// The cursor may be the cause, as after a restore from a backup.
+		if sh.scanned == sh.resumed && sh.overdue {
+			sh.pass.cursor = ""
+		}
 		until = func(s *state) time.Time { return s.latest.Add(min(saveSlack+s.age(sh.pass)/2, sh.opts.Retain)) }
 	}
 	saveErr := sh.save(ctx, until)

@@ -291,6 +291,38 @@ func TestSweepAfterAnError(t *testing.T) {
 	}
 }
 
+func TestSweepGivesUpACursorThatStaysUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := due(t, 30)
+		c := paged(t, s, nil)
+		var stale string // the first cursor, until a scan begins anew
+		scans := 0
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "scan" {
+				if scans++; scans == 2 {
+					stale = r.key
+				}
+				if r.key == "" {
+					stale = ""
+				} else if r.key == stale {
+					return errDown
+				}
+				time.Sleep(time.Second)
+			}
+			r.apply()
+			return nil
+		})
+		s.fill("busy", 10, time.Now().Add(24*time.Hour))
+		for range 60 {
+			use(t, c, "k")
+			time.Sleep(time.Minute)
+		}
+		if n := s.having("old"); n > 0 {
+			t.Errorf("%d unused records are left", n)
+		}
+	})
+}
+
 func TestSweepPassesARecordThatCannotBeDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, protected := due(t, 200), errors.New("a policy protects the record")

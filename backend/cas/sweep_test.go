@@ -84,8 +84,8 @@ func TestSweepKeepsARecordThatIsLockedMeanwhile(t *testing.T) {
 		refused(t, c, "k")
 		began := time.Now()
 		is(t, "Close", c.Close(t.Context()), nil)
-		if took := time.Since(began); took != time.Second {
-			t.Errorf("Close waited %v for the sweep, want 1s", took)
+		if took := time.Since(began); took != 750*time.Millisecond {
+			t.Errorf("Close waited %v for the sweep, want its second less the time kept for saving", took)
 		}
 	})
 }

@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/distmutex/distmutex/backend"
@@ -31,7 +33,7 @@ type store struct {
 
 var (
 	_ cas.Watcher    = (*store)(nil)
-	_ cas.Scanner    = (*store)(nil)
+	_ cas.Pager      = (*store)(nil)
 	_ cas.Deleter    = (*store)(nil)
 	_ backend.Closer = (*store)(nil)
 )
@@ -113,38 +115,43 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 	}
 }
 
-// Scan reads only the Leases that have our label. One of a later format does not stop it, so that
-// the others are still swept, but is its error in the end.
-func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
-	var began time.Time // all pages show the moment of the first
-	var unreadable error
-	for next := ""; ; {
-		r := s.leases("GET").Param("labelSelector", formatLabel).Param("limit", pageSize)
-		if next != "" {
-			r = r.Param("continue", next)
+// Page reads only the Leases that have our label. All pages of a list show the moment of the first,
+// so a cursor has that moment's Date before the server's token.
+func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
+	firstDate, token, _ := strings.Cut(q.Cursor, "|")
+	list, date, err := s.list(ctx, token)
+	if apierrors.IsResourceExpired(err) && statusOf(err).Continue != "" {
+		// The server keeps a moment for some minutes. Then it offers to go on in the present.
+		list, date, err = s.list(ctx, statusOf(err).Continue)
+	} else if token != "" {
+		date, _ = http.ParseTime(firstDate)
+	}
+	if err != nil {
+		return cas.Page{}, s.denials.mark(err)
+	}
+	page := cas.Page{Entries: make(map[string]cas.Entry, len(list.Items))}
+	for i := range list.Items {
+		key, ok := keyOf(&list.Items[i])
+		if !ok || !strings.HasPrefix(key, q.Prefix) {
+			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, s.opts.Timeout)
-		page, date, err := send[coordinationv1.LeaseList](limited, s.client, "", r)
-		cancel()
-		if err != nil {
-			return s.denials.mark(err)
-		}
-		if next == "" {
-			began = date
-		}
-		for i := range page.Items {
-			key, ok := keyOf(&page.Items[i])
-			if !ok || !strings.HasPrefix(key, prefix) {
-				continue
-			}
-			if e, err := entryOf(&page.Items[i]); err != nil {
-				unreadable = cmp.Or(unreadable, fmt.Errorf("%q: %w", key, err))
-			} else if err := visit(key, s.dated(e, began)); err != nil {
-				return err
-			}
-		}
-		if next = page.Continue; next == "" {
-			return unreadable
+		if e, err := entryOf(&list.Items[i]); err != nil {
+			page.Unreadable = cmp.Or(page.Unreadable, fmt.Errorf("%q: %w", key, err))
+		} else {
+			page.Entries[key] = s.dated(e, date)
 		}
 	}
+	if list.Continue != "" {
+		page.Next = date.Format(http.TimeFormat) + "|" + list.Continue
+	}
+	return page, nil
+}
+
+// list reads one page. The token is empty for the first.
+func (s *store) list(ctx context.Context, token string) (*coordinationv1.LeaseList, time.Time, error) {
+	r := s.leases("GET").Param("labelSelector", formatLabel).Param("limit", pageSize)
+	if token != "" {
+		r = r.Param("continue", token)
+	}
+	return send[coordinationv1.LeaseList](ctx, s.client, "", r)
 }

@@ -1,0 +1,127 @@
+package kubernetes
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// listAndDelete answers lists, with 10 Leases in 200 ms, and deletes. A token is the time of its list
+// and the next name, and expires after five minutes.
+func (f *fake) listAndDelete(r *http.Request) (*http.Response, error) {
+	query := r.URL.Query()
+	if query.Has("limit") && !sleep.For(r.Context(), 200*time.Millisecond) {
+		return nil, r.Context().Err()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case r.Method == "DELETE":
+		var only metav1.DeleteOptions
+		_ = json.NewDecoder(r.Body).Decode(&only)
+		name := path.Base(r.URL.Path)
+		if f.leases[name].ResourceVersion != *only.Preconditions.ResourceVersion {
+			return refusal(apierrors.NewConflict(leases, name, nil)), nil
+		}
+		delete(f.leases, name)
+		return reply(http.StatusOK, "application/json", []byte(`{"apiVersion": "v1", "kind": "Status", "status": "Success"}`)), nil
+	case !query.Has("limit"):
+		return nil, nil
+	}
+	moment, start, _ := strings.Cut(query.Get("continue"), " ")
+	began, err := strconv.ParseInt(moment, 10, 64)
+	if err != nil {
+		began = time.Now().Unix()
+	}
+	if time.Since(time.Unix(began, 0)) > 5*time.Minute {
+		expired := apierrors.NewResourceExpired("the token is too old")
+		expired.ErrStatus.Continue = "now " + start
+		return refusal(expired), nil
+	}
+	list := coordinationv1.LeaseList{TypeMeta: metav1.TypeMeta{APIVersion: "coordination.k8s.io/v1", Kind: "LeaseList"}}
+	for _, name := range slices.Sorted(maps.Keys(f.leases)) {
+		if len(list.Items) == 10 {
+			list.Continue = fmt.Sprint(began, " ", name)
+			break
+		}
+		if name >= start {
+			list.Items = append(list.Items, f.leases[name])
+		}
+	}
+	body, _ := json.Marshal(list)
+	return reply(http.StatusOK, "application/json", body), nil
+}
+
+// withLeases returns a server with 100 Leases that are held for a day, before 20 that are unused.
+func withLeases(t *testing.T) *fake {
+	f := newFake()
+	b := open(t, f.config(), nil)
+	for i := range 100 {
+		want := lease(fmt.Sprint("busy-", i), "holder")
+		want.TTL = 24 * time.Hour
+		_, err := b.Acquire(t.Context(), want)
+		is(t, err, nil)
+	}
+	for i := range 20 {
+		is(t, b.Release(t.Context(), acquire(t, b, fmt.Sprint("unused-", i))), nil)
+	}
+	f.setRefuse(f.listAndDelete)
+	return f
+}
+
+// No job lives long enough to read past the busy Leases.
+func TestShortJobsShareASweep(t *testing.T) {
+	for _, every := range []time.Duration{time.Second, 6 * time.Minute} {
+		bubble(t, fmt.Sprint("every ", every), func(t *testing.T) {
+			f := withLeases(t)
+			time.Sleep(time.Hour)
+			for range 8 {
+				b := open(t, f.config(), nil)
+				is(t, b.Release(t.Context(), acquire(t, b, "job")), nil)
+				is(t, b.Close(t.Context()), nil)
+				time.Sleep(every)
+			}
+			if len(f.leases) != 102 {
+				t.Errorf("%d Leases are left, want the 100 busy ones, the job's and the control record", len(f.leases))
+			}
+		})
+	}
+}
+
+// With a later clock, a term that was renewed since the first page would seem to have ended.
+func TestPagesHaveTheClockOfTheirMoment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pager := open(t, withLeases(t).config(), nil).Store().(cas.Pager)
+		var q cas.PageQuery
+		next := func() (clock time.Time) {
+			page, err := pager.Page(t.Context(), q)
+			is(t, err, nil)
+			q.Cursor = page.Next
+			return slices.Collect(maps.Values(page.Entries))[0].Earliest
+		}
+		first := next()
+		time.Sleep(time.Minute)
+		if got := next(); !got.Equal(first) {
+			t.Errorf("the second page has the clock %v, want %v", got, first)
+		}
+		time.Sleep(time.Hour)
+		if got := next(); time.Since(got) > time.Second {
+			t.Errorf("after the token has expired, a page has the clock %v, want the present", got)
+		}
+	})
+}
