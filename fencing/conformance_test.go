@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/retry"
 )
 
@@ -36,7 +37,7 @@ func TestConformance(t *testing.T) {
 	short := map[string]string{"tokenless": "alone", "tokenless waiter": "retry outside", "fenced already": "retry inside"}
 	for over, makeBackend := range backends {
 		for how, stack := range layers {
-			if testing.Short() && short[over] != how {
+			if !effort.IsLong() && short[over] != how {
 				continue
 			}
 			t.Run(over+"/"+how, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/retry"
 	"github.com/distmutex/distmutex/telemetry"
 )
@@ -39,8 +40,8 @@ func TestConformance(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && strings.HasSuffix(name, " retry") {
-				t.Skip("not checked with -short: each order of the layers. test/endtoend runs one")
+			if strings.HasSuffix(name, " retry") {
+				effort.Long(t, "each order of the layers. test/endtoend runs one")
 			}
 			conformance.Run(t, conformance.Harness{
 				New:    func(t testing.TB) backend.Backend { return backend.Wrap(memory.New(nil), layers(t)...) },
