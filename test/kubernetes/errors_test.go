@@ -37,7 +37,9 @@ func testEachRightIsNeeded(t *testing.T, c cluster) {
 		reported := make(chan error, 100)
 		o := kubernetes.Options{Report: func(err error) { reported <- err }}
 		c.removeAll(t)
-		acquire(t, open(t, c.Admin, c.Name, kubernetes.Options{Retain: -1}), key, "holder")
+		admin := open(t, c.Admin, c.Name, kubernetes.Options{Retain: -1})
+		must(t, admin.Check(t.Context())) // without a control record the store is new, and no sweep is due
+		acquire(t, admin, key, "holder")
 		b := c.backend(t, o)
 		defer b.Close(t.Context())
 		if _, err := b.Acquire(t.Context(), lease("free", "a")); err != nil { // it starts a sweep
