@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -24,6 +25,7 @@ var bothRedis = []string{"Redis", "Quorum"}
 
 var redisCells = []cell{
 	{credentialsChange, bothRedis, "a token expires", testRedisTokenExpires},
+	{silentConnections, []string{"Redis"}, "of a cluster", testRedisClusterGoesSilent},
 	{wakingForbidden, bothRedis, "no channels", testRedisWithoutChannels},
 	{formerPrimary, []string{"Redis"}, "switchover", testRedisSwitchover},
 }
@@ -106,6 +108,43 @@ func testRedisTokenExpires(t *testing.T, s *site) {
 		}
 		await(t, "new token", func() bool { return fetches.Load() > lapse || ended() })
 	})
+}
+
+// On a cluster each request takes a connection of its own, so the pool of a node grows large.
+func testRedisClusterGoesSilent(t *testing.T, s *site) {
+	const idle = 40
+	w, ctx := new(wire), t.Context()
+	cluster := goredis.NewClusterClient(&goredis.ClusterOptions{
+		Dialer: w.DialContext, PoolSize: 2 * idle, ReadTimeout: 3 * time.Second, MaxRedirects: -1,
+		ClusterSlots: func(context.Context) ([]goredis.ClusterSlot, error) {
+			return []goredis.ClusterSlot{{End: 16383, Nodes: []goredis.ClusterNode{{Addr: s.redis[0]}}}}, nil
+		},
+	})
+	t.Cleanup(func() { cluster.Close() })
+	b, err := redis.New(cluster, &redis.Options{MaxTTL: longTerm, Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	closeAtEnd(t, b)
+	held := backend.Lease{Key: "silent-cluster", Owner: rand.Text(), TTL: longTerm}
+	must(t, untilAnswered(t, func() error {
+		got, err := b.Acquire(ctx, held)
+		held.Token = got.Token
+		return err
+	}))
+	each(t, idle, func(int) error { cluster.BLPop(ctx, time.Second, "nothing"); return nil })
+	w.silence()
+	for wasted := 0; ; {
+		before := w.dropped.Load()
+		err := b.Renew(ctx, held)
+		if err == nil {
+			return
+		}
+		if w.dropped.Load() > before {
+			wasted++
+		}
+		if wasted > 1 || !errors.Is(err, backend.ErrUnavailable) {
+			t.Fatalf("got %v after %d renewals on silent connections, want one such at most", err, wasted)
+		}
+	}
 }
 
 func testRedisWithoutChannels(t *testing.T, s *site) {

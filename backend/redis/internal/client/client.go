@@ -27,6 +27,7 @@ type Client struct {
 	pipelines *pipeliner       // nil: Redis reaches several servers
 	owned     bool             // Close closes Redis
 	spare     spare
+	flusher   flusher
 	accepted  atomic.Bool // a server has accepted the credentials once
 }
 
@@ -116,6 +117,7 @@ func hasProvider(client goredis.UniversalClient) bool {
 // DoAlone is Do without a shared pipeline, so that a failure of the request hits no other caller.
 func (c *Client) DoAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	_, err := Await(ctx, c, func(ctx context.Context) (none struct{}, err error) {
+		defer c.flushIfSlow(cmds).Stop()
 		execute(ctx, c.Redis, cmds, false)
 		c.reloadSlots(cmds)
 		return none, nil

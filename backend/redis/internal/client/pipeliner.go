@@ -4,7 +4,6 @@ import (
 	"context"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -23,7 +22,7 @@ type pipeliner struct {
 	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
 	dedicated *dedicatedConn // nil: there is none
 	calls     *inflight.Counter
-	flushing  atomic.Bool // flushIdle is in progress
+	flusher   flusher
 
 	mu       sync.Mutex
 	inFlight int         // pipelines, and calls on the dedicated connection
@@ -194,30 +193,8 @@ func (p *pipeliner) next(answered int) *pipeline {
 	return next
 }
 
-const (
-	suspectAfter = 750 * time.Millisecond // less than the second that a renewal's attempt gets
-	maxFlushed   = 16                     // or each flush would make the pool of a slow server grow
-)
+// maxFlushed is more connections than pipelines need. Without a limit, each flush would make the pool
+// of a slow server grow.
+const maxFlushed = 16
 
-// flushIdle sends a command on each idle connection, after a request has had no reply for long. If
-// its connection has gone silent, those probably have too. go-redis can't be told to drop them, but
-// while they are busy, the next request gets a new one instead of meeting them one by one.
-func (p *pipeliner) flushIdle() {
-	stats := p.redis.PoolStats()
-	if p.foreign && stats.PipelineStats != nil {
-		stats = (*goredis.PoolStats)(stats.PipelineStats)
-	}
-	if stats.IdleConns == 0 || p.flushing.Swap(true) || !p.calls.Begin() {
-		return
-	}
-	go func() {
-		defer p.calls.End()
-		defer p.flushing.Store(false)
-		var all sync.WaitGroup
-		for range min(stats.IdleConns, maxFlushed) {
-			ctx := context.Background()
-			all.Go(func() { execute(ctx, p.redis, []goredis.Cmder{goredis.NewTimeCmd(ctx, "time")}, p.foreign) })
-		}
-		all.Wait()
-	}()
-}
+func (p *pipeliner) flushIdle() { p.flusher.flush(p.calls, p.redis, p.foreign, maxFlushed) }

@@ -1,0 +1,89 @@
+package client
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/inflight"
+)
+
+// suspectAfter is less than the second that a renewal's attempt gets.
+const suspectAfter = 750 * time.Millisecond
+
+// flusher sends a command on each idle connection, after a request has had no reply for long. If its
+// connection has gone silent, those probably have too. go-redis can't be told to drop them, but while
+// they are busy, the next request gets a new one instead of meeting them one by one.
+type flusher struct {
+	active sync.Map // has the *goredis.Client of each flush in progress
+}
+
+// flush uses up to most connections of the pool that serves pipelines, or else of the main one.
+func (f *flusher) flush(calls *inflight.Counter, server *goredis.Client, pipelined bool, most uint32) {
+	stats := server.PoolStats()
+	if pipelined && stats.PipelineStats != nil {
+		stats = (*goredis.PoolStats)(stats.PipelineStats)
+	}
+	if stats.IdleConns == 0 {
+		return
+	}
+	if _, active := f.active.LoadOrStore(server, nil); active || !calls.Begin() {
+		return
+	}
+	go func() {
+		defer calls.End()
+		defer f.active.Delete(server)
+		var all sync.WaitGroup
+		for range min(stats.IdleConns, most) {
+			ctx := context.Background()
+			all.Go(func() { execute(ctx, server, []goredis.Cmder{goredis.NewTimeCmd(ctx, "time")}, pipelined) })
+		}
+		all.Wait()
+	}()
+}
+
+// flushIfSlow flushes the pool of the server that cmds go to, unless the timer is stopped in time.
+// Without shared pipelines each request takes a connection, so all of that pool may be idle.
+func (c *Client) flushIfSlow(cmds []goredis.Cmder) *time.Timer {
+	var key string
+	if len(cmds) > 0 {
+		key = firstKey(cmds[0].Args())
+	}
+	pipelined := len(cmds) > 1
+	return time.AfterFunc(suspectAfter, func() {
+		if server := c.serverOf(key); server != nil {
+			c.flusher.flush(&c.calls, server, pipelined, math.MaxUint32)
+		}
+	})
+}
+
+// firstKey returns the key by which a command is routed, or nothing.
+func firstKey(args []any) (key string) {
+	at := 1
+	if args[0] == "eval" || args[0] == "evalsha" {
+		at = 3
+	}
+	if at < len(args) {
+		key, _ = args[at].(string)
+	}
+	return key
+}
+
+// serverOf returns the client of the server that has key. It is nil if that is not known, or if the
+// pipeliner looks after the pool.
+func (c *Client) serverOf(key string) (server *goredis.Client) {
+	switch r := c.Redis.(type) {
+	case failover:
+		server, _ = r.UniversalClient.(*goredis.Client)
+	case *goredis.ClusterClient:
+		ctx, cancel := context.WithTimeout(context.Background(), suspectAfter)
+		defer cancel()
+		server, _ = r.MasterForKey(ctx, key)
+	case *goredis.Ring:
+		server, _ = r.GetShardClientForKey(key)
+	}
+	return server
+}
