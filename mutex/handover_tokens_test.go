@@ -1,6 +1,7 @@
 package mutex_test
 
 import (
+	"context"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -208,5 +209,28 @@ func TestTryLockDoesNotTakeWhatIsPassedOn(t *testing.T) {
 		if err := m.Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// The lease that comes with ErrHeld may have the holder's token, which is not this session's to use.
+func TestRefusedRaiseBeginsNoHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newMutex(t, n, nil)
+		first, next := hold(t, m), make(chan error, 1)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		go func() { next <- m.Lock(ctx) }()
+		synctest.Wait()
+
+		remove(t, n, "k")
+		_, err := n.Inner.Acquire(ctx, backend.Lease{Key: "k", Owner: "thief", TTL: time.Hour, Token: first.Token() + 1000})
+		wantNoErr(t, err)
+		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			_, err := n.Inner.Acquire(ctx, want)
+			return backend.Lease{Token: first.Token() + 1000, TTL: time.Hour}, err
+		})
+		wantNoErr(t, first.Unlock(ctx))
+		wantErr(t, <-next, context.DeadlineExceeded)
 	})
 }
