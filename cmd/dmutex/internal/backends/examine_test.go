@@ -70,7 +70,8 @@ func TestDoctorOnKubernetes(t *testing.T) {
 		"clock":     {want: []string{wrongClock}},
 		"no date":   {want: []string{"at_risk sends no Date header"}},
 		"no review": {denied: []string{"review"}, want: []string{"unknown does not tell this user's rights: .*403"}},
-		"no patch":  {denied: []string{"patch", "list"}, want: []string{"at_risk does not let this user patch, list leases: bind"}},
+		"no patch":  {denied: []string{"patch"}},
+		"no write":  {denied: []string{"patch", "update", "list"}, want: []string{"at_risk does not let this user patch, list leases: bind"}},
 		"no list":   {denied: []string{"list", "delete"}, want: []string{"at_risk .*so dmutex list fails", "at_risk .*so unused Leases stay"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -108,18 +108,26 @@ func (a *apiServer) denied(ctx context.Context, namespace, lease string) (verbs 
 		if verb == "create" || verb == "list" { // these requests name no Lease
 			name = ""
 		}
-		var review struct{ Status struct{ Allowed bool } }
-		err := a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fmt.Appendf(nil,
-			`{"spec": {"resourceAttributes": {"group": "coordination.k8s.io", "resource": "leases", "namespace": %q, "verb": %q, "name": %q}}}`,
-			namespace, verb, name), &review)
+		allowed, err := a.allows(ctx, namespace, verb, name)
+		if err == nil && !allowed && verb == "patch" {
+			allowed, err = a.allows(ctx, namespace, "update", name)
+		}
 		if err != nil {
 			return nil, err
 		}
-		if !review.Status.Allowed {
+		if !allowed {
 			verbs = append(verbs, verb)
 		}
 	}
 	return verbs, nil
+}
+
+func (a *apiServer) allows(ctx context.Context, namespace, verb, lease string) (bool, error) {
+	var review struct{ Status struct{ Allowed bool } }
+	err := a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fmt.Appendf(nil,
+		`{"spec": {"resourceAttributes": {"group": "coordination.k8s.io", "resource": "leases", "namespace": %q, "verb": %q, "name": %q}}}`,
+		namespace, verb, lease), &review)
+	return review.Status.Allowed, err
 }
 
 // namedLeases returns the Leases that the user's Roles name, as far as the server tells.
