@@ -7,8 +7,8 @@ import (
 	"reflect"
 )
 
-// Safe, as the first field of a struct, declares that no call has to pass code of that type which it
-// misses, and that the type's own calls of the layers below go through a backend.Stack. A type that
+// Safe marks a struct that has it as its first field: a call that skips the struct misses nothing it
+// needs, and the struct's own calls of the layers below go through a backend.Stack. A type that
 // embeds such a struct does not inherit the declaration, as it would inherit a method.
 type Safe struct{}
 
