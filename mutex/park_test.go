@@ -271,8 +271,16 @@ func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 					return nil
 				})
 				time.Sleep(at)
-				_, _, err := h.Export(t.Context(), time.Minute)
-				wantNoErr(t, err)
+				exported := make(chan error, 2) // the second also waits for the first, and finds the hold over
+				for range cap(exported) {
+					go func() {
+						_, _, err := h.Export(t.Context(), time.Minute)
+						exported <- err
+					}()
+				}
+				if first, second := <-exported, <-exported; (first == nil) == (second == nil) {
+					t.Errorf("two Exports returned %v and %v; want one to succeed", first, second)
+				}
 				time.Sleep(time.Minute)
 				if verbs := b.Verbs(); verbs[len(verbs)-1] != backendtest.Park {
 					t.Errorf("the calls are %v; want none after the park", verbs)
