@@ -25,6 +25,7 @@ type client struct {
 	rest      *rest.RESTClient
 	namespace string
 	throttle  throttle
+	inFlight  chan struct{} // a semaphore
 	conns     *connrotation.ConnectionTracker
 	deadAfter time.Duration // of silence, the connections are replaced
 
@@ -36,6 +37,10 @@ type client struct {
 	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
 }
 
+// maxInFlight keeps the requests and the watches within the 100 streams of one HTTP/2 connection.
+// net/http dials for each request that finds no free stream, so a burst would open hundreds.
+const maxInFlight = 64
+
 var errClosed = errors.New("the backend is closed")
 
 func newClient(config *rest.Config, namespace string, timeout time.Duration) (*client, error) {
@@ -43,7 +48,7 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	if err := errors.Join(coordinationv1.AddToScheme(scheme), authorizationv1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
-	c := &client{namespace: namespace, conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
+	c := &client{namespace: namespace, inFlight: make(chan struct{}, maxInFlight), conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
 
 	own := *config // rest.CopyConfig writes to the original's ExecProvider
 	own.APIPath = "/apis"
@@ -127,6 +132,12 @@ func send[T any, P interface {
 func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	select {
+	case c.inFlight <- struct{}{}:
+		defer func() { <-c.inFlight }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 	var header http.Header
 	done := make(chan error, 1)

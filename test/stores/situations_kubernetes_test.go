@@ -33,7 +33,7 @@ var kubernetesCells = []cell{
 
 func kubernetesSite(t *testing.T) *site {
 	cluster := kubetest.Start(t)
-	return &site{url: cluster.URL, env: cluster.Env, kube: cluster, connections: 8, open: func(t *testing.T, c client) backend.Backend {
+	return &site{url: cluster.URL, env: cluster.Env, kube: cluster, connections: 100, open: func(t *testing.T, c client) backend.Backend {
 		config := through(cluster.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 			if r.URL.Query().Has("watch") {
 				c.wire.streams.Add(1)
