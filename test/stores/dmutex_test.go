@@ -3,7 +3,6 @@
 package stores
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -105,8 +104,8 @@ func (h host) startUnder(wrapper []string, args ...string) *process {
 	must(h.t, err)
 	args = slices.Concat(wrapper, []string{program}, args)
 	p := &process{Cmd: exec.Command(args[0], args[1:]...), t: h.t, ended: make(chan struct{})}
-	p.Dir, p.Env, p.Stdout, p.Stderr = h.dir, h.env, &p.stdout, &p.stderr
-	p.SysProcAttr, p.WaitDelay = &syscall.SysProcAttr{Setsid: true}, time.Second
+	p.Dir, p.Env, p.Stdout, p.Stderr = h.dir, h.env, p.stdout.create(h.t), p.stderr.create(h.t)
+	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	must(h.t, p.Start())
 	go func() {
 		_ = p.Wait()
@@ -255,22 +254,21 @@ func (p *process) want(code int, said string) string {
 	return p.stdout.String()
 }
 
-// output is what a process has printed so far.
-type output struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
+// output is what a process has printed so far. It is a file, since a job that outlives dmutex would
+// keep a pipe open, and a time limit on reading that loses output when the test stalls.
+type output struct{ path string }
 
-func (o *output) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(b)
+func (o *output) create(t *testing.T) *os.File {
+	f, err := os.CreateTemp(buildDir, "output")
+	must(t, err)
+	t.Cleanup(func() { f.Close() })
+	o.path = f.Name()
+	return f
 }
 
 func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.String()
+	text, _ := os.ReadFile(o.path)
+	return string(text)
 }
 
 func await(t *testing.T, what string, there func() bool) {
