@@ -100,7 +100,7 @@ func (s *site) checkConnections(t *testing.T, w *wire) {
 	t.Helper()
 	made, most := w.connections()
 	t.Logf("%d connections in all, %d at one time", made, most)
-	if most > s.connections {
+	if s.connections >= 0 && most > s.connections {
 		t.Errorf("%d connections were open at one time, want %d at most", most, s.connections)
 	}
 }

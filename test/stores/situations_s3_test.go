@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,11 +33,21 @@ var s3Cells = []cell{
 
 func s3Site(t *testing.T) *site {
 	server := s3test.MinIO(t)
-	return &site{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, connections: 280, open: func(t *testing.T, c client) backend.Backend {
+	return &site{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, connections: -1, open: func(t *testing.T, c client) backend.Backend {
 		transport := &http.Transport{DialContext: c.wire.DialContext, MaxIdleConnsPerHost: 10} // as the SDK's default
 		t.Cleanup(transport.CloseIdleConnections)
 		return openS3(t, &s3.Options{Timeout: c.timeout}, server.Client(t, func(o *awss3.Options) {
-			o.HTTPClient = &http.Client{Transport: transport}
+			// The pool is the program's, and net/http may dial for a request that then gets another
+			// connection. What the backend limits is the number of connections in use.
+			var inUse atomic.Int64
+			var tooMany sync.Once
+			o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+				defer inUse.Add(-1)
+				if inUse.Add(1) > 256 {
+					tooMany.Do(func() { t.Error("more than 256 requests are in flight") })
+				}
+				return transport.RoundTrip(r)
+			})}
 			if c.wrongPassword {
 				o.Credentials = s3test.Credentials(s3test.AccessKey, secret, "")
 			}

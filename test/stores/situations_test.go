@@ -119,7 +119,7 @@ type site struct {
 	// closed when the test ends.
 	open func(*testing.T, client) backend.Backend
 
-	connections int                  // the most that a backend may have at one time
+	connections int                  // the most that a backend may have at one time; -1 if open checks that itself
 	streams     func(*testing.T) int // counts the server's open streams, if it has such
 
 	// The server, for the cells of its kind.
@@ -179,21 +179,30 @@ func closeAtEnd(t *testing.T, c backend.Closer) {
 }
 
 func TestSituations(t *testing.T) {
-	t.Parallel()
 	for _, c := range columns {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
 			long(t)
 			site := c.start(t)
 			site.name = c.name
-			for _, row := range situations {
+			run := func(row *situation, parallel bool) {
 				for _, x := range row.cellsOn(c) {
 					t.Run(row.name+"/"+x.name, func(t *testing.T) {
-						if row != manyHolds && row != manyWaiters { // these keep the server busy, so they run first and alone
+						if parallel {
 							t.Parallel()
 						}
 						x.test(t, site)
 					})
+				}
+			}
+			// Their goroutines would starve every other test of this process, so they run first and alone.
+			crowds := []*situation{manyHolds, manyWaiters}
+			for _, row := range crowds {
+				run(row, false)
+			}
+			t.Parallel()
+			for _, row := range situations {
+				if !slices.Contains(crowds, row) {
+					run(row, true)
 				}
 			}
 		})
