@@ -35,6 +35,7 @@ type client struct {
 
 	mu          sync.Mutex
 	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
+	lastReply   time.Time // or when the connections were replaced
 }
 
 // maxInFlight keeps the requests and the watches within the 100 streams of one HTTP/2 connection.
@@ -150,46 +151,51 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	if !started {
 		return nil, errClosed
 	}
-	c.noteRequest()
+	sent := c.noteRequest()
 	select {
 	case err := <-done:
 		if header != nil {
 			c.noteReply()
 		} else if ctx.Err() != nil {
-			c.noteSilence()
+			c.noteSilence(sent)
 		}
 		if err != nil && c.life.Err() != nil {
 			err = errClosed
 		}
 		return header, err
 	case <-ctx.Done():
-		c.noteSilence()
+		c.noteSilence(sent)
 		return nil, ctx.Err()
 	}
 }
 
-func (c *client) noteRequest() {
+func (c *client) noteRequest() (sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.silentSince.IsZero() {
-		c.silentSince = time.Now()
+	if sent = time.Now(); c.silentSince.IsZero() {
+		c.silentSince = sent
 	}
+	return sent
 }
 
 func (c *client) noteReply() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.silentSince = time.Time{}
+	c.silentSince, c.lastReply = time.Time{}, time.Now()
 }
 
 // noteSilence closes the connections if no request has had a reply for deadAfter. HTTP/2 sends all
 // requests on one connection, and client-go needs 45 s to notice that its server has vanished. By
 // then every lock would be lost, although another API server could have renewed it.
-func (c *client) noteSilence() {
+func (c *client) noteSilence(sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.silentSince.IsZero() && time.Since(c.silentSince) >= c.deadAfter {
-		c.silentSince = time.Time{}
+	since := c.silentSince
+	if !sent.After(c.lastReply) { // this request has waited ever since
+		since = c.lastReply
+	}
+	if !since.IsZero() && time.Since(since) >= c.deadAfter {
+		c.silentSince, c.lastReply = time.Time{}, time.Now()
 		c.conns.CloseAll()
 	}
 }

@@ -581,3 +581,23 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+// The connection goes silent between two requests, and the reply to the first arrives last.
+func TestSilenceCountsFromTheLastReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := newClient(newFake().config(), "locks", 5*time.Second)
+		is(t, err, nil)
+		defer c.Close(t.Context())
+		conn, server := net.Pipe()
+		c.conns.Track(conn)
+
+		sent := c.noteRequest()
+		time.Sleep(time.Millisecond)
+		c.noteReply()
+		time.Sleep(3 * time.Second)
+		c.noteSilence(sent)
+		_ = server.SetReadDeadline(time.Now().Add(time.Second))
+		_, err = server.Read(make([]byte, 1))
+		is(t, err, io.EOF)
+	})
+}

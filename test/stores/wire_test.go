@@ -102,6 +102,7 @@ func (c *wireConn) Write(p []byte) (int, error) {
 }
 
 func (c *wireConn) Close() error {
+	c.silent.Store(false) // from now on a write fails
 	c.wire.mu.Lock()
 	delete(c.wire.open, c)
 	c.wire.mu.Unlock()
