@@ -3,7 +3,7 @@ module github.com/distmutex/distmutex/backend/kubernetes
 go 1.26.0
 
 require (
-	github.com/distmutex/distmutex v0.0.0-20261226132019-2fd413fe5ee1
+	github.com/distmutex/distmutex v0.0.0-20261226203228-3243ff33252f
 	k8s.io/api v0.37.2
 	k8s.io/apimachinery v0.37.2
 	k8s.io/client-go v0.37.2
