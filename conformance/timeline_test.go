@@ -9,6 +9,7 @@ import (
 
 // The call that did the harm is often that of one who never held the key.
 func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
+	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // or a line about a picture follows the history
 	for id, harm := range map[string]string{
 		"release/foreign": `client B +release +nil +A\n.*client C`,
 		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *$`,
