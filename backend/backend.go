@@ -54,6 +54,26 @@ type Lease struct {
 	// Ticket is the caller's place in the queue of waiters, which it keeps over all of its attempts.
 	// Only the backend gives it a meaning. It is empty if the caller has no place yet, or wants none.
 	Ticket string
+
+	// Reader asks for a lease that other readers may hold at the same time. It is the same in all
+	// calls of one Owner, and those calls work whether or not the grant was shared. A backend that
+	// ignores it grants an exclusive lease, which is safe.
+	//
+	// A shared lease differs from an exclusive one only in this:
+	//
+	//   - It excludes every lease that is not shared, and no other. Each has its own term.
+	//   - Acquire refuses a new reader with ErrHeld while a writer waits, and if the backend has no
+	//     room for it. A backend that can't see every waiter also does so now and then, to leave a gap.
+	//   - When a writer has left, the readers that are next in the queue all get the key.
+	//   - Its token serves Release and Revoke, and fences nothing. Readers may have the same one, and
+	//     a floor may be ignored. The token of a later exclusive lease is larger.
+	//   - While others read, Release answers for a reader that has left as it does for a free key.
+	//   - It is not parked or transferred: both calls fail, and change nothing. Describe may do nothing.
+	Reader bool
+
+	// Shared is set by Acquire and Wait if they have granted a reader a shared lease. It is false in
+	// their calls, so a backend that knows no readers never returns it.
+	Shared bool
 }
 
 // Backend grants leases. Its methods may be called concurrently, except for the same Owner: there

@@ -32,6 +32,11 @@ type Inspection struct {
 	// lock is free: they missed the end of the park. Token and Holder then describe that park,
 	// and Revoke with the token removes it.
 	Leftovers int
+
+	// Readers is the number of shared leases that hold the key. Left is then the longest of their
+	// terms, Holder is nil or one of them, and Revoke with Token ends them all, also those that have
+	// joined them since.
+	Readers int
 }
 
 // Holder describes who holds a key. The holder supplies every field, and nothing verifies them.

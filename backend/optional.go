@@ -101,7 +101,8 @@ type Revoker interface {
 	// Revoke takes the key from the hold with that token, in one step, and keeps it locked for the
 	// rest of the holder's term. It ends a park. The holder's next Renew returns ErrLost, and no
 	// Acquire of its Owner is granted any more. Revoke returns the rest of the term, after which
-	// others can get the key. A repeated call does the same.
+	// others can get the key. A repeated call does the same. If readers hold the key, it does all this
+	// to each of them.
 	//
 	// ErrLost is definite: that hold does not have the key, and nothing has changed. A key without an
 	// expiry stays as it is, and the error says how to remove it. A backend that can't revoke returns
