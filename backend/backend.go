@@ -68,7 +68,7 @@ type Lease struct {
 	//   - Its token serves Release and Revoke, and fences nothing. Readers may have the same one, and
 	//     a floor may be ignored. The token of a later exclusive lease is larger.
 	//   - While others read, Release answers for a reader that has left as it does for a free key.
-	//   - It is not parked or transferred: both calls fail, and change nothing. Describe may do nothing.
+	//   - Describe may store nothing. [ValidatePark] and [ValidateTransfer] refuse a reader.
 	Reader bool
 
 	// Shared is set by Acquire and Wait if they have granted a reader a shared lease. It is false in

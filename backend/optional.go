@@ -53,11 +53,14 @@ type Parker interface {
 	Park(ctx context.Context, held Lease, d time.Duration, by Holder) error
 }
 
-// ValidatePark returns an *InvalidError if held is not valid, or if d is not a whole number of
-// milliseconds from MinTTL to MaxPark.
+// ValidatePark returns an *InvalidError if held is not valid or is a reader's, or if d is not a whole
+// number of milliseconds from MinTTL to MaxPark.
 func ValidatePark(held Lease, d time.Duration) error {
 	if err := held.Validate(); err != nil {
 		return err
+	}
+	if held.Reader {
+		return &InvalidError{Field: "Reader", Reason: "can't be parked"}
 	}
 	if d < MinTTL || d > MaxPark || d%time.Millisecond != 0 {
 		return &InvalidError{Field: "park", Reason: fmt.Sprintf("is for %v, not for whole milliseconds from %v to %v", d, MinTTL, MaxPark)}
@@ -82,11 +85,13 @@ type Transferrer interface {
 }
 
 // ValidateTransfer returns an *InvalidError unless from and to are valid leases of one key with
-// different owners.
+// different owners, and neither is a reader.
 func ValidateTransfer(from, to Lease) error {
 	switch err := cmp.Or(from.Validate(), to.Validate()); {
 	case err != nil:
 		return err
+	case from.Reader || to.Reader:
+		return &InvalidError{Field: "Reader", Reason: "can't be transferred"}
 	case from.Key != to.Key:
 		return &InvalidError{Field: "Key", Reason: "is not that of the lease to be transferred"}
 	case from.Owner == to.Owner:

@@ -33,6 +33,8 @@ type hold struct {
 	timer    *time.Timer
 	fires    time.Duration // when the timer fires at the latest; zero if it is not set
 	queue    list.List     // of *waiter
+
+	readers map[string]reader // by owner; empty unless the owner is nobody
 }
 
 // end returns when the key becomes free, unless it is renewed.
@@ -73,7 +75,8 @@ func (s *shard) open(key string) *hold {
 	return h
 }
 
-// try grants a key that is free or already the owner's.
+// try grants a key that is free or already the owner's, or that a reader can share without
+// overtaking a waiter.
 func (b *Backend) try(s *shard, want backend.Lease) (backend.Lease, error) {
 	h, now := b.at(s, want.Key)
 	want = want.Started()
@@ -86,9 +89,12 @@ func (b *Backend) try(s *shard, want backend.Lease) (backend.Lease, error) {
 			return backend.Lease{}, errSpent
 		}
 		h = s.open(want.Key)
-		b.grant(s, h, want)
-		h.repeated = isRepeat(want)
+		want = b.grant(s, h, want, isRepeat(want))
 		want.First = want.Token
+	case h.reads(want.Owner, now):
+		want = h.share(want, reader{now + want.TTL, true})
+	case want.Reader && h.owner == nobody && h.queue.Len() == 0 && !b.isLate(s, want):
+		want = h.share(want, reader{b.termEnd(want), isRepeat(want)})
 	case h.owner == want.Owner:
 		h.repeated = true
 		last := h.token
@@ -100,12 +106,19 @@ func (b *Backend) try(s *shard, want backend.Lease) (backend.Lease, error) {
 	return want, nil
 }
 
-// grant makes want the holder of h, for a term that counts from want.Start.
-func (b *Backend) grant(s *shard, h *hold, want backend.Lease) {
-	h.owner, h.token, h.until = want.Owner, want.Token, want.Start.Sub(b.born)+want.TTL
+// grant makes want the holder of h, or its first reader, and returns the grant.
+func (b *Backend) grant(s *shard, h *hold, want backend.Lease, repeated bool) backend.Lease {
+	h.owner, h.token, h.until, h.repeated = want.Owner, want.Token, b.termEnd(want), repeated
 	h.by, h.revoked, h.park = nil, false, 0
+	if want.Reader {
+		want = h.share(want, reader{h.until, repeated})
+	}
 	b.fireBy(s, h)
+	return want
 }
+
+// termEnd returns the end of a term that counts from l.Start.
+func (b *Backend) termEnd(l backend.Lease) time.Duration { return l.Start.Sub(b.born) + l.TTL }
 
 // fireBy makes the timer of h fire at the end of its term, or before. It leaves a timer alone that
 // fires in time, so that locking and unlocking a key sets none.
@@ -130,9 +143,10 @@ func (b *Backend) extend(h *hold, l backend.Lease, now time.Duration) {
 	}
 }
 
-// pass ends a hold, and gives the key to the first waiter. If there is none, it frees the key and
-// returns nil.
+// pass ends a hold, and gives the key to the first waiter, or to the readers that are first. If
+// there is none, it frees the key and returns nil.
 func (b *Backend) pass(s *shard, h *hold) *hold {
+	h.readers = nil
 	for head := h.queue.Front(); head != nil; head = h.queue.Front() {
 		w := h.queue.Remove(head).(*waiter)
 		token, ok := b.next(w.want.Token)
@@ -141,9 +155,8 @@ func (b *Backend) pass(s *shard, h *hold) *hold {
 			continue
 		}
 		w.want.Token, w.want.Start = token, time.Now()
-		b.grant(s, h, w.want)
-		h.repeated = w.repeated
-		w.granted <- w.want
+		w.granted <- b.grant(s, h, w.want, w.repeated)
+		b.admit(h)
 		return h
 	}
 	if s.spare != nil {
@@ -163,6 +176,7 @@ func (b *Backend) fire(s *shard, h *hold) {
 		return // spare, or released before the timer could be stopped
 	}
 	if left := h.end() - b.now(); left > 0 {
+		h.dropDead(b.now())
 		h.timer.Reset(left)
 		h.fires = h.end()
 		return

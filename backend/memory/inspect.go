@@ -66,9 +66,10 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 }
 
 func (h *hold) inspection(now time.Duration) backend.Inspection {
+	h.dropDead(now)
 	seen := backend.Inspection{
 		Held: true, Revoked: h.revoked, Parked: now < h.park,
-		Token: h.known(), Left: h.end() - now, Waiting: h.queue.Len(),
+		Token: h.known(), Left: h.end() - now, Waiting: h.queue.Len(), Readers: len(h.readers),
 	}
 	if h.by != nil {
 		holder := h.by.Holder
@@ -85,17 +86,18 @@ func (h *hold) known() backend.Token {
 	return h.token
 }
 
-// Describe stores who holds a lease, until the lease ends.
+// Describe stores who holds a lease, until the lease ends. It stores nothing for a reader.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := check(ctx, "describe", held); err != nil {
 		return err
 	}
 	s := b.lock(held.Key)
 	defer s.mu.Unlock()
-	h, _ := b.at(s, held.Key)
-	if h == nil || h.owner != held.Owner {
+	switch h, now := b.at(s, held.Key); {
+	case h != nil && h.owner == held.Owner:
+		h.by = &description{held.Token, by}
+	case h == nil || !h.reads(held.Owner, now):
 		return fail("describe", held.Key, backend.ErrLost)
 	}
-	h.by = &description{held.Token, by}
 	return nil
 }

@@ -19,9 +19,9 @@ type Options struct {
 	After backend.Token
 }
 
-// Backend is a backend.Backend that can also wait, batch, inspect, list, revoke, transfer and park.
-// It has no goroutine and nothing to close. It runs one timer for each held key, and a few for keys
-// that were held before.
+// Backend is a backend.Backend that can also share, wait, batch, inspect, list, revoke, transfer and
+// park. It has no goroutine and nothing to close. It runs one timer for each held key, and a few
+// for keys that were held before.
 //
 // A lease ends on time, even if nobody looks at it. A free key takes no memory, except the last one
 // of each shard. A released owner is remembered until its term ends only if one of its Acquires may
@@ -89,6 +89,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	case <-ctx.Done():
 		s.mu.Lock()
 		h.queue.Remove(place) // does nothing if the key was granted just now; the caller's Release undoes that
+		b.admit(h)
 		s.mu.Unlock()
 		return backend.Lease{Key: want.Key}, fail("wait", want.Key, ctx.Err())
 	}
@@ -102,11 +103,14 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	}
 	s := b.lock(held.Key)
 	defer s.mu.Unlock()
-	h, now := b.at(s, held.Key)
-	if h == nil || h.owner != held.Owner {
+	switch h, now := b.at(s, held.Key); {
+	case h != nil && h.owner == held.Owner:
+		b.extend(h, held, now)
+	case h != nil && h.reads(held.Owner, now):
+		h.share(held, reader{until: now + held.TTL})
+	default:
 		return fail("renew", held.Key, backend.ErrLost)
 	}
-	b.extend(h, held, now)
 	return nil
 }
 
@@ -123,9 +127,11 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			b.rememberRelease(s, held, now)
 		}
 		b.pass(s, h)
+	case h != nil && h.reads(held.Owner, now):
+		b.leave(s, h, held, now)
 	case held.Token == 0: // the caller knows of no grant, so it has lost none
 		b.rememberRelease(s, held, b.now())
-	case h != nil || held.Ended(time.Now()):
+	case h != nil && !(held.Reader && h.owner == nobody), held.Ended(time.Now()):
 		return fail("release", held.Key, backend.ErrLost)
 	}
 	return nil

@@ -28,9 +28,13 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	left = max(0, h.until-now)
 	if !h.revoked {
 		// The holder may ask again until it learns of this, and that request may arrive late.
-		b.refuse(s, attempt{key, h.owner}, release{at: math.MaxInt64, until: now + left + time.Minute}, now)
+		forGood := release{at: math.MaxInt64, until: now + left + time.Minute}
+		b.refuse(s, attempt{key, h.owner}, forGood, now)
+		for owner := range h.readers {
+			b.refuse(s, attempt{key, owner}, forGood, now)
+		}
 		h.owner, h.token, h.by, h.revoked = crand.Text(), token, nil, true
-		h.park = 0
+		h.park, h.readers = 0, nil
 		b.fireBy(s, h)
 	}
 	return left, nil

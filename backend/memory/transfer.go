@@ -38,8 +38,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, fail("transfer", to.Key, errSpent)
 		}
 		to.Token = token
-		b.grant(s, h, to)
-		h.repeated = true // the request may be sent again
+		to = b.grant(s, h, to, true) // the request may be sent again
 	}
 	to.First = to.Token
 	return to, nil
