@@ -1,0 +1,36 @@
+// Package repair lets a backend ask a session to repeat a Park.
+//
+// One server keeps a park by itself, so the session forgets it. A node of a quorum may restart without
+// its data, and gets the park again only from another call. The request travels in the context, so
+// it passes every layer, also one that hides what it wraps.
+package repair
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+type key struct{}
+
+// Request is what the backends below one call have asked for. The zero value asks for nothing.
+type Request struct{ after atomic.Int64 }
+
+// Context returns a copy of ctx through which Ask reaches r.
+func (r *Request) Context(ctx context.Context) context.Context {
+	return context.WithValue(ctx, key{}, r)
+}
+
+// After returns the shortest time that was asked for, or zero if no repetition was.
+func (r *Request) After() time.Duration { return time.Duration(r.after.Load()) }
+
+// Ask asks the caller of a Park to repeat it after d, which must be positive. It may be called
+// concurrently, and does nothing if the caller is not a session.
+func Ask(ctx context.Context, d time.Duration) {
+	r, ok := ctx.Value(key{}).(*Request)
+	for ok {
+		if old := r.after.Load(); old != 0 && old <= int64(d) || r.after.CompareAndSwap(old, int64(d)) {
+			return
+		}
+	}
+}
