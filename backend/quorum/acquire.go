@@ -20,6 +20,7 @@ import (
 //	finish             (ballot.go)
 //	  advance          runs after each vote, until a majority has the same token or can't (verdict.go)
 //	    raise          asks the nodes that granted less than the largest token again, with that as the floor
+//	                   (not for a shared lease, which needs only a majority)
 //	  end              returns the grant, or releases what was granted and says why (leftover.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
@@ -34,6 +35,9 @@ import (
 //
 // A majority of the configured nodes has stored the token. Any later majority shares a node with
 // that one, and this node grants a larger token.
+//
+// A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
+// on a token: each has stored that of the lease, or a larger one.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := q.begin(ctx, "acquire", want.Key, want.Validate()); err != nil {
 		return backend.Lease{}, err
@@ -63,8 +67,8 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	if shared != nil {
 		b.votes.wakeUp, b.votes.missing = shared.wakeUp, 0 // one goroutine collects for the whole batch
 	}
-	if b.grantedBefore = again && before.granted; b.grantedBefore && before.token >= want.Token {
-		b.choice, b.token = fixed, before.token // a repeated call returns the same token
+	if b.grantedBefore = again && before.granted; b.grantedBefore && (before.shared || before.token >= want.Token) {
+		b.choice, b.token, b.shared = fixed, before.token, before.shared // a repeated call has the same answer
 	}
 	first, later := q.allNodes(), []int(nil)
 	switch {
@@ -226,7 +230,7 @@ func (nr nodeRequest) judge(want, got backend.Lease, err error) error {
 	if why := nr.checkCounts(err); err == nil {
 		err = nr.wrap(why)
 	}
-	if err == nil && got.Token < want.Token {
+	if err == nil && got.Token < want.Token && !got.Shared {
 		err = nr.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
 	}
 	return err

@@ -34,8 +34,9 @@ func (b *ballot) advance() bool {
 		b.dropSkewed()
 	}
 	if b.count(isOK) >= b.need {
-		b.token, b.choice = b.nextToken(), max(b.choice, chosen)
-		b.raise()
+		if b.choose(); !b.shared {
+			b.raise()
+		}
 	}
 	troubled := b.count(isFailed) > 0 // otherwise only the tokens matter
 	if troubled {

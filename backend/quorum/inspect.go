@@ -11,7 +11,8 @@ import (
 
 // Inspect returns the state of a key on a majority of the nodes. If a majority is locked with
 // different tokens, the token is zero: several clients are asking for the key at this moment, or
-// its holder is a client that takes no tokens.
+// its holder is a client that takes no tokens. If a majority has readers, Readers is the largest
+// number on one node, and Token is the smallest of the nodes' tokens.
 //
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
@@ -70,11 +71,17 @@ func viewOf(s *votes[backend.Inspection]) view {
 	return v
 }
 
-// isUnanimous reports whether a majority has the key locked with one token and in one state.
+// isSameHold reports whether two nodes have the key for the same holder, or both for readers. Readers
+// need not have the same token on all nodes.
+func isSameHold(a, b backend.Inspection) bool {
+	return a.Held && b.Held && (a.Readers > 0) == (b.Readers > 0) && (a.Readers > 0 || a.Token == b.Token)
+}
+
+// isUnanimous reports whether a majority has the key locked for one hold and in one state.
 func (v view) isUnanimous() bool {
 	return slices.ContainsFunc(v.nodes, func(a backend.Inspection) bool {
 		return a.Held && a.Token > 0 && v.need <= len(v.where(func(b backend.Inspection) bool {
-			return b.Held && b.Token == a.Token && b.Parked == a.Parked && b.Revoked == a.Revoked
+			return isSameHold(a, b) && b.Parked == a.Parked && b.Revoked == a.Revoked
 		}))
 	})
 }
@@ -88,7 +95,7 @@ func (v view) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
 	undecided := 0 // parks that the nodes without an answer could make a majority
 	for _, n := range v.nodes {
-		same := v.where(func(other backend.Inspection) bool { return other.Held && other.Token == n.Token })
+		same := v.where(func(other backend.Inspection) bool { return isSameHold(n, other) })
 		switch {
 		case !n.Held:
 		case n.Token > 0 && len(same) >= v.need:
@@ -144,6 +151,9 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 		}
 		if n.Revoked {
 			revoked++
+		}
+		if n.Readers > 0 && token > 0 {
+			seen.Readers, seen.Token = max(seen.Readers, n.Readers), min(seen.Token, n.Token)
 		}
 		if n.Holder != nil && token > 0 {
 			seen.Holder = n.Holder

@@ -47,12 +47,17 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 }
 
 // withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two
-// nodes lead to one server, only one of them gets the key, so the server never has two votes.
+// nodes lead to one server, only one of them gets the key, so the server never has two votes. For
+// a reader the node sees to that: see Twins.
 func (n *node) withOwnerSuffix(l backend.Lease) backend.Lease { return n.withOwnerSuffixAt(l, n.index) }
 
 // withOwnerSuffixAt does the same for a quorum that lists the node at another index.
 func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
-	if n.server.identifier != nil {
+	switch {
+	case n.server.identifier == nil:
+	case l.Reader:
+		l.Owner = readerOwner(l.Owner, index, len(n.q.nodes))
+	default:
 		l.Owner += "/" + strconv.Itoa(index)
 	}
 	return l

@@ -26,6 +26,7 @@ type ownerState struct {
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
 	token   backend.Token // of that grant
+	shared  bool          // it was a shared one
 	ends    time.Time     // the end of that grant, or of one that the caller may have without knowing
 
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
@@ -138,7 +139,7 @@ func (c *call) noteGrant(l backend.Lease) {
 	if !s.granted {
 		s.ends = time.Time{} // a grant may be shorter than what was asked for
 	}
-	s.granted, s.token = true, max(s.token, l.Token)
+	s.granted, s.token, s.shared = true, max(s.token, l.Token), s.shared || l.Shared
 	s.extend(l.Start.Add(l.TTL))
 }
 

@@ -47,7 +47,7 @@ type Options struct {
 }
 
 // Identifier is an optional interface of a node. It keeps the quorum from counting one server
-// twice.
+// twice. If such a node shares leases, it has to use [Twins].
 type Identifier interface {
 	// Identity names the server behind the node. Two nodes return the same name only if they reach
 	// the same server. The name is empty if it is unknown.

@@ -68,6 +68,7 @@ func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, 
 	if r.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
 		return false
 	}
+	held.Ticket, held.Shared = "", false // a token without a ticket passes the node's waiters
 	_, err = nr.acquire(ctx, held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
 		return err == nil || isQuarantined(err) // such a node may have granted it, although that does not count

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -21,16 +22,25 @@ type revocation struct {
 // returns the longest of the terms that it took.
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
+//
+// Readers may have another token on each node. Any of these names them all.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
 	}
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
+	looks := newSurvey[backend.Inspection](q, "revoke", key)
+	namesReaders := sync.OnceValue(func() bool { return showsReaders(context.WithoutCancel(ctx), looks, token) })
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
 			before, _ := n.stack.Inspect(ctx, key) // without it, a leftover is still removed
-			left, err := n.stack.Revoke(ctx, key, token)
+			looks.cast(n.index, before, nil)
+			own := token
+			if before.Readers > 0 && before.Token != token && namesReaders() {
+				own = before.Token
+			}
+			left, err := n.stack.Revoke(ctx, key, own)
 			return revocation{left, before.Parked}, err
 		})
 	}
@@ -49,4 +59,15 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return left, nil
 	}
 	return 0, s.failure()
+}
+
+// showsReaders reports whether a node has readers with the token. It waits for a majority, and briefly
+// for the others.
+func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) bool {
+	found := func() bool {
+		return looks.countFunc(func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }) > 0
+	}
+	_ = looks.collect(ctx, func() bool { return found() || looks.agreed() }) // ctx does not end
+	looks.collectRest(ctx, looks.q.silenceLimit(), found)
+	return found()
 }

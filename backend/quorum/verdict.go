@@ -113,7 +113,8 @@ func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused
 type grant = reply[backend.Lease]
 
 // standing is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
-// same token. A node is at the token that it last granted or confirmed to this owner.
+// same token. A node is at the token that it last granted or confirmed to this owner. For a shared
+// lease, any majority will do.
 type standing struct {
 	*tally[backend.Lease]
 	later         []int // the nodes that the hedge asks
@@ -121,6 +122,7 @@ type standing struct {
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
 	choice        choice
 	token         backend.Token // the token that a majority must reach
+	shared        bool          // the lease is a shared one
 }
 
 // choice says how far the token of an attempt is settled.
@@ -140,7 +142,7 @@ func (s *standing) verdict() verdict {
 	refusals := s.count(isHeld)
 	answers, more := refusals+s.count(isOK), s.countFunc(func(r *grant) bool { return r.has(isOpen) && !r.has(isOK) })
 	switch {
-	case s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need:
+	case s.shared && s.count(isOK) >= s.need, s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need:
 		return agreed
 	case answers < s.need && answers+more >= s.need || s.stillPossible() >= s.need:
 		return undecided
@@ -159,7 +161,7 @@ func (s *standing) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Toke
 // nodes among them would all wait for the time-out.
 func (s *standing) stillPossible() (n int) {
 	for i, r := range s.replies {
-		if r.has(isOK) && (r.has(isOpen) || s.choice != fixed || r.value.Token <= s.token) ||
+		if r.has(isOK) && (r.has(isOpen) || s.shared || s.choice != fixed || r.value.Token <= s.token) ||
 			!r.has(isOK) && r.has(isOpen) && (s.grantedBefore || !slices.Contains(s.aside, i)) {
 			n++
 		}
@@ -171,7 +173,12 @@ func (s *standing) stillPossible() (n int) {
 // on a majority, so a majority that refuses with one token indicates a holder. There are two
 // exceptions. If another node granted that same token to this attempt, the nodes' counters are
 // merely equal. And refusals without a token prove nothing if another node granted the key.
+//
+// Readers have no common token, so a majority that has readers counts as a holder too.
 func (s *standing) seesHolder() bool {
+	if s.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Shared }) >= s.need {
+		return true
+	}
 	return slices.ContainsFunc(s.replies, func(a grant) bool {
 		token := a.value.Token
 		return s.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }) >= s.need &&
@@ -194,14 +201,34 @@ func (s *standing) needsOthers() bool {
 	return mayGrant < s.need && mayRefuse < s.need
 }
 
-// nextToken returns the token to aim at once a majority has granted: the largest of theirs at first,
+// choose decides, once a majority has granted, whether the lease is shared, and what its token is.
+// That of a shared lease is one that a majority has reached, so every later writer gets a larger one.
+func (s *standing) choose() {
+	if s.choice == fixed {
+		return
+	}
+	if s.shared = s.countFunc(func(r *grant) bool { return r.has(isOK) && r.value.Shared }) > 0; s.shared {
+		tokens := make([]backend.Token, 0, 8)
+		for _, r := range s.replies {
+			if r.has(isOK) {
+				tokens = append(tokens, r.value.Token)
+			}
+		}
+		s.token = onMajority(tokens, s.need)
+	} else {
+		s.token = s.nextToken()
+	}
+	s.choice = chosen
+}
+
+// nextToken returns the token that an exclusive lease aims at: the largest that was granted at first,
 // and again whenever no majority can reach the last choice.
 //
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
 func (s *standing) nextToken() (top backend.Token) {
 	mayAgree := s.countFunc(func(r *grant) bool { return r.has(isOK) && r.value.Token <= s.token || !r.has(isOK) && r.has(isOpen) })
-	if s.choice == fixed || s.choice == chosen && mayAgree >= s.need {
+	if s.choice == chosen && mayAgree >= s.need {
 		return s.token
 	}
 	for _, r := range s.replies {
@@ -218,7 +245,7 @@ func (s *standing) nextToken() (top backend.Token) {
 func (s *standing) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
-		if got := r.value; s.isAtToken(&r) {
+		if got := r.value; s.isAtToken(&r) || s.shared && r.has(isOK) {
 			if !got.Start.IsZero() && got.Start.Before(want.Start) {
 				got.TTL -= want.Start.Sub(got.Start)
 			}
@@ -227,11 +254,14 @@ func (s *standing) lease(want backend.Lease) backend.Lease {
 		}
 	}
 	want.Token, want.TTL = s.token, onMajority(terms, s.need)
+	if want.Shared = s.shared; s.shared {
+		want.First = 0 // a reader owns no tokens
+	}
 	return want
 }
 
-// onMajority returns the longest time that at least need of the times reach. It sorts them.
-func onMajority(times []time.Duration, need int) time.Duration {
-	slices.Sort(times)
-	return times[len(times)-need]
+// onMajority returns the largest value that at least need of the values reach. It sorts them.
+func onMajority[T cmp.Ordered](values []T, need int) T {
+	slices.Sort(values)
+	return values[len(values)-need]
 }

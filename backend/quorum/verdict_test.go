@@ -112,8 +112,8 @@ func TestNextToken(t *testing.T) {
 		{"+5 ! +7", fixed, 5},
 	} {
 		s := standing{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
-		if got := s.nextToken(); got != c.want {
-			t.Errorf("%q, choice %d: token %d, want %d", c.nodes, c.choice, got, c.want)
+		if s.choose(); s.token != c.want {
+			t.Errorf("%q, choice %d: token %d, want %d", c.nodes, c.choice, s.token, c.want)
 		}
 	}
 }

@@ -15,15 +15,18 @@ import (
 // Lock is what a server stores for one key, whose owners are of type O. The zero value is a free
 // lock, and a copy is a snapshot.
 type Lock[O comparable] struct {
-	Holder O // zero: the lock is free
-	Ends   time.Duration
+	Holder O             // zero: the lock is free, or readers have it
+	Ends   time.Duration // with readers, the latest end of their terms
+
+	ReadersToken backend.Token // zero: there are no readers
+	readers      []entry[O]
 
 	Park Park // zero: the lock is not parked
 
 	Counter     backend.Token // the last token owned; zero: there is no counter
 	CounterEnds time.Duration
 
-	tombstones []tombstone[O]
+	tombstones []entry[O]
 }
 
 // Park is the record of a parked lock. The lock's Ends covers both of its times.
@@ -33,7 +36,8 @@ type Park struct {
 	TermEnds time.Duration // the end of the holder's own term
 }
 
-type tombstone[O comparable] struct {
+// entry is a reader or a tombstone.
+type entry[O comparable] struct {
 	owner O
 	ends  time.Duration
 }
@@ -57,6 +61,7 @@ func (l *Lock[O]) At(now time.Duration) *Lock[O] {
 	if l.Ends <= now {
 		l.Delete()
 	}
+	l.dropReaders(func(r entry[O]) bool { return r.ends <= now })
 	if l.Park.Ends <= now {
 		l.Park = Park{}
 	}
@@ -69,13 +74,14 @@ func (l *Lock[O]) At(now time.Duration) *Lock[O] {
 // IsFree reports whether nobody holds the lock.
 func (l *Lock[O]) IsFree() bool {
 	var nobody O
-	return l.Holder == nobody
+	return l.Holder == nobody && len(l.readers) == 0
 }
 
 // Delete frees the lock, whoever holds it.
 func (l *Lock[O]) Delete() {
 	var nobody O
 	l.Holder, l.Ends, l.Park = nobody, 0, Park{}
+	l.ReadersToken, l.readers = 0, nil
 }
 
 // Refuses reports whether an acquire of the owner fails. If it does not, Grant is its effect.
@@ -155,12 +161,12 @@ func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep ti
 
 // AddTombstone makes acquires of the owner fail until the given time.
 func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
-	l.tombstones = append(slices.Clip(l.tombstones), tombstone[O]{o, until}) // snapshots keep theirs
+	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until}) // snapshots keep theirs
 }
 
 // HasTombstone reports whether acquires of the owner are refused since it was released.
 func (l *Lock[O]) HasTombstone(o O, now time.Duration) bool {
-	return slices.ContainsFunc(l.tombstones, func(t tombstone[O]) bool { return t.owner == o && t.ends > now })
+	return slices.ContainsFunc(l.tombstones, func(t entry[O]) bool { return t.owner == o && t.ends > now })
 }
 
 func (l *Lock[O]) check(o O) Outcome {

@@ -1,0 +1,37 @@
+package quorum
+
+import (
+	"strconv"
+	"strings"
+)
+
+// readerSuffix is between the caller's owner and the numbers in a reader's owner on a node.
+const readerSuffix = "/reader/"
+
+// readerOwner returns the owner that a reader has on one of so many nodes.
+func readerOwner(owner string, index, nodes int) string {
+	return owner + readerSuffix + strconv.Itoa(index) + "/" + strconv.Itoa(nodes)
+}
+
+// Twins is for a node that is an Identifier and shares leases. Given the owner of a reader, it
+// returns the owners that the same reader has on the other nodes, or nil if no quorum made that
+// owner. The node must refuse a new reader while one of its twins reads. Otherwise a server that
+// is behind two nodes would have two votes.
+func Twins(owner string) (twins []string) {
+	at := strings.LastIndex(owner, readerSuffix)
+	if at < 0 {
+		return nil
+	}
+	own, all, _ := strings.Cut(owner[at+len(readerSuffix):], "/")
+	index, err1 := strconv.ParseUint(own, 10, 10) // no quorum has a thousand nodes
+	nodes, err2 := strconv.ParseUint(all, 10, 10)
+	if err1 != nil || err2 != nil || index >= nodes {
+		return nil
+	}
+	for i := range int(nodes) {
+		if i != int(index) {
+			twins = append(twins, readerOwner(owner[:at], i, int(nodes)))
+		}
+	}
+	return twins
+}

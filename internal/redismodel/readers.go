@@ -1,0 +1,96 @@
+package redismodel
+
+import (
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Readers returns the owners that read.
+func (l *Lock[O]) Readers() (all []O) {
+	for _, r := range l.readers {
+		all = append(all, r.owner)
+	}
+	return all
+}
+
+// ReadsUntil returns the end of a reader's term, or zero if the owner does not read.
+func (l *Lock[O]) ReadsUntil(o O) time.Duration {
+	if i := slices.IndexFunc(l.readers, func(r entry[O]) bool { return r.owner == o }); i >= 0 {
+		return l.readers[i].ends
+	}
+	return 0
+}
+
+// RefusesReader reports whether an acquire of the reader fails, whoever waits. If it does not,
+// GrantShared is its effect. The twins are the reader's owners on the other nodes of a quorum.
+func (l *Lock[O]) RefusesReader(o O, now time.Duration, twins ...O) bool {
+	return l.checkReader(o) == Taken || l.HasTombstone(o, now) ||
+		slices.ContainsFunc(twins, func(twin O) bool { return l.ReadsUntil(twin) != 0 })
+}
+
+// GrantShared lets the owner read, and returns the token of all readers. The first of them draws it
+// as Grant does.
+func (l *Lock[O]) GrantShared(o O, t Term, floor, proposed backend.Token) backend.Token {
+	if l.IsFree() {
+		l.ReadersToken = max(l.Counter+1, proposed, floor)
+	}
+	l.startReading(o, t, floor)
+	return l.ReadersToken
+}
+
+// RenewShared starts a new term for one reader, and raises the counter to its token.
+func (l *Lock[O]) RenewShared(o O, t Term, token backend.Token) Outcome {
+	outcome := l.checkReader(o)
+	if outcome == Done {
+		l.startReading(o, t, token)
+	}
+	return outcome
+}
+
+// ReleaseShared ends one reader's lease. The last one frees the lock.
+func (l *Lock[O]) ReleaseShared(o O) Outcome {
+	outcome := l.checkReader(o)
+	l.dropReaders(func(r entry[O]) bool { return r.owner == o })
+	return outcome
+}
+
+// ReplaceReaders gives the lock to an owner for the rest of the readers' terms, as a revocation does.
+func (l *Lock[O]) ReplaceReaders(by O) { l.Holder, l.ReadersToken, l.readers = by, 0, nil }
+
+// checkReader is check for a reader, to which the lock of other readers looks free.
+func (l *Lock[O]) checkReader(o O) Outcome {
+	switch {
+	case l.ReadsUntil(o) != 0:
+		return Done
+	case l.IsFree() || len(l.readers) > 0:
+		return Free
+	}
+	return Taken
+}
+
+func (l *Lock[O]) startReading(o O, t Term, token backend.Token) {
+	own := entry[O]{o, max(l.ReadsUntil(o), t.Now+t.TTL)}
+	l.readers = append(l.readersBut(func(r entry[O]) bool { return r.owner == o }), own)
+	l.extend(t, max(token, l.ReadersToken))
+}
+
+// dropReaders removes readers, and lets the lock end with the last term of the others.
+func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
+	if !slices.ContainsFunc(l.readers, is) {
+		return
+	}
+	l.readers, l.Ends = l.readersBut(is), 0
+	for _, r := range l.readers {
+		l.Ends = max(l.Ends, r.ends)
+	}
+	if len(l.readers) == 0 {
+		l.Delete()
+	}
+}
+
+// readersBut returns a copy, since snapshots keep theirs.
+func (l *Lock[O]) readersBut(is func(entry[O]) bool) []entry[O] {
+	return slices.DeleteFunc(slices.Clone(l.readers), is)
+}
