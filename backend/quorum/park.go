@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // Park parks the lease on all nodes that answer, and succeeds when a majority has done so. A node
@@ -32,6 +33,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	held.Ticket = ""
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
+	if len(q.nodes) > q.majority { // else a node that loses the park ends it
+		repair.Ask(ctx, q.repairEvery())
+	}
 	repeated, others := c.notePark(held, d)
 	if others != nil {
 		others.now() // the nodes that were not yet asked for the lease
@@ -51,6 +55,13 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		q.release(ctx, c, held, q.allNodes()).close(false)
 	}
 	return err
+}
+
+// repairEvery is the time after which a session should repeat a Park. A node that has restarted is
+// quarantined for longer than the largest term, so it gets a few chances before it counts again.
+func (q *Backend) repairEvery() time.Duration {
+	longest := q.MaxTTL()
+	return (longest - backend.Drift(longest)) / 3
 }
 
 // park parks the lease on one node. If the owner was released there, it sends nothing and returns

@@ -30,9 +30,9 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-// extend is the vote of a Renew or a Park. It calls ask for all nodes in use, and then repair for
+// extend is the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for
 // each that has lost the lease.
-func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, repair func(nodeRequest)) error {
+func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, restore func(nodeRequest)) error {
 	v := newVotes[struct{}](q, op, c.key.key)
 	for i, n := range q.nodes {
 		nr, err := n.admit(op, v.key, &v.round)
@@ -44,7 +44,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			err := ask(nr)
 			nr.done()
 			if v.cast(i, struct{}{}, err); errors.Is(err, backend.ErrLost) {
-				repair(nr)
+				restore(nr)
 			}
 		})
 	}
