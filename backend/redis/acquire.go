@@ -19,11 +19,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	b.warnIfUnfit(ctx)
-	return b.acquire(ctx, want, b.protocol.value(want)) // protocol.go says which one a server has, and what it sends
-}
-
-// acquire makes an attempt with a valid lease.
-func (b *Backend) acquire(ctx context.Context, want backend.Lease, value *secret) (backend.Lease, error) {
+	value := b.protocol.value(want) // protocol.go says which one a server has, and what it sends
 	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return b.protocol.acquire(ctx, want, value) })
 	return b.acquireResult(ctx, want, value, r, err)
 }
@@ -60,7 +56,7 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 // same token at once.
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
 	want = want.Started()
-	if s.mayShare(ctx, want.Key) {
+	if s.mayShare(ctx) {
 		if p, sent := s.acquirePart(want, value), time.Now(); p != nil {
 			if s.share(ctx, p); p.decided() {
 				return s.acquireReply(p, want, sent)

@@ -19,78 +19,43 @@ import (
 var _ backend.Batcher = (*Backend)(nil)
 
 // Batches implements [backend.Batcher]. There are no batches with Options.Plain, nor on a Ring,
-// which would send all keys to the server of the first one. They end once the address turns out to
-// lead to several servers.
+// which would send the MGET of Probe to the server of its first key.
 func (b *Backend) Batches(self backend.Backend) bool {
-	return self == backend.Backend(b) && b.server.hasScripts && b.server.Routing() != client.OneKey && !b.server.shards.several.Load()
+	return self == backend.Backend(b) && b.server.hasScripts && b.server.Routing() != client.OneKey
 }
 
-// AcquireBatch makes one attempt for each lease, in one round trip. A cluster gets a script for
-// each slot. Rare cases take another round trip: a lease with a floor or a ticket, a repeated
-// attempt, and all leases of a script that the server refuses. So does the first batch for a single
-// address, which is declined if that is a sharding proxy.
+// AcquireBatch makes one attempt for each lease, in one round trip. Each is a script of its own,
+// unless Options.Unsharded is set. An owner whose earlier request is still in progress takes a
+// round trip of its own.
 func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
 	}
-	valid := slices.IndexFunc(wants, func(want backend.Lease) bool { return b.validate(want) == nil })
-	usable := valid >= 0 && b.Batches(b) && ctx.Err() == nil && b.server.Begin() == nil // otherwise the single calls report why not
-	var unreachable error
-	if usable {
-		defer b.server.Done()
-		unreachable = b.server.checkShards(ctx, wants[valid].Key)
-		usable = b.server.takesMany()
-	}
 	if !b.Batches(b) {
 		return nil, b.wrap(ctx, "acquire", wants[0].Key, errors.ErrUnsupported)
 	}
-	b.warnIfUnfit(ctx)
-	s := scripted{b.server, b.guard}
-	started, parts := make([]backend.Lease, len(wants)), make([]*part, len(wants))
-	for i, want := range wants {
-		started[i] = want.Started()
-		if usable && b.isFresh(want) {
-			parts[i] = s.acquirePart(started[i], s.value(want))
-		}
-	}
-	sent := time.Now()
-	b.server.sendParts(ctx, slices.DeleteFunc(slices.Clone(parts), func(p *part) bool { return p == nil }))
-
 	results := make([]backend.Result, len(wants))
-	var singles sync.WaitGroup
-	for i, p := range parts {
-		want, result := wants[i], &results[i]
-		switch {
-		case p == nil && unreachable != nil && b.isFresh(want): // dialling again would double the wait
-			result.Lease, result.Err = b.acquireResult(ctx, want, s.value(want), reply{}, unreachable)
-		case p == nil:
-			singles.Go(func() { result.Lease, result.Err = b.Acquire(ctx, want) })
-		case p.decided():
-			r, err := s.acquireReply(p, started[i], sent)
-			b.server.owners.noteAttempt(want, p.value, err)
-			b.server.owners.noteAbandoned(want, err)
-			result.Lease, result.Err = b.acquireResult(ctx, want, p.value, r, err)
-		default:
-			if p.value.written.Load() > 0 { // the client sent the batch twice
-				b.server.owners.update(want, func(s *ownerState) { s.strayAcquire = true })
-			}
-			singles.Go(func() { result.Lease, result.Err = b.acquire(ctx, want, p.value) })
+	acquire := func(ctx context.Context, i int) { results[i].Lease, results[i].Err = b.Acquire(ctx, wants[i]) }
+	ready := make([]int, 0, len(wants))
+	var delayed sync.WaitGroup
+	for i, want := range wants {
+		if b.server.owners.state(want).abandoned == nil {
+			ready = append(ready, i)
+		} else {
+			delayed.Go(func() { acquire(ctx, i) }) // the others must not wait for that request
 		}
 	}
-	singles.Wait()
+	b.server.Together(ctx, len(ready), func(ctx context.Context, i int) { acquire(ctx, ready[i]) })
+	delayed.Wait()
 	return results, nil
-}
-
-// isFresh reports whether a lease is valid, and its owner has no earlier request to wait for.
-func (b *Backend) isFresh(want backend.Lease) bool {
-	return b.validate(want) == nil && b.server.owners.state(want) == (ownerState{})
 }
 
 // probePause is the time for which Probe declines after the server has refused MGET.
 const probePause = time.Minute
 
 // Probe reads the locks with one MGET. It declines if the user may not send that command, and if
-// the keys are in several slots of a cluster.
+// the keys are in several slots of a cluster. Its result is only a hint, so a proxy that answers
+// from the wrong server does no harm.
 func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
@@ -123,9 +88,8 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	values, err := cmd.Result()
 	switch {
-	case s.noteCrossSlot(err):
-		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
-	case isMissing(err) && strings.Contains(strings.ToLower(err.Error()), "mget"): // the command, and not a key
+	case isMissing(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the command, and not a key
+		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"): // one address for several slots
 		s.mgetRefused.Store(new(time.Now()))
 		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	case err != nil:

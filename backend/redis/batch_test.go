@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,10 +64,107 @@ func scriptsRun(t *testing.T, c *goredis.Client) int {
 	return ran["eval"] + ran["evalsha"]
 }
 
+// withAndWithoutSharing runs a test of batches with each value of Options.Unsharded.
+func withAndWithoutSharing(t *testing.T, test func(t *testing.T, o redis.Options)) {
+	for name, unsharded := range map[string]bool{"single scripts": false, "shared scripts": true} {
+		t.Run(name, func(t *testing.T) { test(t, redis.Options{Unsharded: unsharded}) })
+	}
+}
+
+// acquireTrips is a hook that counts the requests with acquires, and the most locks in a script.
+type acquireTrips struct {
+	limit
+	trips, mostKeys atomic.Int64
+}
+
+func (a *acquireTrips) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		scripts := false
+		for _, cmd := range cmds {
+			if strings.HasPrefix(cmd.Name(), "eval") {
+				scripts = true
+				a.mostKeys.Store(max(a.mostKeys.Load(), int64(cmd.Args()[2].(int))))
+			}
+		}
+		if scripts {
+			a.trips.Add(1)
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// No request can prove that an address is one server, so by default no script names two locks.
+func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
+	onReal(t, func(t *testing.T, s *redistest.Server) {
+		c, admin, seen := worst(t, s.Addr), s.Client(), new(acquireTrips)
+		c.AddHook(seen)
+		b := newBackend(t, c)
+		b.AlwaysBusy()
+		batch := func(prefix string, trips int64) {
+			t.Helper()
+			wants := leases(prefix, backend.MaxBatch)
+			wants[7].Token = backend.MaxToken / 2
+			seen.trips.Store(0)
+			mustAcquireBatch(t, b, wants)
+			if got := seen.trips.Load(); got != trips {
+				t.Errorf("the %s batch took %d round trips, want %d", prefix, got, trips)
+			}
+		}
+		batch("first", 1)
+		batch("second", 1)
+		admin.ScriptFlush(t.Context())
+		batch("flushed", 2)
+		if got := seen.mostKeys.Load(); got != 4 {
+			t.Errorf("a script has %d keys, want the 4 of one lock", got)
+		}
+	})
+}
+
+// An owner waits for its own abandoned request, and the other leases of its batch don't.
+func TestBatchWithAnOwnerThatHasToWait(t *testing.T) {
+	onReal(t, func(t *testing.T, s *redistest.Server) {
+		wants, admin := leases("k", 3), s.Client()
+		c, held := worst(t, s.Addr), &keyStall{key: wants[0].Key, arrived: make(chan struct{}, 2), release: make(chan struct{})}
+		c.AddHook(held)
+		b := newBackend(t, c)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { <-held.arrived; cancel() }()
+		if _, err := b.Acquire(ctx, wants[0]); !errors.Is(err, context.Canceled) {
+			t.Fatalf("got %v, want the context's error", err)
+		}
+		var batch sync.WaitGroup
+		defer batch.Wait()
+		defer close(held.release)
+		batch.Go(func() {
+			results, err := b.AcquireBatch(t.Context(), wants)
+			if err != nil || slices.ContainsFunc(results, func(r backend.Result) bool { return r.Err != nil }) {
+				t.Errorf("got %v: %v", results, err)
+			}
+		})
+		eventually(t, "the other locks are granted", func() bool { return admin.Exists(t.Context(), wants[1].Key, wants[2].Key).Val() == 2 })
+	})
+}
+
+// keyStall is a hook that holds back the pipelines with a certain key.
+type keyStall struct {
+	limit
+	key              string
+	arrived, release chan struct{}
+}
+
+func (s *keyStall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		if slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool { return slices.Contains(cmd.Args(), any(s.key)) }) {
+			s.arrived <- struct{}{}
+			<-s.release
+		}
+		return next(ctx, cmds)
+	}
+}
+
 func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
-		b, admin := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour}), s.Client()
-		mustAcquireBatch(t, b, leases("first", 2)) // it also checks for a proxy
+		b, admin := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour, Unsharded: true}), s.Client()
 		for n, want := range map[int]int{100: 1, backend.MaxBatch: 2} {
 			admin.ConfigResetStat(t.Context())
 			wants := longLeases(fmt.Sprint(n, "-"), n)
@@ -89,37 +187,39 @@ func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 }
 
 func TestBadKeysOfABatchDoNotFailTheOthers(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
-		wants := leases("k", 10)
-		admin.SAdd(ctx, wants[0].Key, 1)
-		admin.Set(ctx, redis.CounterKey(wants[1].Key), "no number", 0)
-		wants[2].TTL = time.Hour
-		holder := mustAcquire(t, b, lease(wants[3].Key, 20*time.Second))
-		mustRelease(t, b, wants[4]) // a tombstone
-		repeated := mustAcquire(t, b, wants[5])
-		wants[6].Token = backend.MaxToken / 2
-		wants[7].TTL = 10 * time.Second
-		wants[8].Start = time.Time{}
+	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+		everywhere(t, func(t *testing.T, s *redistest.Server) {
+			b, admin, ctx := silent(t, s.Client(), o), s.Client(), t.Context()
+			wants := leases("k", 10)
+			admin.SAdd(ctx, wants[0].Key, 1)
+			admin.Set(ctx, redis.CounterKey(wants[1].Key), "no number", 0)
+			wants[2].TTL = time.Hour
+			holder := mustAcquire(t, b, lease(wants[3].Key, 20*time.Second))
+			mustRelease(t, b, wants[4]) // a tombstone
+			repeated := mustAcquire(t, b, wants[5])
+			wants[6].Token = backend.MaxToken / 2
+			wants[7].TTL = 10 * time.Second
+			wants[8].Start = time.Time{}
 
-		results := acquireBatch(t, b, wants)
-		for i, want := range []string{"WRONGTYPE", "not an integer", "MaxTTL", backend.ErrHeld.Error(), backend.ErrHeld.Error()} {
-			if err := results[i].Err; err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("lease %d: got %v, want %q", i, err, want)
+			results := acquireBatch(t, b, wants)
+			for i, want := range []string{"WRONGTYPE", "not an integer", "MaxTTL", backend.ErrHeld.Error(), backend.ErrHeld.Error()} {
+				if err := results[i].Err; err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("lease %d: got %v, want %q", i, err, want)
+				}
 			}
-		}
-		if seen := results[3].Lease; seen.Token != holder.Token || seen.TTL <= 0 || seen.TTL > holder.TTL {
-			t.Errorf("the holder has token %d and %v left, want %d and up to %v", seen.Token, seen.TTL, holder.Token, holder.TTL)
-		}
-		for i := 5; i < len(wants); i++ {
-			left := admin.PTTL(ctx, wants[i].Key).Val()
-			if r := results[i]; r.Err != nil || r.Lease.Token <= 0 || ownerOf(admin, wants[i].Key) != wants[i].Owner || left > wants[i].TTL {
-				t.Errorf("lease %d: got token %d for %v: %v", i, r.Lease.Token, left, r.Err)
+			if seen := results[3].Lease; seen.Token != holder.Token || seen.TTL <= 0 || seen.TTL > holder.TTL {
+				t.Errorf("the holder has token %d and %v left, want %d and up to %v", seen.Token, seen.TTL, holder.Token, holder.TTL)
 			}
-		}
-		if results[5].Lease.Token != repeated.Token || results[6].Lease.Token != wants[6].Token {
-			t.Errorf("got tokens %d and %d, want %d and %d", results[5].Lease.Token, results[6].Lease.Token, repeated.Token, wants[6].Token)
-		}
+			for i := 5; i < len(wants); i++ {
+				left := admin.PTTL(ctx, wants[i].Key).Val()
+				if r := results[i]; r.Err != nil || r.Lease.Token <= 0 || ownerOf(admin, wants[i].Key) != wants[i].Owner || left > wants[i].TTL {
+					t.Errorf("lease %d: got token %d for %v: %v", i, r.Lease.Token, left, r.Err)
+				}
+			}
+			if results[5].Lease.Token != repeated.Token || results[6].Lease.Token != wants[6].Token {
+				t.Errorf("got tokens %d and %d, want %d and %d", results[5].Lease.Token, results[6].Lease.Token, repeated.Token, wants[6].Token)
+			}
+		})
 	})
 }
 
@@ -158,14 +258,16 @@ func (d *denier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 }
 
 func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		c, wants := s.Client(), leases("k", 3)
-		c.AddHook(&denier{key: wants[1].Key})
-		b := newBackend(t, c)
-		results := acquireBatch(t, b, wants)
-		if results[0].Err != nil || !errors.Is(results[1].Err, errDenied) || results[2].Err != nil || !b.ShardsChecked() {
-			t.Errorf("got %v, %v and %v, want an error for the second key only", results[0].Err, results[1].Err, results[2].Err)
-		}
+	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+		onReal(t, func(t *testing.T, s *redistest.Server) {
+			c, wants := s.Client(), leases("k", 3)
+			c.AddHook(&denier{key: wants[1].Key})
+			b := silent(t, c, o)
+			results := acquireBatch(t, b, wants)
+			if results[0].Err != nil || !errors.Is(results[1].Err, errDenied) || results[2].Err != nil {
+				t.Errorf("got %v, %v and %v, want an error for the second key only", results[0].Err, results[1].Err, results[2].Err)
+			}
+		})
 	})
 }
 
@@ -239,7 +341,9 @@ func TestStampIsThatOfTheHolderOnEveryNode(t *testing.T) {
 
 func TestClusterGetsAScriptForEachSlot(t *testing.T) {
 	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		b, ctx := overCluster(t, c), t.Context()
+		mustAcquireBatch(t, overCluster(t, c), leases("single", 50))
+		o := &redis.Options{Unsharded: true, Logger: slog.New(slog.DiscardHandler)}
+		b, ctx := overWith(t, goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)}), o), t.Context()
 		mustAcquireBatch(t, b, leases("spread", 50)) // each server has to load the script
 		var wants []backend.Lease
 		for _, master := range c.Masters {
@@ -276,88 +380,98 @@ func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
 
 // The request of a batch may still arrive after a lost reply, so each release leaves a tombstone.
 func TestBatchWhoseReplyIsLost(t *testing.T) {
-	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		for _, retries := range []int{-1, 1} {
-			b := newBackend(t, worst(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }))
-			warm(t, b)
-			wants := leases(fmt.Sprint(retries, "-"), 3)
-			lost := p.LoseReply(1, wants[0].Owner)
-			results := acquireBatch(t, b, wants)
-			<-lost
-			for i, r := range results {
-				if retries > 0 && r.Err != nil || retries < 0 && (!errors.Is(r.Err, backend.ErrUnavailable) || backend.Unsent(r.Err)) {
-					t.Errorf("with %d retries: got %v", retries, r.Err)
-				}
-				held := mustAcquire(t, b, wants[i])
-				if want := backend.Token(wants[i].Start.UnixMicro()); r.Err == nil && held.Token != r.Lease.Token || held.Token < want {
-					t.Errorf("got token %d and then %d, for a proposal of %d", r.Lease.Token, held.Token, want)
-				}
-				mustRelease(t, b, held)
-				if direct.ZCard(t.Context(), redis.TombsKey(held.Key)).Val() != 1 {
-					t.Errorf("with %d retries: the release of %s left no tombstone", retries, held.Key)
+	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+		behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+			for _, retries := range []int{-1, 1} {
+				b := silent(t, worst(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
+				warm(t, b)
+				wants := leases(fmt.Sprint(retries, "-"), 3)
+				lost := p.LoseReply(1, wants[0].Owner)
+				results := acquireBatch(t, b, wants)
+				<-lost
+				for i, r := range results {
+					if retries > 0 && r.Err != nil || retries < 0 && (!errors.Is(r.Err, backend.ErrUnavailable) || backend.Unsent(r.Err)) {
+						t.Errorf("with %d retries: got %v", retries, r.Err)
+					}
+					held := mustAcquire(t, b, wants[i])
+					if want := backend.Token(wants[i].Start.UnixMicro()); r.Err == nil && held.Token != r.Lease.Token || held.Token < want {
+						t.Errorf("got token %d and then %d, for a proposal of %d", r.Lease.Token, held.Token, want)
+					}
+					mustRelease(t, b, held)
+					if direct.ZCard(t.Context(), redis.TombsKey(held.Key)).Val() != 1 {
+						t.Errorf("with %d retries: the release of %s left no tombstone", retries, held.Key)
+					}
 				}
 			}
-		}
+		})
 	})
 }
 
 // A release waits for the abandoned batch of its owner, and so undoes its grant.
 func TestBatchThatIsCancelled(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }))
-		mustRelease(t, b, mustAcquireBatch(t, b, leases("first", 1))[0]) // or only the check for a proxy is abandoned
-		wants := leases("k", 3)
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
-		s.Freeze()
-		results, err := b.AcquireBatch(ctx, wants)
-		s.Thaw()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i, r := range results {
-			if !errors.Is(r.Err, context.DeadlineExceeded) {
-				t.Errorf("got %v, want the context's error", r.Err)
+	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+		real(t, func(t *testing.T, s *redistest.Server) {
+			b := silent(t, worst(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
+			mustRelease(t, b, mustAcquireBatch(t, b, leases("first", 1))[0]) // so that it has a connection
+			wants := leases("k", 3)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			s.Freeze()
+			results, err := b.AcquireBatch(ctx, wants)
+			s.Thaw()
+			if err != nil {
+				t.Fatal(err)
 			}
-			mustRelease(t, b, wants[i])
-		}
-		closeWithin(t, b)
-		if got := locks(t, s.Client()); len(got) > 0 {
-			t.Errorf("there are %q", got)
-		}
-		for _, r := range acquireBatch(t, b, wants) {
-			if !errors.Is(r.Err, goredis.ErrClosed) {
-				t.Errorf("after Close: got %v", r.Err)
+			for i, r := range results {
+				if !errors.Is(r.Err, context.DeadlineExceeded) {
+					t.Errorf("got %v, want the context's error", r.Err)
+				}
+				mustRelease(t, b, wants[i])
 			}
-		}
+			closeWithin(t, b)
+			if got := locks(t, s.Client()); len(got) > 0 {
+				t.Errorf("there are %q", got)
+			}
+			for _, r := range acquireBatch(t, b, wants) {
+				if !errors.Is(r.Err, goredis.ErrClosed) {
+					t.Errorf("after Close: got %v", r.Err)
+				}
+			}
+		})
 	})
 }
 
-func TestGuardChecksABatchOnce(t *testing.T) {
+func TestGuardChecksABatch(t *testing.T) {
 	for name, lose := range map[string]func(*redistest.Server){
 		"wipe":    (*redistest.Server).Wipe,
 		"restart": func(s *redistest.Server) { s.Restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			real(t, func(t *testing.T, s *redistest.Server) {
-				q, admin := quorumOf(t, []string{s.Addr}), s.Client()
-				warm(t, q)
-				node := q.FirstNode()
-				admin.ConfigResetStat(t.Context())
-				mustAcquireBatch(t, node, leases("k", 20))
-				wantStats(t, admin, map[string]int{"evalsha": 1, "info": 1, "get": 1})
+			withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
+				real(t, func(t *testing.T, s *redistest.Server) {
+					o.Logger = slog.New(slog.DiscardHandler)
+					q, admin := strangers(t, []string{s.Addr}, &o), s.Client()
+					declare(t, q)
+					warm(t, q)
+					node := q.FirstNode()
+					admin.ConfigResetStat(t.Context())
+					mustAcquireBatch(t, node, leases("k", 20))
+					if o.Unsharded {
+						wantStats(t, admin, map[string]int{"evalsha": 1, "info": 1, "get": 1})
+					}
 
-				lose(s)
-				for range 2 { // the node finds out, and then it knows
-					for _, r := range acquireBatch(t, node, leases("k", 20)) {
-						if _, ok := errors.AsType[*quorum.UncountedError](r.Err); !ok {
-							t.Fatalf("got %v, want a quarantine", r.Err)
+					lose(s)
+					for range 2 { // the node finds out, and then it knows
+						for _, r := range acquireBatch(t, node, leases("k", 20)) {
+							if _, ok := errors.AsType[*quorum.UncountedError](r.Err); !ok {
+								t.Fatalf("got %v, want a quarantine", r.Err)
+							}
 						}
 					}
-				}
-				if got := locks(t, s.Client()); len(got) > 0 {
-					t.Errorf("a quarantined server has granted %q", got)
-				}
+					if got := locks(t, s.Client()); len(got) > 0 {
+						t.Errorf("a quarantined server has granted %q", got)
+					}
+				})
 			})
 		})
 	}
@@ -381,9 +495,10 @@ func TestGoroutinesShareScripts(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		c, admin, gate := worst(t, s.Addr), s.Client(), new(stall)
 		c.AddHook(gate)
-		b := silent(t, c, shortLived()) // so no release is a native command
+		o := shortLived() // so no release is a native command
+		o.Unsharded = true
+		b := silent(t, c, o)
 		warm(t, b)
-		mustRelease(t, b, mustAcquireBatch(t, b, leases("first", 1))[0]) // it checks for a proxy
 		loadScripts(t, admin)
 		const n = 200
 		all := longLeases("k", n)

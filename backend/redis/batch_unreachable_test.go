@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// The check for shards must not make a batch wait twice for a host that drops packets.
+// A batch does not wait twice for a host that drops packets.
 func TestBatchReportsAnUnreachableHostAsSoonAsAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := goredis.NewClient(&goredis.Options{

@@ -112,14 +112,11 @@ func (b *Backend) ForgetOwners() { b.server.owners.dropAll() }
 // Before the first call only.
 func (b *Backend) AlwaysShare() {
 	b.server.AlwaysBusy = true
-	b.server.shards.checked.Store(true)
+	b.server.unsharded = true
 }
 
-// AlwaysBusy is like AlwaysShare, but b still checks for a sharding proxy.
+// AlwaysBusy makes b act as if many goroutines were calling. Before the first call only.
 func (b *Backend) AlwaysBusy() { b.server.AlwaysBusy = true }
-
-// ShardsChecked reports whether that check has had an answer.
-func (b *Backend) ShardsChecked() bool { return b.server.shards.checked.Load() }
 
 // Requests is the number of requests in pipelines.
 func (b *Backend) Requests() int { return b.server.Requests() }

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"cmp"
-	crand "crypto/rand"
 	"strings"
 	"time"
 
@@ -42,13 +41,6 @@ func turnKey(key string) string       { return sideKey("turn", key) }
 func holderKey(key string) string     { return sideKey("holder", key) }
 func parkKey(key string) string       { return sideKey("park", key) }
 func wakeChannel(key string) string   { return sideKey("wake", key) }
-
-// sampleKey returns a new name for checkShards. Its hash tag is random, and begins like key, so
-// that the user's key patterns allow it.
-func sampleKey(key string) string {
-	begin, _, _ := strings.Cut(key, "}")
-	return sideKey("sample", begin+crand.Text())
-}
 
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"

@@ -2,6 +2,9 @@ package redis
 
 // This file sends the scripts for many locks (lua/*_many.lua), and reads their replies. They
 // serve AcquireBatch, and the acquires, renewals and releases of goroutines that share a pipeline.
+//
+// They need Options.Unsharded. A sharding proxy sends a script to the server of its first key, so
+// the other locks would be stored where nobody else looks, and no request can rule such a proxy out.
 
 import (
 	"context"
@@ -76,28 +79,13 @@ func newPart(b batch, value *secret, keys []string, args ...any) *part {
 // decided reports whether the part has a result.
 func (p *part) decided() bool { return p.err != nil || p.reply.outcome != 0 }
 
+// mayShare reports whether a call should share a script with those of other goroutines.
+func (s *server) mayShare(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
+
 // share sends a part with those of other goroutines, if mayShare allows it.
 func (s *server) share(ctx context.Context, p *part) {
 	for again := true; again; {
 		again = p.read(s.Share(ctx, &p.Part))
-	}
-}
-
-// sendParts sends parts in one request, and in another one where the server lacks the script.
-func (s *server) sendParts(ctx context.Context, parts []*part) {
-	for len(parts) > 0 {
-		requests := make([]*client.Part, len(parts))
-		for i, p := range parts {
-			requests[i] = &p.Part
-		}
-		err := s.Do(ctx, client.Merge(ctx, requests)...)
-		var again []*part
-		for _, p := range parts {
-			if p.read(err) {
-				again = append(again, p)
-			}
-		}
-		parts = again
 	}
 }
 
@@ -122,8 +110,6 @@ func (p *part) read(err error) (again bool) {
 	case isNoScript(err) && b.process == nil && !b.byText:
 		b.byText, again = true, true
 		p.Batch = b
-	default:
-		b.server.noteCrossSlot(err)
 	}
 	if !p.decided() && p.value.written.Load() > 0 {
 		p.value.answered()
@@ -151,7 +137,7 @@ func (f forms) parseAnswer(answers []any, i, n int) (reply, error) {
 // acquirePart returns the part for an attempt, or nil if only acquire.lua can decide it. The
 // attempt must have a Start.
 func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
-	if want.Token > 0 || want.Ticket != "" || value.batched {
+	if want.Token > 0 || want.Ticket != "" {
 		return nil
 	}
 	b := batch{server: s.server, script: &acquireManyScript, ttl: want.TTL}
@@ -167,7 +153,6 @@ func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
 			b.process, keys = p, append(keys, turnKey(want.Key))
 		}
 	}
-	value.batched = true
 	return newPart(b, value, keys, value, want.Start.UnixMicro())
 }
 

@@ -31,7 +31,7 @@ import (
 //	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token
 //	DELEX key IFEQ value  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
 //
-// While many goroutines call, they share the scripts for many locks (many.go).
+// With Options.Unsharded, goroutines that call at the same time share the scripts for many locks (many.go).
 type protocol interface {
 	// value returns the string that is stored at the key while the lease holds it.
 	value(l backend.Lease) *secret

@@ -72,6 +72,14 @@ type Options struct {
 	// unordered.
 	Unordered bool
 
+	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy
+	// that spreads keys over several. Goroutines that call at the same time, and the keys of a
+	// batch, then share one script, which saves a busy server a third of its work.
+	//
+	// Behind a sharding proxy it breaks exclusion: all locks of a script would be stored on the
+	// server of the first one. The client can't detect that.
+	Unsharded bool
+
 	// Logger gets the few problems that no call returns: a server that may evict
 	// locks, a subscription that fails, a node of a quorum that is set aside or in use
 	// again. Nil means slog.Default().

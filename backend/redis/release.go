@@ -91,7 +91,7 @@ func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, valu
 	switch native := s.native.Load(); {
 	case tombstone > 0:
 		return false, nil
-	case (native == nil || native.name == "" || s.keepCounter > 0) && s.mayShare(ctx, held.Key):
+	case (native == nil || native.name == "" || s.keepCounter > 0) && s.mayShare(ctx):
 		return s.releaseShared(ctx, held, value)
 	case s.keepCounter > 0:
 		return false, nil

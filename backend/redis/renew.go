@@ -8,8 +8,9 @@ import (
 )
 
 // Renew restarts the term of a held lease, and never shortens it. That takes one round trip, or two
-// if the lock is parked. Concurrent renewals share a script; a lost lock or a missing token counter
-// then takes one more. With Options.Plain it takes three round trips, and sets the term to held.TTL.
+// if the lock is parked. With Options.Unsharded concurrent renewals share a script; a lost lock or
+// a missing token counter then takes one more. With Options.Plain it takes three round trips, and
+// sets the term to held.TTL.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
@@ -49,7 +50,7 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 // renewShared renews a lease together with those of other goroutines. It returns a zero reply and
 // no error if mayShare does not allow that, or if only renew.lua can decide.
 func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, error) {
-	if !s.mayShare(ctx, held.Key) {
+	if !s.mayShare(ctx) {
 		return reply{}, nil
 	}
 	b, value := batch{server: s.server, script: &renewManyScript, ttl: held.TTL}, s.value(held)

@@ -26,7 +26,7 @@ func benchmarkRenewals(b *testing.B, f redistest.Flavour, spread bool) {
 	const holds, period = 10_000, 9400 * time.Millisecond // the mean time between renewals of a 30 s term
 	redistest.NeedsReal(b, f)
 	server, ctx := redistest.Start(b, f, 1)[0], b.Context()
-	session, err := mutex.NewSession(silent(b, server.Client(), redis.Options{}), &mutex.Options{TTL: 30 * time.Second})
+	session, err := mutex.NewSession(silent(b, server.Client(), redis.Options{Unsharded: true}), &mutex.Options{TTL: 30 * time.Second})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func renewTogether(t *testing.T, b *redis.Backend, gate *stall, held []backend.L
 func stalled(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *stall) {
 	c, gate := worst(t, addr, edits...), new(stall)
 	c.AddHook(gate)
-	return silent(t, c, redis.Options{MaxTTL: time.Hour}), gate
+	return silent(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), gate
 }
 
 // loadScripts keeps NOSCRIPT out of a count of scripts. Pipelines that were held back arrive in any

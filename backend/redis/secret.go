@@ -18,7 +18,6 @@ const unawaited = "\x00unawaited\x00"
 type secret struct {
 	mark, owner string
 	written     atomic.Int32
-	batched     bool // a script for many locks has had its chance to decide this attempt
 }
 
 func (s *secret) MarshalBinary() ([]byte, error) {

@@ -38,7 +38,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 	ctx := t.Context()
 	countTokens(t, servers)
 	// With CounterLife no release is a native command, so concurrent ones share a script.
-	b, err := driver.Open(ctx, &driver.Options{CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, urls(servers)...)
+	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, urls(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,8 +31,8 @@ const (
 	worthBatches = 4
 )
 
-// Merge returns the commands for some parts, and stores its command in each part.
-func Merge(ctx context.Context, parts []*Part) (cmds []goredis.Cmder) {
+// mergeParts returns the commands for some parts, and stores its command in each part.
+func mergeParts(ctx context.Context, parts []*Part) (cmds []goredis.Cmder) {
 	var groups [][]*Part
 	for _, p := range parts {
 		i := slices.IndexFunc(groups, func(g []*Part) bool { return len(g) < maxParts && g[0].Batch == p.Batch })
@@ -61,13 +61,18 @@ func (c *Client) Requests() int {
 	return c.pipelines.requests
 }
 
-// Busy reports whether so many requests share pipelines that [Client.Share] is worth calling. It is
-// never true for a client of several servers.
-func (c *Client) Busy() bool { return c.AlwaysBusy || c.Requests() >= worthBatches }
+// Busy reports whether a request with ctx would travel with so many others that [Client.Share] is
+// worth calling. With a client of several servers that is true only within [Client.Together].
+func (c *Client) Busy(ctx context.Context) bool {
+	return c.AlwaysBusy || c.memberOf(ctx) != nil || c.Requests() >= worthBatches
+}
 
 // Share is like Do, but merges a part with those of other goroutines in the same pipeline. It may
-// be called only after Busy has returned true.
+// be called only after Busy has returned true for ctx.
 func (c *Client) Share(ctx context.Context, p *Part) error {
+	if m := c.memberOf(ctx); m != nil {
+		return m.send(nil, p)
+	}
 	return c.pipelines.share(request{ctx: ctx, part: p})
 }
 

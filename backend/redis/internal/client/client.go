@@ -80,10 +80,13 @@ func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
 // When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
 // read any more. On the dedicated connection it gives the error of ctx to each command instead.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
+	if m := c.memberOf(ctx); m != nil {
+		return m.send(cmds, nil)
+	}
 	if c.pipelines != nil {
 		err = c.pipelines.do(ctx, cmds)
 	} else {
-		err = c.DoAlone(ctx, cmds...)
+		err = c.doAlone(ctx, cmds...)
 	}
 	if err == nil && !c.accepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
 		c.accepted.Store(true)
@@ -114,8 +117,8 @@ func hasProvider(client goredis.UniversalClient) bool {
 	return false
 }
 
-// DoAlone is Do without a shared pipeline, so that a failure of the request hits no other caller.
-func (c *Client) DoAlone(ctx context.Context, cmds ...goredis.Cmder) error {
+// doAlone is Do without a shared pipeline.
+func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	_, err := Await(ctx, c, func(ctx context.Context) (none struct{}, err error) {
 		defer c.flushIfSlow(cmds).Stop()
 		execute(ctx, c.Redis, cmds, false)

@@ -65,7 +65,7 @@ func (p *pipeline) send(client *goredis.Client, pipelined bool) {
 	if len(p.requests) > 1 { // no caller's context may end the requests of the others
 		ctx, pipelined = context.WithoutCancel(ctx), true
 	}
-	if cmds = append(cmds, Merge(ctx, parts)...); len(cmds) > 0 {
+	if cmds = append(cmds, mergeParts(ctx, parts)...); len(cmds) > 0 {
 		execute(ctx, client, cmds, pipelined)
 	}
 }

@@ -1,0 +1,83 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// Together runs n calls concurrently, and sends their requests in one pipeline: the first request
+// of each, then the second of those that need one, and so on. It returns when all calls have.
+//
+// A call has to pass its context to Do or Share as it is; with another one, its request travels by
+// itself. A call that blocks on anything else delays the others.
+func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Context, i int)) {
+	arrivals := make(chan *member, n) // nil: a call has returned
+	members := make([]member, n)
+	for i := range members {
+		m := &members[i]
+		*m = member{Context: ctx, client: c, arrivals: arrivals, answer: make(chan error, 1)}
+		go func() {
+			defer func() { arrivals <- nil }()
+			call(m, i)
+		}()
+	}
+	for n > 0 {
+		round := make([]*member, 0, n)
+		for range n {
+			if m := <-arrivals; m != nil {
+				round = append(round, m)
+			}
+		}
+		if n = len(round); n > 0 {
+			err := c.Do(ctx, commandsOf(ctx, round)...)
+			for _, m := range round {
+				m.answer <- err
+			}
+		}
+	}
+}
+
+// member is the context of one call of Together.
+type member struct {
+	context.Context
+	client   *Client
+	arrivals chan<- *member
+	answer   chan error
+
+	// Its request for the next round.
+	cmds []goredis.Cmder
+	part *Part
+}
+
+// memberOf returns nil unless ctx is that of a call of c.Together.
+func (c *Client) memberOf(ctx context.Context) *member {
+	if m, ok := ctx.(*member); ok && m.client == c {
+		return m
+	}
+	return nil
+}
+
+// send is Do or Share for a member.
+func (m *member) send(cmds []goredis.Cmder, part *Part) error {
+	m.cmds, m.part = cmds, part
+	m.arrivals <- m
+	return <-m.answer
+}
+
+// commandsOf puts a request with a script's text first, since the others may have only its hash.
+func commandsOf(ctx context.Context, round []*member) (cmds []goredis.Cmder) {
+	var parts []*Part
+	for _, m := range round {
+		switch {
+		case m.part != nil:
+			parts = append(parts, m.part)
+		case m.cmds[0].Name() == "eval":
+			cmds = slices.Insert(cmds, 0, m.cmds...)
+		default:
+			cmds = append(cmds, m.cmds...)
+		}
+	}
+	return append(cmds, mergeParts(ctx, parts)...)
+}

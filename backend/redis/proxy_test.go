@@ -1,0 +1,156 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// shardingProxy is a hook that sends a command to the server of its first key, whatever its other
+// keys are.
+type shardingProxy struct {
+	servers  []*goredis.Client
+	byPrefix bool // it routes by a key's beginning, and the first server has all that begin with "distmutex:"
+}
+
+type proxyError string
+
+func (e proxyError) Error() string { return string(e) }
+func (proxyError) RedisError()     {}
+
+func (p shardingProxy) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (p shardingProxy) ProcessHook(goredis.ProcessHook) goredis.ProcessHook { return p.forward }
+
+func (p shardingProxy) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) (err error) {
+		for _, cmd := range cmds {
+			err = errors.Join(err, p.forward(ctx, cmd))
+		}
+		return err
+	}
+}
+
+func (p shardingProxy) forward(ctx context.Context, cmd goredis.Cmder) error {
+	switch args := cmd.Args(); {
+	case cmd.Name() == "set":
+		return p.serverOf(args[1].(string)).Process(ctx, cmd)
+	case !strings.HasPrefix(cmd.Name(), "eval"):
+		cmd.SetErr(proxyError("unsupported command '" + cmd.Name() + "'"))
+	case len(args) > 3:
+		return p.serverOf(args[3].(string)).Process(ctx, cmd)
+	default:
+		return p.servers[0].Process(ctx, cmd)
+	}
+	return cmd.Err()
+}
+
+func (p shardingProxy) serverOf(key string) *goredis.Client {
+	if p.byPrefix && strings.HasPrefix(key, "distmutex:") {
+		return p.servers[0]
+	}
+	if _, rest, ok := strings.Cut(key, "{"); ok {
+		key, _, _ = strings.Cut(rest, "}")
+	}
+	return p.servers[crc32.ChecksumIEEE([]byte(key))%uint32(len(p.servers))]
+}
+
+// taggedLeases returns attempts at n keys with different hash tags.
+func taggedLeases(prefix string, n int) []backend.Lease {
+	wants := longLeases(prefix, n)
+	for i := range wants {
+		wants[i].Key = "{" + wants[i].Key + "}"
+	}
+	return wants
+}
+
+// A script for many locks would store them all on one server, where other clients don't look.
+func TestLocksExcludeBehindAShardingProxy(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		servers := redistest.Start(t, f, 2)
+		for name, proxy := range map[string]shardingProxy{"routes by hash": {}, "routes by prefix": {byPrefix: true}} {
+			proxy.servers = []*goredis.Client{servers[0].Client(), servers[1].Client()}
+			connect := func() *redis.Backend {
+				c := servers[0].Client()
+				c.AddHook(proxy)
+				return silent(t, c, redis.Options{MaxTTL: time.Hour})
+			}
+			wantHeld := func(t *testing.T, wants []backend.Lease) {
+				other, twice := connect(), 0
+				for _, want := range wants {
+					if _, err := other.Acquire(t.Context(), lease(want.Key, want.TTL)); !errors.Is(err, backend.ErrHeld) {
+						twice++
+					}
+				}
+				if twice > 0 {
+					t.Errorf("%d of %d held locks were not refused to another client", twice, len(wants))
+				}
+			}
+
+			t.Run(name+"/All", func(t *testing.T) {
+				s, err := mutex.NewSession(connect(), &mutex.Options{TTL: time.Hour})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer s.Close(context.Background())
+				wants := taggedLeases(t.Name(), 20)
+				var keys []string
+				for _, want := range wants {
+					keys = append(keys, want.Key)
+				}
+				if _, err := s.All(keys...).Hold(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				wantHeld(t, wants)
+			})
+			t.Run(name+"/goroutines", func(t *testing.T) {
+				b, wants := connect(), taggedLeases(t.Name(), 40)
+				b.AlwaysBusy()
+				var calls sync.WaitGroup
+				for _, want := range wants {
+					calls.Go(func() {
+						if _, err := b.Acquire(t.Context(), want); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				calls.Wait()
+				wantHeld(t, wants)
+			})
+		}
+	})
+}
+
+// Some managed services have one address for all slots, as a cluster of one server has.
+func TestOneAddressForManySlots(t *testing.T) {
+	effort.Full(t, "clusters, rings and quorums of Redis")
+	clusters(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
+		server, ctx := c.Masters[0], t.Context()
+		b, admin := newBackend(t, server.Client()), server.Client()
+		for range 3 {
+			if _, err := b.Probe(ctx, []string{"a", "b"}); !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("probe: got %v, want ErrUnsupported", err)
+			}
+		}
+		mustAcquireBatch(t, b, leases("first", 10))
+		if got := admin.Info(ctx, "errorstats").Val(); !strings.Contains(got, "CROSSSLOT:count=1\r") {
+			t.Errorf("want one refusal, of the first probe:\n%s", got)
+		}
+
+		// The server refuses a shared script, so a wrong promise costs only time here.
+		mustAcquireBatch(t, silent(t, server.Client(), redis.Options{Unsharded: true}), leases("second", 10))
+	})
+}
