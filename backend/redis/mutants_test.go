@@ -39,6 +39,8 @@ var mutants = map[string]mutant{
 	"a floor that is ignored":           {"acquire", "math.max(last, tonumber(ARGV[4]))", "last", "raise/larger"},
 	"tombstones that are ignored":       {"acquire", "if redis.call('ZSCORE', KEYS[3], ARGV[1]) then", "if false then", "tombstone"},
 	"a client's clock that is believed": {"acquire", "math.min(math.max(clock, now - reach), now + reach)", "clock", "clamp"},
+	"a proposal below the last token":   {"acquire", " and last < clock", "", "tokens/fast-clock"},
+	"a proposal out of reach":           {"acquire", " and clock <= now + reach", "", "clamp"},
 	"a Renew of whoever holds":          {"renew", "if holder ~= ARGV[1] then", "if false then", "renew/foreign"},
 	"a Renew that re-creates":           {"renew", "return {0}", "redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2]) return {1}", "renew/after-release"},
 	"a Renew that is not done":          {"renew", "extend(KEYS[3], ARGV[2], ARGV[4])", "", "renew/extends"},

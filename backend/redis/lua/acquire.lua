@@ -79,22 +79,24 @@ if KEYS[7] and not holder and (ARGV[4] == '0' or ARGV[9] ~= '') then
 end
 
 local clock, reach = ARGV[3] + 0, ARGV[5] + 0
-local token = math.max(last, tonumber(ARGV[4]))
-if not holder or last == 0 then
-  if last == 2 ^ 53 then
-    return redis.error_reply('ERR the token counter of this lock has reached 2^53')
+local proposed = not holder and ARGV[4] == '0' and last < clock and now - reach <= clock and clock <= now + reach
+local token, first = ARGV[3]
+if not proposed then -- the usual case formats no number, which costs as much as a command
+  token = math.max(last, tonumber(ARGV[4]))
+  if not holder or last == 0 then
+    if last == 2 ^ 53 then
+      return redis.error_reply('ERR the token counter of this lock has reached 2^53')
+    end
+    -- The clock is a hint for a new grant only: a repeated call has the token of
+    -- the first one. It is held near this server's clock, so that a client whose
+    -- clock is wrong can't push tokens ahead of everybody else's.
+    local hint = math.min(math.max(clock, now - reach), now + reach)
+    token = math.max(last + 1, hint, token)
   end
-  -- The clock is a hint for a new grant only: a repeated call has the token of
-  -- the first one. It is held near this server's clock, so that a client whose
-  -- clock is wrong can't push tokens ahead of everybody else's.
-  local hint = math.min(math.max(clock, now - reach), now + reach)
-  token = math.max(last + 1, hint, token)
+  -- What lies between was never granted here, unless the counter was lost.
+  first = string.format('%.0f', last > 0 and math.min(last + 1, token) or token)
+  token = string.format('%.0f', token)
 end
--- What lies between was never granted here, unless the counter was lost.
-local first = last > 0 and math.min(last + 1, token) or token
-local proposed = not holder and ARGV[4] == '0' and token == clock and math.abs(clock - now) <= reach
-first = string.format('%.0f', first)
-token = string.format('%.0f', token)
 redis.call('SET', KEYS[2], token, 'PX', ARGV[6])
 
 if not holder then

@@ -19,7 +19,7 @@ local function readClock()
   end
   local time = redis.call('TIME')
   now = time[1] * 1000000 + time[2]
-  stamp = string.format('%.0f', now)
+  stamp = time[1] .. string.sub('00000' .. time[2], -6) -- much cheaper than formatting now
 end
 
 -- grant makes owner the holder, in place of the one before, and returns its token. If
@@ -30,7 +30,8 @@ local function grant(owner, term, floor, life)
   if not last or last >= 2 ^ 53 then
     return false, redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')
   end
-  local token = string.format('%.0f', math.max(last + 1, now, floor))
+  local token = math.max(last + 1, now, floor)
+  token = token == now and stamp or string.format('%.0f', token)
   local set = redis.pcall('SET', KEYS[2], token, 'PX', life)
   if not set.err then
     set = redis.pcall('SET', KEYS[1], owner, 'PX', term)
