@@ -42,7 +42,7 @@ func newServer(c *client.Client, o Options) *server {
 // spend a round trip on NOSCRIPT. After that it sends the hash, and the text only if the server
 // lacks it: after SCRIPT FLUSH or a restart, or on another node of a cluster.
 func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
-	command, body := "evalsha", script.hash
+	command, body := any("evalsha"), script.hash
 	if _, sent := s.sentScripts.LoadOrStore(script.hash, true); !sent {
 		command, body = "eval", script.text
 	}

@@ -16,10 +16,11 @@ type Context struct {
 	parent   context.Context
 	deadline time.Time // zero: only the parent's
 
-	mu     sync.Mutex
-	cause  error           // of the first Cancel
-	made   context.Context // nil: it was not needed yet
-	cancel context.CancelCauseFunc
+	mu      sync.Mutex
+	cause   error           // of the first Cancel
+	made    context.Context // nil: it was not needed yet
+	cancel  context.CancelCauseFunc
+	watcher func() // of the Watch in progress; nil: there is none
 }
 
 // WithCancel is like context.WithCancelCause. The caller must call Cancel.
@@ -37,6 +38,10 @@ func (c *Context) Cancel(cause error) {
 	c.cause = cmp.Or(c.cause, cause, context.Canceled)
 	if c.made != nil {
 		c.cancel(c.cause)
+	}
+	if c.watcher != nil {
+		go c.watcher()
+		c.watcher = nil
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // dedicatedConn is a connection for calls that are made while no other is in flight. It has
@@ -30,6 +32,8 @@ type dedicatedClient struct {
 	*goredis.Client
 	open   context.Context // ends with Close
 	cancel context.CancelFunc
+
+	interrupt func() // calls Close; made once, and not for each call
 }
 
 func (c *dedicatedClient) Close() error {
@@ -71,8 +75,10 @@ func (d *dedicatedConn) take() *dedicatedClient {
 		o := d.options()
 		o.PipelinePoolSize, o.MinIdleConns = -1, 0         // one connection, for pipelines too
 		o.ReadBufferSize, o.WriteBufferSize = 4<<10, 4<<10 // its messages are short
-		d.client = &dedicatedClient{Client: goredis.NewClient(o)}
-		d.client.open, d.client.cancel = context.WithCancel(context.Background())
+		client := &dedicatedClient{Client: goredis.NewClient(o)}
+		client.open, client.cancel = context.WithCancel(context.Background())
+		client.interrupt = func() { client.Close() }
+		d.client = client
 	}
 	return d.client
 }
@@ -83,9 +89,9 @@ func (d *dedicatedConn) do(ctx context.Context, client *dedicatedClient, cmds []
 	if cancelled(ctx, cmds) {
 		return true
 	}
-	stop := context.AfterFunc(ctx, func() { client.Close() })
+	watch := lazy.AfterFunc(ctx, client.interrupt)
 	execute(withValues{client.open, ctx}, client.Client, cmds, false)
-	intact = stop()
+	intact = watch.Stop()
 	for _, cmd := range cmds {
 		if err := cmd.Err(); err != nil && !IsReply(err) {
 			intact = false
