@@ -42,7 +42,7 @@ func (c *lockCall) prepare(ctx context.Context) error {
 		c.unused, c.want = nil, backend.Lease{}
 	}
 	if c.want.Owner == "" {
-		c.want = backend.Lease{Key: c.key, TTL: c.opts.TTL, Owner: c.s.ownerFor(c.key)}
+		c.want = backend.Lease{Key: c.key, TTL: c.opts.TTL, Owner: c.s.ownerFor(c.key), Reader: c.opts.reader}
 	}
 	c.startTerm()
 	return nil
@@ -89,6 +89,7 @@ func (c *lockCall) termOf(got backend.Lease) term {
 	if got.Start.IsZero() {
 		got.Start = c.want.Start
 	}
+	c.shared = got.Shared
 	t := term{lease: c.want, start: c.start}
 	t.lease.Start, t.lease.Token = got.Start, got.Token
 	t.lease.TTL = min(got.TTL, c.want.TTL)
@@ -130,7 +131,7 @@ func (c *lockCall) retrySplitVote(ctx context.Context, err error) bool {
 	if c.waits == forServer {
 		most *= 2
 	}
-	if c.splits == most || !errors.Is(err, backend.ErrSplit) {
+	if c.splits == most || !errors.Is(err, ErrHeld) || !errors.Is(err, backend.ErrSplit) {
 		return false
 	}
 	c.splits++

@@ -21,6 +21,8 @@
 //     [Locker] for code that needs a sync.Locker.
 //   - [Leased.TryDo] runs a job on one host of many, and [Leased.Lead] elects a leader.
 //   - [Session.All] locks several keys, and [Session.Semaphore] admits n at once.
+//   - [Session.RWMutex] admits many readers or one writer, and [RWLocker] gives it the
+//     methods of sync.RWMutex.
 //   - [Leased.With] gives one lock options of its own.
 //
 // # Holds end

@@ -68,6 +68,8 @@ var (
 	errUnknown      = errors.New("no answer: the outcome is unknown")
 	errBehindOutage = errors.New("another goroutine is waiting for the server")
 	errNested       = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
+	errUpgrade      = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
+	errReaderExport = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
 )
 
 // lateError reports a grant without validity.

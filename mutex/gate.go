@@ -48,6 +48,10 @@ type gate struct {
 	idle    *keeper   // the gate is open, and the next goroutine to pass takes this lease over
 	yield   bool      // the next goroutine to pass lets other processes have the key first
 
+	reading       *reading // nil unless goroutines of the session read (rwgate.go)
+	firstAttempt  bool     // the goroutine that has passed is a reader, and no attempt of it has failed
+	behindReaders bool     // it is a writer, and passed while goroutines of the session read
+
 	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; close cancels it
 	outage     outage        // of this key; needs no lock
 }
@@ -57,6 +61,7 @@ type gateWaiter struct {
 	opts        *settings
 	since       time.Duration // when it came
 	hasDeadline bool          // its context has one
+	try         bool          // it is a reader that waits for one attempt of another, and no longer
 	behind      *Hold         // the holder at that time; nil if there was none yet
 	wakeUp      chan struct{} // has an element when the caller has to look at the gate again
 	element     *list.Element
@@ -70,6 +75,8 @@ type gateWaiter struct {
 type inheritance struct {
 	previous *keeper // an idle lease that it can take over, or nil
 	yield    bool    // it has to let other processes have the key first
+	joined   *Hold   // instead of passing, a reader has got this hold from the reader ahead
+	readers  bool    // it is a writer, and goroutines of the session still read
 }
 
 // enter passes the gate of key, which it returns even after an error. It fails if ctx ends or the
@@ -98,6 +105,9 @@ func (t *gateTable) enter(ctx context.Context, key string, opts *settings, try b
 		}
 		passed, err = t.recheck(g, me, err)
 	}
+	if me.joined != nil {
+		err = nil // the hold came first
+	}
 	if passed && err != nil {
 		t.leave(ctx, g, me.previous)
 	}
@@ -113,19 +123,21 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 		t.byKey[key] = g
 	}
 	switch {
-	case try && g.inUse(): // TryLock never barges
+	case g.reading != nil && !opts.reader && enclosingCohort(ctx, t, key) != nil:
+		err = errUpgrade
+	case try && g.refusesTry(opts): // TryLock never barges
 		err = ErrHeld
 		if failure := g.outage.failure(); failure != nil {
 			err = fmt.Errorf("%w: %w", errBehindOutage, failure)
 		}
-	case !g.shut:
+	case !g.shut && (!opts.reader || g.first() == nil): // nor does a reader
 		g.refs++
-		return g, t.pass(g), nil, nil
+		return g, t.pass(g, opts), nil, nil
 	case t.closed(): // nobody would wake it
 		err = ErrClosed
 	default:
 		g.refs++
-		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), behind: g.holder, wakeUp: make(chan struct{}, 1)}
+		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), try: try, behind: g.holder, wakeUp: make(chan struct{}, 1)}
 		_, me.hasDeadline = ctx.Deadline()
 		me.element = g.waiters.PushBack(me)
 	}
@@ -141,7 +153,7 @@ func (t *gateTable) recheck(g *gate, me *gateWaiter, err error) (passed bool, _ 
 	case me.passed:
 	case !g.shut && me.failed == nil:
 		g.waiters.Remove(me.element)
-		me.passed, me.inheritance = true, t.pass(g)
+		me.passed, me.inheritance = true, t.pass(g, me.opts)
 	case err != nil:
 		g.waiters.Remove(me.element)
 		t.unref(g)
@@ -166,14 +178,7 @@ func (t *gateTable) untilClosed(parent context.Context, g *gate) *lazy.Context {
 func (t *gateTable) failWaiters(g *gate, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
-		next = e.Next()
-		if w := e.Value.(*gateWaiter); !w.hasDeadline && w.since <= called {
-			g.waiters.Remove(e)
-			w.failed = err
-			w.wake()
-		}
-	}
+	g.fail(err, func(w *gateWaiter) bool { return !w.hasDeadline && w.since <= called })
 }
 
 // leave admits the next caller in place of one that got no hold. If nobody takes over the inherited
@@ -195,6 +200,10 @@ func (t *gateTable) register(h *Hold, kind holdKind) bool {
 	if t.closed() {
 		return false
 	}
+	if h.k.opts.reader {
+		h.gate = nil // the gate knows its cohort instead
+		return true
+	}
 	h.gate.holder, h.gate.locked, h.gate.backendCtx = h, nil, nil
 	if kind == currentHold {
 		h.gate.locked = h
@@ -211,7 +220,7 @@ func (t *gateTable) offer(h *Hold, now time.Duration, timeLeft, linger bool) (ta
 	g := h.gate
 	first := g.first()
 	switch {
-	case t.closed(), first != nil && !h.k.suits(first.opts):
+	case t.closed(), first != nil && (first.opts.reader || !h.k.suits(first.opts)):
 		return false, false
 	case !timeLeft:
 		g.yield = g.yield || first != nil || h.k.opts.Linger > 0 && !h.provisional
@@ -243,7 +252,9 @@ func (t *gateTable) endLinger(k *keeper) bool {
 func (t *gateTable) noteOverdue(h *Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.overdue[h.gate.key] = struct{}{}
+	if h.gate != nil { // readers are counted one by one
+		t.overdue[h.gate.key] = struct{}{}
+	}
 }
 
 // open opens the gate behind h, unless another Unlock of h has done so. If the Unlock can be
@@ -292,9 +303,9 @@ func (t *gateTable) restoreCurrent(h *Hold) {
 // gateState is a snapshot of one gate.
 type gateState struct {
 	current *Hold // the hold that Lock or TryLock began, or nil
-	waiters int
-	inUse   bool // a goroutine has passed the gate or waits at it
-	lingers bool // an idle lease waits for the next caller
+	waiters int   // while goroutines read, only the writers
+	inUse   bool  // a goroutine has passed the gate, waits at it, or reads
+	lingers bool  // an idle lease waits for the next caller
 }
 
 func (t *gateTable) state(key string) (s gateState) {
@@ -303,6 +314,9 @@ func (t *gateTable) state(key string) (s gateState) {
 	if g := t.byKey[key]; g != nil {
 		if s = (gateState{nil, g.waiters.Len(), g.inUse(), g.idle != nil}); g.holder != nil {
 			s.current = g.locked
+		}
+		if g.reading != nil {
+			s.waiters = g.writers()
 		}
 	}
 	return s
@@ -315,13 +329,18 @@ func (t *gateTable) overdueKeys() []string {
 	return slices.Collect(maps.Keys(t.overdue))
 }
 
-// holders returns the holds for which gates are shut.
+// holders returns the holds for which gates are shut, and the carriers of cohorts.
 func (t *gateTable) holders() (holds []*Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.byKey {
 		if g.holder != nil {
 			holds = append(holds, g.holder)
+		}
+		if g.reading != nil {
+			for _, c := range g.reading.cohorts {
+				holds = append(holds, c.carrier)
+			}
 		}
 	}
 	return holds
@@ -348,9 +367,9 @@ func (t *gateTable) close() (calls []*lazy.Context) {
 // The methods below expect mu locked.
 
 // pass shuts an open gate behind the caller, which inherits the lease that waits there.
-func (t *gateTable) pass(g *gate) inheritance {
+func (t *gateTable) pass(g *gate, opts *settings) inheritance {
 	g.shut = true
-	return g.bequeath(t.takeIdle(g))
+	return g.bequeath(t.takeIdle(g), opts)
 }
 
 // takeIdle removes the lease that waits at the gate, if there is one. The caller has to use it or
@@ -380,7 +399,7 @@ func (t *gateTable) unref(g *gate) {
 	}
 }
 
-func (g *gate) inUse() bool { return g.shut || g.first() != nil }
+func (g *gate) inUse() bool { return g.shut || g.first() != nil || g.reading != nil }
 
 // first returns the waiter that came first, or nil.
 func (g *gate) first() *gateWaiter {
@@ -400,15 +419,28 @@ func (g *gate) admitNext(idle *keeper) bool {
 		return false
 	}
 	g.waiters.Remove(first.element)
-	first.passed, first.inheritance = true, g.bequeath(idle)
+	first.passed, first.inheritance = true, g.bequeath(idle, first.opts)
 	first.wake()
 	return true
 }
 
 // bequeath returns the inheritance of the goroutine that passes now.
-func (g *gate) bequeath(idle *keeper) (next inheritance) {
-	next, g.yield = inheritance{idle, g.yield}, false
+func (g *gate) bequeath(idle *keeper, opts *settings) (next inheritance) {
+	g.firstAttempt, g.behindReaders = opts.reader, !opts.reader && g.reading != nil
+	next, g.yield = inheritance{previous: idle, yield: g.yield, readers: g.behindReaders}, false
 	return next
+}
+
+// fail ends the wait of the chosen waiters.
+func (g *gate) fail(err error, chosen func(*gateWaiter) bool) {
+	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
+		next = e.Next()
+		if w := e.Value.(*gateWaiter); chosen(w) {
+			g.waiters.Remove(e)
+			w.failed = err
+			w.wake()
+		}
+	}
 }
 
 // wake makes the waiter check the gate again.

@@ -12,9 +12,10 @@ import (
 // Hold is one critical section: a lock that was acquired and has to be unlocked. Its methods may
 // be called concurrently, and also after it has ended.
 type Hold struct {
-	k     *keeper
-	token backend.Token
-	gate  *gate // guarded by gateTable.mu; nil once Leased.Unlock can't refer to this hold any more
+	k      *keeper
+	token  backend.Token
+	gate   *gate   // guarded by gateTable.mu; nil once Leased.Unlock can't refer to this hold any more
+	cohort *cohort // nil unless it is a reader's
 
 	// The rest is guarded by k.mu. Times are by the session's clock.
 	since       time.Duration // when the caller got the hold
@@ -41,7 +42,8 @@ type listener struct{ ended func(why error) }
 func (h *Hold) Key() string { return h.k.key }
 
 // Token orders the holds of a key: a later one has a larger token. Zero means that the backend
-// does not fence, or that there is no hold: h may be nil, as from Leased.Current.
+// does not fence, that the hold is a reader's, or that there is no hold: h may be nil, as from
+// Leased.Current.
 func (h *Hold) Token() backend.Token {
 	if h == nil {
 		return 0
@@ -59,7 +61,7 @@ func (h *Hold) Until() time.Time {
 	wall := time.Now()
 	now := k.s.clock.Moment(wall)
 	if k.lasts(h, now) {
-		return wall.Add(k.holdEnd(now) - now.At)
+		return wall.Add(min(k.holdEnd(now), h.maxHoldEnd) - now.At)
 	}
 	return wall.Add(h.ended - now.At)
 }
@@ -110,7 +112,12 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 // Unlock works with a ctx that has ended. It waits for the answer until ctx has ended and one
 // second has passed, but not past the end of validity. In any case renewals stop at once, and other
 // goroutines of the session can have the lock when Unlock returns.
-func (h *Hold) Unlock(ctx context.Context) error { return h.k.unlock(ctx, h, time.Now()) }
+func (h *Hold) Unlock(ctx context.Context) error {
+	if h.cohort != nil {
+		return h.cohort.unlock(ctx, h)
+	}
+	return h.k.unlock(ctx, h, time.Now())
+}
 
 // Export gives the hold to another process, which takes it with Session.Import: from a web request
 // to a worker, or from one step of a workflow to the next. Nobody else has the lock in between.
@@ -123,8 +130,12 @@ func (h *Hold) Unlock(ctx context.Context) error { return h.k.unlock(ctx, h, tim
 //
 // After an error the hold goes on as before. The request may have arrived, however, and then the key
 // stays locked for the time of travel unless it is released: after Unlock, the session tries that until
-// it is closed. The error is errors.ErrUnsupported if the backend can't transfer (backend.Transferrer).
+// it is closed. The error is errors.ErrUnsupported if the backend can't transfer (backend.Transferrer),
+// and for a reader.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, until time.Time, err error) {
+	if h.cohort != nil {
+		return "", until, withKey("export", h.Key(), errReaderExport)
+	}
 	if !h.k.s.stack.CanTransfer() {
 		return "", until, withKey("export", h.Key(), errors.ErrUnsupported)
 	}
@@ -243,7 +254,12 @@ func (h *Hold) end(at time.Duration) {
 	h.listeners = nil
 }
 
-func (h *Hold) event(op Op) Event { return Event{Op: op, Key: h.Key(), Token: h.token, Link: h.link} }
+func (h *Hold) event(op Op) Event {
+	if h.k.opts.reader {
+		return Event{Op: op, Key: h.Key(), Link: h.link, Reader: true}
+	}
+	return Event{Op: op, Key: h.Key(), Token: h.token, Link: h.link}
+}
 
 func (h *Hold) endEvent() (Event, error) {
 	e := h.event(OpEnded)

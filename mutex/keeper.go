@@ -63,6 +63,8 @@ type keeper struct {
 	renewErr error   // the last of those failures
 	fault    fault   // what Options.Report was told about MinHold
 	reports  []error // for Options.Report, when mu is unlocked
+
+	lostReaders []*Hold // of its cohort, for the observer likewise
 }
 
 // leaseState says who is responsible for a lease.
@@ -179,6 +181,9 @@ func (k *keeper) deliver(h *Hold) {
 func (k *keeper) lasts(h *Hold, now clock.Moment) bool {
 	if h.over {
 		return false
+	}
+	if h.cohort != nil {
+		return h.cohort.lasts(h, now)
 	}
 	end := k.holdEnd(now)
 	switch {
@@ -985,14 +990,18 @@ func (k *keeper) withoutLock(f func()) {
 // unlockAndReport unlocks mu. Then it tells the observer if h, which may be nil, has ended, and
 // calls Options.Report. Both may take their time.
 func (k *keeper) unlockAndReport(h *Hold) {
-	reports := k.reports
-	k.reports = nil
+	reports, readers := k.reports, k.lostReaders
+	k.reports, k.lostReaders = nil, nil
 	if h != nil && h.over && h.link != nil && h.busy == 0 && !h.reported {
 		h.reported = true
 		e, err := h.endEvent()
 		defer k.s.happened(h.link, e, err)
 	}
 	k.mu.Unlock()
+	for _, reader := range readers {
+		k.mu.Lock()
+		k.unlockAndReport(reader)
+	}
 	for _, err := range reports {
 		k.s.opts.Report(k.key, err)
 	}

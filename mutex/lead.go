@@ -108,7 +108,7 @@ type Leader struct {
 // (backend.Inspector).
 func (l *Leased) Leader(ctx context.Context) (Leader, error) {
 	seen, err := l.s.inspectSettled(ctx, l.key)
-	if err != nil || !seen.Held || seen.Revoked || seen.Parked {
+	if err != nil || !seen.Held || seen.Revoked || seen.Parked || seen.Readers > 0 {
 		return Leader{}, err
 	}
 	leader := Leader{Elected: true, Token: seen.Token}

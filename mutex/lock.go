@@ -69,6 +69,9 @@ type route interface {
 // lock gets the lock of a key, or says why not.
 func (s *Session) lock(ctx context.Context, r request) (*Hold, error) {
 	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
+		if r.opts.reader {
+			return s.read(ctx, r)
+		}
 		c := lockCall{request: r, s: s, ctx: ctx}
 		return c.run(r.key, c.obtain)
 	})
@@ -86,7 +89,7 @@ func (s *Session) admit(ctx context.Context, r *request, get func(context.Contex
 	if r.unobserved || s.observer == nil {
 		return get(ctx)
 	}
-	return observeLock(ctx, s, Event{Op: OpLock, Key: r.key, Try: r.try()}, get)
+	return observeLock(ctx, s, Event{Op: OpLock, Key: r.key, Try: r.try(), Reader: r.opts.reader}, get)
 }
 
 // lockCall is one call of Lock. These are its steps:
@@ -100,7 +103,8 @@ func (s *Session) admit(ctx context.Context, r *request, get func(context.Contex
 //	    waitOutOutage  after other errors, pauses or gives up (patience.go)
 //	  acceptGrant      gives the lease to a keeper, which begins the hold (keeper.go)
 //
-// If no hold comes of it, whatever the backend may have granted is released.
+// If no hold comes of it, whatever the backend may have granted is released. A reader takes the
+// same steps, and then shares the lease with others (rwlock.go).
 //
 // Acquire and Wait go on in backend/redis/protocol.go for one server, and in
 // backend/quorum/acquire.go for several.
@@ -119,6 +123,8 @@ type lockCall struct {
 	calledAt time.Duration // when the last call of the backend began, by the session's clock
 	unused   *keeper       // a lease that yielded no hold; it is released before the next attempt
 
+	shared      bool  // the last grant was a shared lease
+	overtook    bool  // it came while readers of the session had not unlocked, so it is unused
 	contended   bool  // another was seen to hold the lock
 	queued      bool  // Wait has granted the lock, or says that the caller was in a queue
 	shortWaits  int   // Waits in a row that returned nearly at once
@@ -140,8 +146,11 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 		c.contended = c.lastFailure == nil // in an outage the goroutine ahead has no lock either
 		return nil, c.callerError(err)
 	}
+	if c.joined != nil {
+		return c.joined, nil
+	}
 	defer func() {
-		if h == nil { // the backend may have panicked
+		if h == nil || c.opts.reader { // the backend may have panicked
 			c.leaveGate()
 		}
 	}()
@@ -154,7 +163,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 	return nil, c.callerError(err)
 }
 
-// leaveGate gives up the place of a call that got no hold, and any lease that it has.
+// leaveGate gives up the place of a reader, or of a call that got no hold, and any unused lease.
 func (c *lockCall) leaveGate() {
 	if c.unused != nil {
 		c.unused.releaseLater(c.ctx, idle)
@@ -183,7 +192,7 @@ func (c *lockCall) obtain() (*Hold, error) {
 func (c *lockCall) takeOver() (*Hold, error) {
 	k := c.previous
 	c.previous, c.unused = nil, k
-	if !k.suits(c.opts) {
+	if c.opts.reader || !k.suits(c.opts) {
 		return nil, c.cancelled()
 	}
 	h, err := k.begin(&c.request, c.gate, nil)
@@ -217,7 +226,7 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
 	defer ctx.Cancel(nil)
 	var join bool
-	if !c.try() && c.s.contention.enabled {
+	if !c.try() && !c.opts.reader && c.s.contention.enabled {
 		var streak uint
 		streak, join = c.s.contention.take(c.key) // before the pause, which outlasts releaseGap
 		defer func() {
@@ -240,16 +249,22 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 		}
 	}
 	for {
-		h, err := c.acquire(ctx)
-		if errors.Is(err, ErrHeld) {
-			switch {
-			case !c.try():
-				c.contended = true
-				h, err = c.wait(ctx)
-			case c.retrySplitVote(ctx, err):
-				c.contended = true
-				continue
+		if c.overtook {
+			if err := c.outwaitReaders(ctx); err != nil {
+				return nil, err
 			}
+		}
+		h, err := c.acquire(ctx)
+		if c.try() && c.retrySplitVote(ctx, err) {
+			c.contended = true
+			continue
+		}
+		if err != nil {
+			c.setback(err)
+		}
+		if !c.try() && errors.Is(err, ErrHeld) {
+			c.contended = true
+			h, err = c.wait(ctx)
 		}
 		if err != nil && !errors.Is(err, ErrHeld) {
 			err = c.waitOutOutage(ctx, err)
@@ -340,6 +355,9 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 func (c *lockCall) acceptGrant(ctx context.Context, t term) (*Hold, error) {
 	k := c.s.newKeeper(t, c.opts)
 	c.unused, c.state, c.inQueue = k, fresh, false
+	if c.overtook = c.readers && c.s.gates.newestCohort(c.gate, anyTTL) != nil; c.overtook {
+		return nil, nil
+	}
 	if c.opts.MinHold > 0 {
 		switch err := k.topUp(ctx, c.opts.leastForMinHold()); {
 		case errors.Is(err, ErrLost): // nobody had been told of the grant, so it is no loss

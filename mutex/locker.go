@@ -32,7 +32,12 @@ type TryLocker interface {
 // A loss goes unnoticed until Unlock. Code that has to know earlier uses Do.
 //
 // A sync.Cond over it wakes goroutines of this process only.
-func Locker(ctx context.Context, m Mutex) TryLocker { return &locker{ctx, m} }
+func Locker(ctx context.Context, m Mutex) TryLocker {
+	if rw, ok := m.(*RWMutex); ok {
+		m = rw.Leased
+	}
+	return &locker{ctx, m}
+}
 
 type locker struct {
 	ctx context.Context

@@ -110,6 +110,9 @@ func (l *Leased) TryLock(ctx context.Context) error {
 // that failed, or repeated after another goroutine has locked the key, it ends that
 // goroutine's hold. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
+	if l.opts.reader {
+		return l.unlockReader(ctx)
+	}
 	h := l.s.gates.takeCurrent(l.key)
 	if h == nil {
 		return withKey("unlock", l.key, ErrNotLocked)

@@ -63,6 +63,11 @@ type Event struct {
 	// Batched reports that this key was requested in the batch of an earlier key of its Group, so
 	// its OpLock makes no call of its own.
 	Batched bool
+
+	// Reader reports that the event is about a reader of an RWMutex, which has no Token. Each reader
+	// has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its OpRenew and
+	// OpUnlock, whose Link is that of the first.
+	Reader bool
 }
 
 // observe tells the observer, if there is one.

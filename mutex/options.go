@@ -125,6 +125,7 @@ type settings struct {
 	Options               // with defaults
 	given   Options       // as the user set them
 	maxTTL  time.Duration // the backend's largest term
+	reader  bool          // of the readers of an RWMutex
 	err     error         // an *InvalidError if the options are not valid
 }
 

@@ -1,0 +1,104 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// Any number of processes read the catalogue at once, and one at a time rebuilds it.
+func ExampleSession_RWMutex() {
+	ctx := context.Background()
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	catalogue := locks.RWMutex("catalogue")
+
+	text := "old"
+	err := catalogue.Do(ctx, func(context.Context) error {
+		text = "new"
+		return nil
+	})
+	fmt.Println(err)
+	err = catalogue.RDo(ctx, func(context.Context) error { // the context ends if the lock is lost
+		fmt.Println(text)
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// <nil>
+	// new
+	// <nil>
+}
+
+// The ordinary lock of the key waits for readers.
+func ExampleRWMutex_RLock() {
+	ctx, b := context.Background(), memory.New(nil)
+	here, _ := mutex.NewSession(b, nil)
+	there, _ := mutex.NewSession(b, nil)
+	catalogue := here.RWMutex("catalogue")
+	if err := catalogue.RLock(ctx); err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer catalogue.RUnlock(ctx)
+
+	fmt.Println("a writer is refused:", errors.Is(there.Mutex("catalogue").TryLock(ctx), mutex.ErrHeld))
+	fmt.Println("a reader gets in:", there.RWMutex("catalogue").TryRLock(ctx) == nil)
+	_ = there.Close(ctx)
+	// Output:
+	// a writer is refused: true
+	// a reader gets in: true
+}
+
+// A download that outlives the function which starts it keeps the file from being replaced.
+func ExampleRWMutex_RHold() {
+	ctx := context.Background()
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	h, err := locks.RWMutex("files/report.pdf").RHold(ctx)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	done := make(chan error)
+	go func() {
+		ctx, cancel := h.Context(ctx)
+		defer cancel()
+		fmt.Println("sending:", ctx.Err() == nil)
+		done <- h.Unlock(ctx)
+	}()
+	fmt.Println(<-done)
+	// Output:
+	// sending: true
+	// <nil>
+}
+
+// A report is skipped while the data is being rebuilt.
+func ExampleRWMutex_TryRDo() {
+	ctx := context.Background()
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	data := locks.RWMutex("data")
+	_ = data.Lock(ctx)
+	defer data.Unlock(ctx)
+
+	err := data.TryRDo(ctx, func(context.Context) error { return nil })
+	fmt.Println("skipped:", errors.Is(err, mutex.ErrHeld))
+	// Output: skipped: true
+}
+
+// Code that was written for sync.RWMutex only needs another type for its lock.
+func ExampleRWLocker() {
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	mu := mutex.RWLocker(context.Background(), locks.RWMutex("settings"))
+	settings := map[string]string{}
+
+	mu.Lock()
+	settings["theme"] = "dark"
+	mu.Unlock()
+
+	mu.RLock()
+	defer mu.RUnlock()
+	fmt.Println(settings["theme"])
+	// Output: dark
+}

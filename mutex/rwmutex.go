@@ -1,0 +1,106 @@
+package mutex
+
+import (
+	"context"
+	"sync"
+)
+
+// RWMutex is the read-write lock of one key in a Session: any number of readers can hold it, or one
+// writer. Its methods may be called concurrently.
+//
+// The writer is the ordinary lock of the key, so Session.Mutex waits for readers too. A writer that
+// waits stops new readers. When it has left, the readers that wait enter together.
+//
+// A reader's Hold has no token, since a resource would refuse the earlier of two good readers. It
+// can't be exported, and MinHold and Linger do not apply to it. MaxHold counts for each reader.
+//
+// A reader can't become a writer, nor a writer a reader. With the context that Do or RDo gave, such
+// a call is ErrHeld at once. With another context it waits for itself.
+//
+// On a backend that does not share leases (backend.Lease.Shared), goroutines of one session still
+// read together, and sessions take turns.
+type RWMutex struct {
+	*Leased // the writer's side
+
+	read *Leased
+}
+
+// RWMutex returns the read-write lock of key. It is cheap, and all those of one key in one session
+// are the same lock. If the key is not valid, its calls return a *backend.InvalidError.
+func (s *Session) RWMutex(key string) *RWMutex { return newRWMutex(s.Mutex(key)) }
+
+func newRWMutex(writer *Leased) *RWMutex {
+	opts := *writer.opts
+	opts.reader, opts.MinHold, opts.Linger, opts.HandOver = true, 0, 0, -1
+	return &RWMutex{writer, &Leased{s: writer.s, key: writer.key, opts: &opts}}
+}
+
+// With is Leased.With for readers and writers. Readers with different TTLs do not share a lease.
+func (m *RWMutex) With(o LockOptions) *RWMutex { return newRWMutex(m.Leased.With(o)) }
+
+// WithDefaults is Leased.WithDefaults for readers and writers.
+func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Leased.WithDefaults(o)) }
+
+// RLock waits until the caller may read. It treats its context and outages as Lock does.
+//
+// With the context that RDo of the same key gave, it succeeds at once. With another context, a
+// reader that locks again can deadlock with a writer that waits, as with sync.RWMutex.
+func (m *RWMutex) RLock(ctx context.Context) error { return m.read.Lock(ctx) }
+
+// TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it,
+// and if the backend has no room for another reader or leaves a gap for writers.
+func (m *RWMutex) TryRLock(ctx context.Context) error { return m.read.TryLock(ctx) }
+
+// RUnlock undoes one RLock or TryRLock, as Hold.Unlock does. It returns ErrNotLocked if there is
+// none. Don't repeat it after an error: the session itself repeats a release that was not confirmed.
+//
+// It does not know who calls it, and ends the oldest of these read locks. So ErrLost may reach
+// another reader of the session than the one whose lock was lost. Readers that have to know use RDo
+// or RHold.
+func (m *RWMutex) RUnlock(ctx context.Context) error { return m.read.Unlock(ctx) }
+
+// RHold is RLock that returns a handle, which only Hold.Unlock ends.
+func (m *RWMutex) RHold(ctx context.Context) (*Hold, error) { return m.read.Hold(ctx) }
+
+// TryRHold is TryRLock that returns a handle.
+func (m *RWMutex) TryRHold(ctx context.Context) (*Hold, error) { return m.read.TryHold(ctx) }
+
+// RDo is Do for a reader: the context of f ends when the read lock is lost. It carries no token.
+func (m *RWMutex) RDo(ctx context.Context, f func(ctx context.Context) error) error {
+	return m.read.Do(ctx, f)
+}
+
+// TryRDo is TryDo for a reader: it waits for a server that is unavailable, but not for a writer.
+func (m *RWMutex) TryRDo(ctx context.Context, f func(ctx context.Context) error) error {
+	return m.read.TryDo(ctx, f)
+}
+
+// SyncRWMutex has the methods of sync.RWMutex. RWLocker makes one.
+type SyncRWMutex struct{ write, read TryLocker }
+
+// RWLocker adapts m to code that was written for sync.RWMutex. All calls use ctx. Misuse and faults
+// have the effects that [Locker] describes, for readers too.
+func RWLocker(ctx context.Context, m *RWMutex) *SyncRWMutex {
+	return &SyncRWMutex{Locker(ctx, m.Leased), Locker(ctx, m.read)}
+}
+
+// Lock locks for writing.
+func (m *SyncRWMutex) Lock() { m.write.Lock() }
+
+// TryLock tries to lock for writing, and reports whether it did.
+func (m *SyncRWMutex) TryLock() bool { return m.write.TryLock() }
+
+// Unlock undoes Lock.
+func (m *SyncRWMutex) Unlock() { m.write.Unlock() }
+
+// RLock locks for reading.
+func (m *SyncRWMutex) RLock() { m.read.Lock() }
+
+// TryRLock tries to lock for reading, and reports whether it did.
+func (m *SyncRWMutex) TryRLock() bool { return m.read.TryLock() }
+
+// RUnlock undoes one RLock.
+func (m *SyncRWMutex) RUnlock() { m.read.Unlock() }
+
+// RLocker returns a sync.Locker whose Lock and Unlock are RLock and RUnlock.
+func (m *SyncRWMutex) RLocker() sync.Locker { return m.read }

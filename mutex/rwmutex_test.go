@@ -1,0 +1,593 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// unshared is a backend that knows neither readers nor waiters.
+type unshared struct{ inner backend.Backend }
+
+func (u unshared) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+	l.Reader = false
+	return u.inner.Acquire(ctx, l)
+}
+
+func (u unshared) Renew(ctx context.Context, l backend.Lease) error {
+	l.Reader = false
+	return u.inner.Renew(ctx, l)
+}
+
+func (u unshared) Release(ctx context.Context, l backend.Lease) error {
+	l.Reader = false
+	return u.inner.Release(ctx, l)
+}
+
+// onEachKind runs f in a bubble, on a backend that shares leases and on one that does not.
+func onEachKind(t *testing.T, f func(*testing.T, backend.Backend)) {
+	t.Run("shared", func(t *testing.T) { bubble(t, func(t *testing.T) { f(t, memory.New(nil)) }) })
+	t.Run("exclusive", func(t *testing.T) { bubble(t, func(t *testing.T) { f(t, unshared{memory.New(nil)}) }) })
+}
+
+// newRW makes the lock of "k" in a new session.
+func newRW(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.RWMutex {
+	t.Helper()
+	s := newSession(t, b, o)
+	t.Cleanup(func() { _ = s.Close(context.Background()) })
+	return s.RWMutex("k")
+}
+
+func rhold(t *testing.T, m *mutex.RWMutex) *mutex.Hold {
+	t.Helper()
+	h, err := m.RHold(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+// pending is a call that runs on another goroutine.
+type pending struct {
+	done chan struct{}
+	hold *mutex.Hold
+	err  error
+}
+
+// beginCall starts a call, and returns when that has ended or waits.
+func beginCall(ctx context.Context, call func(context.Context) (*mutex.Hold, error)) *pending {
+	p := &pending{done: make(chan struct{})}
+	go func() {
+		defer close(p.done)
+		p.hold, p.err = call(ctx)
+	}()
+	synctest.Wait()
+	return p
+}
+
+func (p *pending) waits() bool { synctest.Wait(); return !isClosed(p.done) }
+
+func (p *pending) held(t *testing.T) *mutex.Hold {
+	t.Helper()
+	if <-p.done; p.err != nil {
+		t.Fatal(p.err)
+	}
+	return p.hold
+}
+
+func wantLeases(t *testing.T, b backend.Backend, want int) {
+	t.Helper()
+	if seen, err := backend.Resolve(b).Inspect(t.Context(), "k"); err != nil || seen.Readers != want {
+		t.Errorf("%d shared leases hold the key (%v); want %d", seen.Readers, err, want)
+	}
+}
+
+func delayReplies(n *backendtest.Double, d time.Duration) {
+	n.OnReply(func(context.Context, backendtest.Call) error { time.Sleep(d); return nil })
+}
+
+func TestFreeReadCycleTakesTwoRequests(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, &mutex.Options{MinHold: time.Minute}) // not for readers
+		wantNoErr(t, m.RLock(t.Context()))
+		wantNoErr(t, m.RUnlock(t.Context()))
+		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
+			t.Errorf("the requests were %v", got)
+		}
+		if gates := m.Session().Gates(); gates != 0 {
+			t.Errorf("%d gates are left", gates)
+		}
+		free(t, n)
+	})
+}
+
+func TestReadersThatWaitTogetherMakeOneRequest(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		delayReplies(n, ms)
+		m := newRW(t, n, nil)
+		var calls []*pending
+		for range 20 {
+			calls = append(calls, beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.TryRHold))
+		}
+		for _, p := range calls {
+			wantNoErr(t, p.held(t).Unlock(t.Context()))
+		}
+		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
+			t.Errorf("the requests were %v", got)
+		}
+	})
+}
+
+func TestLaterReadersMoveUnderTheOlderLease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m := newRW(t, b, nil)
+		var holds []*mutex.Hold
+		for range 10 {
+			holds = append(holds, rhold(t, m))
+			time.Sleep(7 * time.Second)
+		}
+		wantLeases(t, b, 1)
+		holds = append(holds, rhold(t, m.With(mutex.LockOptions{TTL: time.Minute})))
+		wantLeases(t, b, 2)
+		for _, h := range holds {
+			wantErr(t, newRW(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+			wantNoErr(t, h.Unlock(t.Context()))
+		}
+		free(t, b)
+	})
+}
+
+func TestLaterReaderDoesNotMoveUnderALeaseThatIsGone(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, nil)
+		older := rhold(t, m)
+		remove(t, n, "k")
+		later := rhold(t, m)
+		wantErr(t, newRW(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
+		<-older.Lost()
+		wantNoErr(t, later.Err())
+	})
+}
+
+func TestWaitingWriterStopsNewReaders(t *testing.T) {
+	for _, local := range []bool{true, false} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			m, other := newRW(t, b, nil), newRW(t, b, nil)
+			first := rhold(t, m)
+			writers := newRW(t, b, nil).Session()
+			if local {
+				writers = m.Session()
+			}
+			writer := beginCall(t.Context(), writers.Mutex("k").Hold)
+			if wanted, err := first.Wanted(t.Context()); !wanted {
+				t.Errorf("the reader does not see the writer: %v", err)
+			}
+			wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, other.TryRLock(t.Context()), mutex.ErrHeld)
+			readers := []*pending{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), other.RHold)}
+			wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+			wantNoErr(t, first.Unlock(t.Context()))
+			h := writer.held(t)
+			if slices.ContainsFunc(readers, func(p *pending) bool { return !p.waits() }) {
+				t.Fatal("a reader got past the writer")
+			}
+			wantNoErr(t, h.Unlock(t.Context()))
+			for _, p := range readers {
+				p.held(t)
+			}
+			wantLeases(t, b, 2)
+		})
+	}
+}
+
+func TestReadersBehindALocalWriterStayThere(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		delayReplies(n, ms)
+		m := newRW(t, n, nil)
+		first, writer, second := beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)
+		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+		wantNoErr(t, first.held(t).Unlock(t.Context()))
+		if writer.held(t); !second.waits() {
+			t.Error("the second reader got past the writer")
+		}
+	})
+}
+
+func TestTriesFailWithTheAttemptAhead(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		hold(t, newRW(t, n.Inner, nil).Leased)
+		delayReplies(n, ms)
+		m, begin := newRW(t, n, nil), time.Now()
+		beginCall(t.Context(), m.RHold)
+		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+		wantNow(t, begin, ms)
+	})
+}
+
+// Readers that overlap without end must not starve a writer, even one that the backend can't see.
+func TestBusyReadersLetAWriterIn(t *testing.T) {
+	for _, length := range []time.Duration{10 * ms, 3 * time.Second} {
+		onEachKind(t, func(t *testing.T, b backend.Backend) {
+			ctx, stop := context.WithCancel(t.Context())
+			m := newRW(t, b, nil)
+			var wg sync.WaitGroup
+			for range 4 {
+				wg.Go(func() {
+					for m.RDo(ctx, func(context.Context) error { time.Sleep(length); return nil }) == nil {
+					}
+				})
+				time.Sleep(length / 4)
+			}
+			waiting, cancel := context.WithTimeout(ctx, 3000*length+time.Minute)
+			defer cancel()
+			wantNoErr(t, newRW(t, b, nil).Lock(waiting))
+			stop()
+			wg.Wait()
+		})
+	}
+}
+
+func TestReaderThatStaysDoesNotShutOutItsSession(t *testing.T) {
+	onEachKind(t, func(t *testing.T, b backend.Backend) {
+		m, begin := newRW(t, b, nil), time.Now()
+		rhold(t, m)
+		for time.Since(begin) < time.Minute {
+			asked := time.Now()
+			wantNoErr(t, rhold(t, m).Unlock(t.Context()))
+			if waited := time.Since(asked); waited > asked.Sub(begin)/8 {
+				t.Fatalf("after %v a reader waited for %v", asked.Sub(begin), waited)
+			}
+			time.Sleep(50 * ms)
+		}
+	})
+}
+
+func TestWriterWaitsForLocalReadersThatLostTheirLease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, nil)
+		reader := rhold(t, m)
+		remove(t, n, "k")
+		<-reader.Lost()
+		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
+		writer := beginCall(t.Context(), m.Hold)
+		free(t, n) // the writer keeps no lease meanwhile
+		if time.Sleep(time.Hour); !writer.waits() {
+			t.Fatalf("the writer did not wait for the reader: %v", writer.err)
+		}
+		wantErr(t, reader.Unlock(t.Context()), mutex.ErrLost)
+		wantNoErr(t, writer.held(t).Err())
+		wantErr(t, newRW(t, n, nil).TryRLock(t.Context()), mutex.ErrHeld)
+	})
+}
+
+func TestGroupGivesBackWhatItHasWhileALostReaderHangs(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m := newRW(t, b, &mutex.Options{MaxHold: time.Minute})
+		reader := rhold(t, m)
+		done := make(chan error)
+		go func() {
+			done <- m.Session().All("a", "k").Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
+		}()
+		time.Sleep(2 * time.Minute)
+		wantFree(t, b, "a", "k")
+		wantErr(t, reader.Unlock(t.Context()), mutex.ErrLost)
+		wantNoErr(t, <-done)
+	})
+}
+
+func TestReaderWaitsForALocalWriterThatLostItsLease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, nil)
+		writer := hold(t, m.Leased)
+		remove(t, n, "k")
+		<-writer.Lost()
+		reader := beginCall(t.Context(), m.RHold)
+		if time.Sleep(time.Minute); !reader.waits() {
+			t.Fatal("the reader did not wait")
+		}
+		wantErr(t, writer.Unlock(t.Context()), mutex.ErrLost)
+		reader.held(t)
+	})
+}
+
+func TestReaderDoesNotTakeOverAWritersLease(t *testing.T) {
+	for _, waits := range []bool{true, false} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			m := newRW(t, b, &mutex.Options{HandOver: time.Second, Linger: time.Second})
+			writer := hold(t, m.Leased)
+			if waits {
+				reader := beginCall(t.Context(), m.RHold)
+				wantNoErr(t, writer.Unlock(t.Context()))
+				reader.held(t)
+			} else {
+				wantNoErr(t, writer.Unlock(t.Context()))
+				wantNoErr(t, m.TryRLock(t.Context()))
+			}
+			wantLeases(t, b, 1)
+		})
+	}
+}
+
+// The release of the second grant is so slow that the older lease ends before RHold returns.
+func TestReaderIsNotGivenAHoldThatEndedWhileItWaited(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, &mutex.Options{TTL: 300 * ms})
+		older := rhold(t, m)
+		n.OnRenew(silence)
+		slowRelease(n, 500*ms)
+		wantNoErr(t, rhold(t, m).Err())
+		wantErr(t, older.Err(), mutex.ErrLost)
+	})
+}
+
+func TestCancelledReadersLeaveTheOthersWaiting(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		writer, m := hold(t, newRW(t, b, nil).Leased), newRW(t, b, nil)
+		ctx, cancel := context.WithCancel(t.Context())
+		asker, stays, behind := beginCall(ctx, m.RHold), beginCall(t.Context(), m.RHold), beginCall(ctx, m.RHold)
+		cancel()
+		for _, p := range []*pending{asker, behind} {
+			<-p.done
+			wantErr(t, p.err, context.Canceled, mutex.ErrHeld)
+		}
+		wantNoErr(t, writer.Unlock(t.Context()))
+		wantNoErr(t, stays.held(t).Unlock(t.Context()))
+		synctest.Wait()
+		free(t, b)
+	})
+}
+
+func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		delayReplies(n, ms)
+		m := newRW(t, n, nil)
+		for range 100 {
+			ctx, cancel := context.WithTimeout(t.Context(), ms)
+			var wg sync.WaitGroup
+			for range 5 {
+				wg.Go(func() { _ = m.RDo(ctx, func(context.Context) error { return nil }) })
+			}
+			wg.Wait()
+			cancel()
+			time.Sleep(10 * ms)
+			free(t, n.Inner)
+		}
+		if gates := m.Session().Gates(); gates != 0 {
+			t.Errorf("%d gates are left", gates)
+		}
+	})
+}
+
+func TestMaxHoldCountsForEachReader(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m, begin := newRW(t, b, &mutex.Options{MaxHold: time.Minute}), time.Now()
+		first := rhold(t, m)
+		time.Sleep(59 * time.Second)
+		if until := first.Until(); !until.Equal(begin.Add(time.Minute)) {
+			t.Errorf("the hold is valid for %v", until.Sub(begin))
+		}
+		second := rhold(t, m)
+		<-first.Lost()
+		wantNow(t, begin, time.Minute-ms)
+		<-second.Lost()
+		wantNow(t, begin, 119*time.Second-ms)
+		if reason(first) != mutex.MaxHold || reason(second) != mutex.MaxHold {
+			t.Errorf("the holds ended with %v and %v", first.Err(), second.Err())
+		}
+		wantLeases(t, b, 1) // they may still be at work
+		time.Sleep(10 * time.Second)
+		free(t, b)
+	})
+}
+
+func TestHungReaderIsNotRenewedAfterTheLastLiveOneHasLeft(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m := newRW(t, b, nil)
+		hung, live := rhold(t, m.With(mutex.LockOptions{MaxHold: time.Minute})), rhold(t, m)
+		<-hung.Lost()
+		wantNoErr(t, live.Unlock(t.Context()))
+		wantLeases(t, b, 1)
+		time.Sleep(10 * time.Second)
+		free(t, b)
+	})
+}
+
+// Each of these readers is short, although somebody always reads.
+func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newRW(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute})
+		wantNoErr(t, m.RLock(t.Context()))
+		for range 10 {
+			wantNoErr(t, m.RLock(t.Context()))
+			time.Sleep(20 * time.Second)
+			wantNoErr(t, m.RUnlock(t.Context()))
+		}
+		wantNoErr(t, m.RUnlock(t.Context()))
+		wantErr(t, m.RUnlock(t.Context()), mutex.ErrNotLocked)
+	})
+}
+
+func TestNestedCallsOfAnRWMutex(t *testing.T) {
+	onEachKind(t, func(t *testing.T, b backend.Backend) {
+		m, begin := newRW(t, b, nil), time.Now()
+		wantNoErr(t, m.Do(t.Context(), func(ctx context.Context) error {
+			wantErr(t, m.RLock(ctx), mutex.ErrHeld)
+			return nil
+		}))
+		var writer *pending
+		wantNoErr(t, m.RDo(t.Context(), func(ctx context.Context) error {
+			err := m.Session().Mutex("k").Lock(ctx)
+			if wantErr(t, err, mutex.ErrHeld); !strings.Contains(fmt.Sprint(err), "can't become a writer") {
+				t.Errorf("%v does not say why", err)
+			}
+			writer = beginCall(t.Context(), m.Hold)
+			return m.RDo(ctx, func(context.Context) error { return nil })
+		}))
+		wantNow(t, begin, 0)
+		writer.held(t)
+	})
+}
+
+func TestReaderHasNoTokenAndNoExport(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		m := newRW(t, memory.New(nil), nil)
+		wantNoErr(t, m.RDo(fencing.NewContext(t.Context(), 7), func(ctx context.Context) error {
+			h := mutex.FromContext(ctx)
+			if token, ok := fencing.FromContext(ctx); ok || h.Token() != 0 {
+				t.Errorf("the context has token %d, and the hold %d", token, h.Token())
+			}
+			if leader, err := m.Leader(ctx); leader.Elected || err != nil {
+				t.Errorf("Leader = %v, %v", leader, err)
+			}
+			_, _, err := h.Export(ctx, time.Minute)
+			wantErr(t, err, errors.ErrUnsupported)
+			return nil
+		}))
+	})
+}
+
+func TestCloseEndsReaders(t *testing.T) {
+	onEachKind(t, func(t *testing.T, b backend.Backend) {
+		m := newRW(t, b, nil)
+		h := rhold(t, m)
+		wantNoErr(t, m.RLock(t.Context()))
+		waiters := []*pending{beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)}
+		wantNoErr(t, m.Session().Close(t.Context()))
+		for _, p := range waiters {
+			<-p.done
+			wantErr(t, p.err, mutex.ErrClosed)
+		}
+		if free(t, b); reason(h) != mutex.Closed {
+			t.Errorf("the hold ended with %v", h.Err())
+		}
+		wantErr(t, m.RUnlock(t.Context()), mutex.ErrLost)
+		wantErr(t, m.RLock(t.Context()), mutex.ErrClosed)
+	})
+}
+
+func TestReadersShareTheirPatience(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnRequest(func(context.Context, backendtest.Call) error {
+			return &backend.Error{Op: "call", Key: "k", Err: backend.ErrUnavailable, Unsent: true}
+		})
+		m, begin := newRW(t, n, &mutex.Options{Patience: 5 * time.Second}), time.Now()
+		calls := []*pending{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold)}
+		wantErr(t, m.TryRLock(t.Context()), backend.ErrUnavailable)
+		wantNow(t, begin, 0)
+		for _, p := range calls {
+			<-p.done
+			wantErr(t, p.err, backend.ErrUnavailable)
+		}
+		wantNow(t, begin, 5*time.Second)
+	})
+}
+
+func TestRevokeEndsAllReaders(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m, other, operator := newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil).Session()
+		holds := []*mutex.Hold{rhold(t, m), rhold(t, m), rhold(t, other)}
+		seen, err := operator.Inspect(t.Context(), "k")
+		wantNoErr(t, err)
+		wantNoErr(t, operator.Revoke(t.Context(), "k", seen.Token))
+		for _, h := range holds {
+			if reason(h) != mutex.Taken {
+				t.Errorf("a hold ended with %v", h.Err())
+			}
+		}
+		free(t, b)
+	})
+}
+
+func TestUnconfirmedReleaseOfReadersIsRepeated(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		var down atomic.Bool
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			if down.Load() {
+				return errLink
+			}
+			return n.Inner.Release(ctx, l)
+		})
+		m := newRW(t, n, nil)
+		h := rhold(t, m)
+		down.Store(true)
+		wantErr(t, h.Unlock(t.Context()), errLink)
+		down.Store(false)
+		wantNoErr(t, h.Unlock(t.Context())) // by the caller
+		free(t, n)
+
+		wantNoErr(t, m.RLock(t.Context()))
+		down.Store(true)
+		wantErr(t, m.RUnlock(t.Context()), errLink)
+		down.Store(false)
+		time.Sleep(time.Second) // by the session
+		free(t, n)
+	})
+}
+
+// eventLog is an Observer that counts the events of readers.
+type eventLog struct {
+	*backendtest.Double
+	t *testing.T
+
+	mu    sync.Mutex
+	count map[string]int
+}
+
+func (l *eventLog) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+	if !e.Reader || e.Token != 0 || (e.Link == nil) != (e.Op == mutex.OpLock) {
+		l.t.Errorf("a reader's event is %+v", e)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.count[string(e.Op)+string(e.Why)]++
+	return ctx, nil
+}
+
+func TestObserverSeesEachReaderAndEachLease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		l := &eventLog{Double: newNetwork(), t: t, count: map[string]int{}}
+		m := newRW(t, l, nil)
+		first := rhold(t, m)
+		rhold(t, m)
+		rhold(t, m)
+		time.Sleep(4 * time.Second)
+		wantNoErr(t, first.Unlock(t.Context()))
+		wantNoErr(t, m.Session().Close(t.Context()))
+		if got, want := fmt.Sprint(l.count), "map[acquired:3 endedclosed:2 endedunlocked:1 lock:3 renew:1 unlock:1]"; got != want {
+			t.Errorf("the events were %v; want %v", got, want)
+		}
+	})
+}
