@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/repair"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -38,9 +39,9 @@ type keeper struct {
 	term    term
 	parkEnd clock.Moment // when the last confirmed park ends
 
-	// strayParkEnd is the latest end of a park that a failed Export may have made. The lease does not
-	// end by itself before that, so its release is repeated for that long.
-	strayParkEnd time.Duration
+	// lastEnd is the latest end of any term or park that was asked for, with or without an answer.
+	// Only a release frees the key before then.
+	lastEnd time.Duration
 
 	granted   time.Duration // when the grant came; Options.HandOver counts from it
 	nextToken backend.Token // the first token that no hold has had; zero if the backend has no tokens
@@ -94,6 +95,7 @@ var successors = [...][]leaseState{
 // newKeeper takes charge of a lease that was granted, or may have been.
 func (s *Session) newKeeper(t term, opts *settings) *keeper {
 	k := &keeper{s: s, key: t.lease.Key, opts: opts, term: t, nextToken: t.lease.Token, granted: s.clock.Elapsed()}
+	k.lastEnd = k.granted + t.lease.TTL
 	s.keepersMu.Lock()
 	defer s.keepersMu.Unlock()
 	s.keepers[k], s.longestTTL, k.afterClose = struct{}{}, max(s.longestTTL, opts.TTL), s.closed()
@@ -349,10 +351,7 @@ func (k *keeper) export(ctx context.Context, h *Hold, d time.Duration) (l backen
 		if err := h.check("export"); err != nil {
 			return err
 		}
-		d = min(max(d, k.opts.TTL), backend.MaxPark)
-		if until, err = k.extend(ctx, ctx, d); !backend.Unsent(err) {
-			k.strayParkEnd = max(k.strayParkEnd, k.s.clock.Elapsed()+d)
-		}
+		until, err = k.extend(ctx, ctx, max(d, k.opts.TTL))
 		return err
 	})
 	if err = cmp.Or(h.check("export"), err); err != nil {
@@ -366,17 +365,22 @@ func (k *keeper) export(ctx context.Context, h *Hold, d time.Duration) (l backen
 
 var errStrayPark = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
-// close ends the lease with its session: it is released, or left locked for the rest of MinHold.
-func (k *keeper) close(ctx, bound context.Context) error {
+// close ends the lease with its session: it is released, or left locked for the rest of MinHold. If
+// that ends within mayWait and the key would stay locked for longer, it returns when to call it again.
+func (k *keeper) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
 	k.loseByClose()
 	k.mu.Lock()
 	defer k.unlockAndReport(k.hold)
-	var err error
 	switch k.state {
 	case minHolding:
-		if err = k.keepAndWait(ctx, bound); errors.Is(err, ErrLost) {
+		err = k.keepAndWait(ctx, bound)
+		switch end := k.hold.minHoldEnd; {
+		case errors.Is(err, ErrLost):
 			k.reportMinHold(err)
-		} else if err == nil && k.strayParkEnd > max(k.hold.minHoldEnd, k.term.ends(k.s.clock.Now())) {
+		case err != nil, k.state != minHolding, !k.outlastsMinHold():
+		case end-k.s.clock.Elapsed() < mayWait:
+			return k.s.clock.Time(end), nil
+		case k.lastEnd > end+k.opts.TTL:
 			err = withKey("unlock", k.key, errStrayPark)
 		}
 		if k.state == minHolding {
@@ -389,9 +393,15 @@ func (k *keeper) close(ctx, bound context.Context) error {
 		}
 	}
 	if errors.Is(err, ErrLost) {
-		return nil
+		err = nil
 	}
-	return err
+	return again, err
+}
+
+// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
+// never shortens a term, since a late copy of it could cut a live one.
+func (k *keeper) outlastsMinHold() bool {
+	return k.lastEnd > k.hold.minHoldEnd+backend.Drift(k.opts.TTL)
 }
 
 // loseByClose ends the hold, so that the holder and the observer learn of it before the release.
@@ -430,7 +440,7 @@ func (k *keeper) discard(ctx context.Context) {
 		k.s.gates.forget(k.hold)
 	}
 	k.enter(discarded)
-	deadline := time.Now().Add(max(k.term.lease.TTL, k.strayParkEnd-k.s.clock.Elapsed()))
+	deadline := time.Now().Add(max(k.term.lease.TTL, k.lastEnd-k.s.clock.Elapsed()))
 	k.s.releases.Start(func() {
 		defer k.s.work.End()
 		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
@@ -496,7 +506,7 @@ func (k *keeper) tick() {
 		if now.At < k.term.validUntil(now) {
 			break
 		}
-		if now.At < k.strayParkEnd {
+		if k.lastEnd > now.At+k.opts.TTL { // an Export that failed may have parked it
 			k.discard(h.background())
 		} else { // the key is free by now, or about to be
 			k.untrack()
@@ -520,7 +530,11 @@ func (k *keeper) tick() {
 	}
 	if k.renewAt != 0 && now.At >= k.renewAt {
 		k.renewAt = 0
-		k.s.renewals.Start(k.renew)
+		if k.state == minHolding && k.parkEnd.After(0, now) >= h.minHoldEnd {
+			k.s.repairs.Start(k.renew)
+		} else {
+			k.s.renewals.Start(k.renew)
+		}
 	}
 	k.schedule(now)
 }
@@ -600,7 +614,7 @@ func (k *keeper) renew() {
 		_, _ = k.extend(context.Background(), h.background(), 0)
 	case k.state == minHolding && now.At < h.minHoldEnd && (k.parkEnd.At != 0 || k.term.ends(now) < h.minHoldEnd):
 		_, err := k.extend(context.Background(), h.background(), h.minHoldEnd-now.At)
-		if !k.s.closed() && (k.state == minHolding || errors.Is(err, ErrLost)) {
+		if !k.s.closed() && (k.state == minHolding || k.state == done) {
 			k.reportMinHold(err)
 		}
 	}
@@ -678,35 +692,30 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	defer cancel()
 	k.cancelRenewal = cancel
 
-	// MinHold needs no park while its session lives, so a renewal stands in for one that has failed.
-	mustRenew := state == minHolding && k.lockedUntil(t.start) < k.hold.minHoldEnd
-	var parked, renewed bool
+	// MinHold needs no park while its session lives, so an ordinary term bridges the time to the next try.
+	bridge := state == minHolding && k.lockedUntil(t.start) < min(k.hold.minHoldEnd, t.start.At+t.lease.TTL)
+	e := extension{term: t, park: park}
 	err = errUnknown // if the backend panics
 	defer func() {
-		k.cancelRenewal = nil
+		k.cancelRenewal, k.lastEnd = nil, max(k.lastEnd, t.start.At+e.longest)
 		if k.state == state {
-			k.extended(extension{t, park, parked, renewed}, err)
+			k.extended(&e, err)
 		}
 	}()
-	err = k.call(ctx, bound, OpRenew, k.hold, func(ctx context.Context) error {
-		var parkErr error
+	err = k.call(ctx, bound, OpRenew, k.hold, func(ctx context.Context) (parkErr error) {
 		if park > 0 {
-			parkErr = k.s.stack.Park(bypass.WithReport(ctx, k.s.opts.Report), t.lease, park, by)
+			parkErr = k.s.stack.Park(e.repeat.Context(bypass.WithReport(ctx, k.s.opts.Report)), t.lease, park, by)
 			if errors.Is(parkErr, errors.ErrUnsupported) {
-				parkErr = nil
-			} else if parked = parkErr == nil; parked || !mustRenew || errors.Is(parkErr, ErrLost) || ctx.Err() != nil {
+				parkErr, e.term.lease.TTL = nil, min(park, k.opts.maxTTL)
+			} else if e.parked = e.note(park, parkErr); e.parked || !bridge || errors.Is(parkErr, ErrLost) || ctx.Err() != nil {
 				return parkErr
 			}
-			t.lease.TTL = min(park, k.opts.maxTTL)
 		}
-		err := k.s.backend.Renew(ctx, t.lease)
-		renewed = err == nil
+		err := k.s.backend.Renew(ctx, e.term.lease)
+		e.renewed = e.note(e.term.lease.TTL, err)
 		return cmp.Or(parkErr, err)
 	})
-	if parked {
-		return t.lease.Start.Add(validityOf(park)), err
-	}
-	return t.lease.Until(), err
+	return t.lease.Start.Add(validityOf(e.gained())), err
 }
 
 // extension is the request and the outcome of one attempt of extend.
@@ -714,6 +723,24 @@ type extension struct {
 	term            term
 	park            time.Duration
 	parked, renewed bool
+	longest         time.Duration // of the requests that may have arrived
+	repeat          repair.Request
+}
+
+// note takes the outcome of a request for the time d, and reports whether it has succeeded.
+func (e *extension) note(d time.Duration, err error) bool {
+	if !backend.Unsent(err) {
+		e.longest = max(e.longest, d)
+	}
+	return err == nil
+}
+
+// gained returns the time for which a successful attempt keeps the key locked.
+func (e *extension) gained() time.Duration {
+	if e.parked {
+		return e.park
+	}
+	return e.term.lease.TTL
 }
 
 // timeLeft returns the time that remains to renew the lease.
@@ -728,7 +755,7 @@ func (k *keeper) timeLeft(now clock.Moment) time.Duration {
 }
 
 // extended takes the outcome of extend, and plans the next renewal.
-func (k *keeper) extended(e extension, err error) {
+func (k *keeper) extended(e *extension, err error) {
 	t, now := e.term, k.s.clock.Now()
 	switch {
 	case k.state == held && !k.lasts(k.hold, now):
@@ -764,9 +791,13 @@ func (k *keeper) extended(e extension, err error) {
 		k.planRetry(now, k.timeLeft(now))
 	case k.state == held:
 		k.planRenewal(now)
-	case e.park > k.opts.maxTTL: // a park is repeated too, so that nodes which have lost it get it again
-		every := validityOf(k.opts.maxTTL) / 3
+	case e.parked && e.repeat.After() > 0:
+		k.renewAt = t.start.At + min(e.repeat.After(), backend.MaxPark/3)
+	case k.lockedUntil(now) < k.hold.minHoldEnd:
+		every := validityOf(e.gained()) / 3
 		k.renewAt = t.start.At + every - k.jitter(every/10)
+	case e.parked && !k.outlastsMinHold():
+		k.enter(done) // the park ends by itself
 	default:
 		k.renewAt = 0
 	}

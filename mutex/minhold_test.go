@@ -3,6 +3,8 @@ package mutex_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,7 +138,7 @@ func TestMinHoldThatCannotBeKeptIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestCloseLeavesWhatMinHoldKeeps(t *testing.T) {
+func TestCloseThatCannotWaitLeavesTheTerm(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		for _, unlocked := range []bool{true, false} {
 			n := newNetwork()
@@ -147,9 +149,9 @@ func TestCloseLeavesWhatMinHoldKeeps(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			if err := m.Session().Close(t.Context()); err != nil {
-				t.Error(err)
-			}
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+			wantNoErr(t, m.Session().Close(ctx))
+			cancel()
 			time.Sleep(10*time.Second - ms)
 			wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 			time.Sleep(ms)
@@ -158,5 +160,79 @@ func TestCloseLeavesWhatMinHoldKeeps(t *testing.T) {
 				t.Errorf("%d releases; want none", got)
 			}
 		}
+	})
+}
+
+func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct {
+		ttl, minHold, job, cancelAfter time.Duration
+		closed, free                   time.Duration // since the Lock
+	}{
+		"the term ends later":     {10 * s, 5 * s, s, time.Hour, 5 * s, 5 * s},
+		"a renewed term does":     {10 * s, 55 * s, 54 * s, time.Hour, 55 * s, 55 * s},
+		"the park ends on time":   {10 * s, 15 * s, 6 * s, time.Hour, 6 * s, 15 * s},
+		"more than 10 s are left": {30 * s, 20 * s, s, time.Hour, s, 30 * s},
+		"the context ends":        {10 * s, 5 * s, s, 2 * s, 3 * s, 10 * s},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				b, begin := newParking(), time.Now()
+				m := newMutex(t, b, &mutex.Options{TTL: c.ttl, MinHold: c.minHold})
+				wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(c.job); return nil }))
+				ctx, cancel := context.WithCancel(t.Context())
+				defer time.AfterFunc(c.cancelAfter, cancel).Stop()
+				other := newMutex(t, b.Inner, nil)
+				var checked sync.WaitGroup
+				checked.Go(func() {
+					time.Sleep(time.Until(begin.Add(c.free - ms)))
+					wantErr(t, other.TryLock(t.Context()), mutex.ErrHeld)
+					time.Sleep(2 * ms)
+					free(t, b.Inner)
+				})
+				wantNoErr(t, m.Session().Close(ctx))
+				wantNow(t, begin, c.closed)
+				checked.Wait()
+			})
+		})
+	}
+}
+
+func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := newParking()
+		s := newSession(t, b, nil)
+		var others []string
+		for i := range 600 { // more than Close takes at a time
+			wantNoErr(t, s.Mutex(fmt.Sprint("job", i)).With(mutex.LockOptions{MinHold: 5 * time.Second}).TryDo(t.Context(), doNothing))
+		}
+		for i := range 20 {
+			others = append(others, fmt.Sprint("other", i))
+		}
+		_, err := s.All(others...).Hold(t.Context())
+		wantNoErr(t, err)
+		closed := make(chan error)
+		go func() { closed <- s.Close(t.Context()) }()
+		synctest.Wait()
+		wantFree(t, b.Inner, others...)
+		wantNoErr(t, <-closed)
+		wantFree(t, b.Inner, "job0", "job599")
+	})
+}
+
+// The renewal has arrived, so the term on the server is longer than the one that the session relies on.
+func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, begin := newParking(), time.Now()
+		b.OnReply(func(ctx context.Context, c backendtest.Call) error {
+			if c.Verb == backendtest.Renew {
+				return silence(ctx, c.Lease)
+			}
+			return nil
+		})
+		m := newMutex(t, b, &mutex.Options{MinHold: 11 * time.Second})
+		wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(4 * time.Second); return nil }))
+		time.Sleep(time.Until(begin.Add(11*time.Second + ms)))
+		free(t, b.Inner)
 	})
 }

@@ -32,9 +32,10 @@ type Options struct {
 	// It is for a job that several hosts start by their own clocks, so set it on that job's lock
 	// (Leased.With). The cookbook, doc/cookbook.md, says how long it has to be.
 	//
-	// Unlock and Close park the lease (backend.Parker), so the program may end after them. On a
-	// backend that can't park, the session renews the lease instead, and after the program has ended
-	// the key stays locked for the backend's largest term at most. Report is told of that once.
+	// Unlock and Close park the lease (backend.Parker), so the program may end after them. If
+	// MinHold ends within the lease's last term, only a release frees the key on time: see Session.Close.
+	// On a backend that can't park, the session renews the lease instead, and after the program has
+	// ended the key stays locked for the backend's largest term at most. Report is told of that once.
 	MinHold time.Duration
 
 	// RenewEvery is the interval between renewals. Jitter shortens it by up to 10 %. At least 1 ms

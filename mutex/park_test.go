@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/repair"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -23,6 +23,14 @@ type parking struct{ backendtest.Full }
 func (parking) MaxTTL() time.Duration { return 30 * time.Second }
 
 func newParking() parking { return parking{backendtest.WithAll(newNetwork())} }
+
+// replicated asks for each Park to be repeated, as a quorum does.
+type replicated struct{ parking }
+
+func (b replicated) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
+	repair.Ask(ctx, 10*time.Second)
+	return b.parking.Park(ctx, l, d, by)
+}
 
 // reports collects what Options.Report gets.
 type reports struct {
@@ -72,10 +80,7 @@ func loseFirst(n *backendtest.Double, verbs ...string) {
 }
 
 func TestMinHoldOutlivesItsProcess(t *testing.T) {
-	minHold := 24 * time.Hour
-	if !effort.IsLong() {
-		minHold = time.Hour // the session tries to repeat its park all that time
-	}
+	const minHold = 24 * time.Hour
 	for name, lose := range map[string]bool{"healthy": false, "one request is lost": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -105,7 +110,7 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 // A node of a quorum that has lost the park gets it again from the next call.
 func TestSessionRepeatsItsPark(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		b, begin := newParking(), time.Now()
+		b, begin := replicated{newParking()}, time.Now()
 		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 5 * time.Minute}).TryDo(t.Context(), doNothing))
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
@@ -136,7 +141,7 @@ func TestMinHoldSurvivesOneLostRenewal(t *testing.T) {
 func TestMinHoldDoesNotEndSilently(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		var told reports
-		b := newParking()
+		b := replicated{newParking()}
 		s := newSession(t, b, &mutex.Options{MinHold: time.Hour, Report: told.report})
 		b.OnPark(func(context.Context, backend.Lease) error { return errLink })
 		wantNoErr(t, s.Mutex("recovers").TryDo(t.Context(), doNothing))

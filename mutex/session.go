@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Session manages all locks of a process on one backend. Its methods may be called concurrently.
@@ -39,6 +40,7 @@ type Session struct {
 	unparked   atomic.Bool // Report knows that a MinHold depends on renewals
 
 	renewals, releases, descriptions parallel.Queue
+	repairs                          parallel.Queue // repeats parks, so that no number of them delays a renewal
 
 	work           inflight.Counter // attempts and releases in progress, for which Close waits
 	open           context.Context  // ends when Close begins
@@ -50,6 +52,10 @@ type Session struct {
 	keepers    map[*keeper]struct{} // of the leases that have not ended
 	longestTTL time.Duration        // of all leases so far
 }
+
+// maxRepairs bounds the parks that are repeated at a time. It leaves most of a backend's capacity to
+// other calls.
+const maxRepairs = 32
 
 // NewSession makes a session on b. Bad options are a *backend.InvalidError.
 func NewSession(b backend.Backend, o *Options) (*Session, error) {
@@ -67,6 +73,7 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	s := &Session{backend: b, opts: opts, clock: clock.New(), keepers: make(map[*keeper]struct{}), longestTTL: opts.TTL}
 	s.gates = gateTable{clock: s.clock, closed: s.closed, byKey: make(map[string]*gate), overdue: make(map[string]struct{})}
 	s.leaps = leapWatch{gates: &s.gates, every: max(leapCheck, opts.TTL/40)}
+	s.repairs.Max = maxRepairs
 	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
 	s.ownerFor = func(string) string { return newOwner() }
 	s.stack = backend.Resolve(b)
@@ -81,6 +88,9 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 // same mutex. If the key is not valid, Lock returns a *backend.InvalidError.
 func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key, opts: s.opts} }
 
+// closePatience is the longest time for which Close waits for the end of a MinHold.
+const closePatience = 10 * time.Second
+
 // Close ends the session. Callers that wait for a lock get ErrClosed. Every hold is lost, with the
 // reason Closed, and released. Close waits for that, and for the releases that earlier calls have
 // left, until ctx has ended and one second has passed. It waits no longer than the longest TTL and
@@ -88,7 +98,9 @@ func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key, opt
 //
 // It returns nil if nothing was left undone, and otherwise the unknown outcomes: those keys stay
 // locked until their term ends. A key that MinHold keeps stays locked for the rest of MinHold, or for
-// the backend's largest term if the backend can't park. Close can be called again.
+// the backend's largest term if the backend can't park. If MinHold ends before the lease's term,
+// within ten seconds and before ctx, Close waits for it and releases the key. Otherwise the key stays
+// locked for the rest of that term. Close can be called again.
 func (s *Session) Close(ctx context.Context) error {
 	defer s.stopBackground()
 	begun := time.Now()
@@ -104,13 +116,38 @@ func (s *Session) Close(ctx context.Context) error {
 
 	bound, cancel := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+unlockTimeout))
 	defer cancel()
-	errs := make([]error, len(keepers))
-	parallel.Each(bound, len(keepers), func(bound context.Context, i int) { errs[i] = keepers[i].close(ctx, bound) })
-	err := summarize(errs)
+	err := closeAll(ctx, bound, keepers, min(closePatience, longestTTL))
 	if n := s.work.Wait(bound); n > 0 {
 		err = summarize([]error{err, fmt.Errorf("close session: %d calls under way: %w", n, cmp.Or(ctx.Err(), errUnknown))})
 	}
 	return err
+}
+
+// closeAll closes the keepers, and then again those that wait for the end of MinHold. These wait in a
+// round of their own, so that they hold up no other release.
+func closeAll(ctx, bound context.Context, keepers []*keeper, mayWait time.Duration) error {
+	type outcome struct {
+		k     *keeper
+		again time.Time
+		err   error
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		mayWait = min(mayWait, time.Until(deadline))
+	}
+	all := make([]outcome, len(keepers))
+	parallel.Each(bound, len(all), func(bound context.Context, i int) {
+		all[i].k = keepers[i]
+		all[i].again, all[i].err = keepers[i].close(ctx, bound, mayWait)
+	})
+	slices.SortFunc(all, func(a, b outcome) int { return a.again.Compare(b.again) })
+	errs := make([]error, len(all))
+	parallel.Each(bound, len(all), func(bound context.Context, i int) {
+		if errs[i] = all[i].err; !all[i].again.IsZero() {
+			sleep.For(ctx, time.Until(all[i].again))
+			_, errs[i] = all[i].k.close(ctx, bound, 0)
+		}
+	})
+	return summarize(errs)
 }
 
 func (s *Session) closed() bool { return s.work.Closed() }

@@ -1,23 +1,28 @@
 package parallel
 
-import "sync"
+import (
+	"cmp"
+	"sync"
+)
 
 // Limit bounds the concurrent calls of one Each or one Queue. It is far more than a healthy server
 // needs, and keeps a dead one from collecting a goroutine for each of ten thousand holds.
 const Limit = 256
 
-// Queue runs jobs in order, Limit at a time. Jobs that wait have no goroutine.
+// Queue runs jobs in order, a bounded number at a time. Jobs that wait have no goroutine.
 type Queue struct {
+	Max int // the bound; zero means Limit
+
 	mu      sync.Mutex
 	active  int
 	waiting []func()
 }
 
-// Start runs job in the background, as soon as fewer than Limit are running.
+// Start runs job in the background, as soon as the bound allows.
 func (q *Queue) Start(job func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.active == Limit {
+	if q.active == cmp.Or(q.Max, Limit) {
 		q.waiting = append(q.waiting, job)
 		return
 	}

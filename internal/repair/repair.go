@@ -24,8 +24,10 @@ func (r *Request) Context(ctx context.Context) context.Context {
 // After returns the shortest time that was asked for, or zero if no repetition was.
 func (r *Request) After() time.Duration { return time.Duration(r.after.Load()) }
 
-// Ask asks the caller of a Park to repeat it after d, which must be positive. It may be called
-// concurrently, and does nothing if the caller is not a session.
+// Ask asks the caller of a Park to repeat it after d, which must be positive. The session then
+// also releases the lease when its MinHold ends, so a backend whose parks may end late asks with the
+// whole time of the park. Ask may be called concurrently, and does nothing if the caller is
+// not a session.
 func Ask(ctx context.Context, d time.Duration) {
 	r, ok := ctx.Value(key{}).(*Request)
 	for ok {
