@@ -22,10 +22,11 @@ import (
 //
 // Lead waits out a server that is unavailable (backend.ErrUnavailable), full (backend.ErrFull) or slow.
 // Any other error of Lock ends it. It tells Options.Report of such an outage and of a loss, once when
-// each begins and once when it is over. MaxHold bounds a leader only if it was set.
+// each begins and once when it is over. MaxHold bounds a leader only if it was set, and MinHold
+// applies only if it was set for this lock (With).
 func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) error {
 	outage, loss := l.Reporter(), l.Reporter()
-	r := request{key: l.key, opts: l.opts.withDefaults(LockOptions{MaxHold: Unlimited}), kind: provisionalHold, onAttempt: func(err error) {
+	r := request{key: l.key, opts: l.opts.forLeader(), kind: provisionalHold, onAttempt: func(err error) {
 		outage.Report(err)
 		if err == nil {
 			loss.Report(nil) // there is a leader again, here or elsewhere

@@ -236,3 +236,20 @@ func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
 		free(t, b.Inner)
 	})
 }
+
+func TestLeadKeepsOnlyItsOwnMinHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, own := newParking(), mutex.LockOptions{MinHold: time.Minute}
+		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour})
+		for _, m := range []*mutex.Leased{m, m.With(mutex.LockOptions{Label: "a"}), m.WithDefaults(own)} {
+			wantNoErr(t, m.Lead(t.Context(), doNothing))
+			free(t, b.Inner)
+			time.Sleep(ms)
+		}
+		wantNoErr(t, m.With(own).Lead(t.Context(), doNothing))
+		time.Sleep(time.Minute - ms)
+		wantErr(t, newMutex(t, b.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
+		time.Sleep(2 * ms)
+		free(t, b.Inner)
+	})
+}

@@ -30,7 +30,8 @@ type Options struct {
 	// MaxHold, is not kept. Default 0.
 	//
 	// It is for a job that several hosts start by their own clocks, so set it on that job's lock
-	// (Leased.With). The cookbook, doc/cookbook.md, says how long it has to be.
+	// (Leased.With). The cookbook, doc/cookbook.md, says how long it has to be. Lead ignores the
+	// MinHold of the session.
 	//
 	// Unlock and Close park the lease (backend.Parker), so the program may end after them. If
 	// MinHold ends within the lease's last term, only a release frees the key on time: see Session.Close.
@@ -123,11 +124,12 @@ const (
 
 // settings are the options of a session or of one lock. They never change.
 type settings struct {
-	Options               // with defaults
-	given   Options       // as the user set them
-	maxTTL  time.Duration // the backend's largest term
-	reader  bool          // of the readers of an RWMutex
-	err     error         // an *InvalidError if the options are not valid
+	Options                  // with defaults
+	given      Options       // as the user set them
+	maxTTL     time.Duration // the backend's largest term
+	reader     bool          // of the readers of an RWMutex
+	err        error         // an *InvalidError if the options are not valid
+	ownMinHold bool          // MinHold was set for this lock, and not for the session
 }
 
 func newSettings(given Options, maxTTL time.Duration) *settings {
@@ -157,12 +159,27 @@ func (o *settings) with(own LockOptions) *settings {
 	if given.MinHold > 0 {
 		given.Linger = 0
 	}
-	return newSettings(given, o.maxTTL)
+	next := newSettings(given, o.maxTTL)
+	next.ownMinHold = o.ownMinHold || own.MinHold != 0
+	return next
 }
 
 // withDefaults is with, but what the user has set comes first.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
-	return o.with(defaults).with(LockOptions{o.given.TTL, o.given.MinHold, o.given.MaxHold, o.given.Label})
+	if o.given.MinHold != 0 {
+		defaults.MinHold = 0
+	}
+	return o.with(defaults).with(LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label})
+}
+
+// forLeader returns the settings of Lead. A session's MinHold is meant for its jobs: it would keep
+// everybody from leading after an orderly shutdown.
+func (o *settings) forLeader() *settings {
+	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
+	if !leader.ownMinHold {
+		leader.MinHold = 0
+	}
+	return leader
 }
 
 // auxiliary returns the settings for a lock that a semaphore takes for itself.

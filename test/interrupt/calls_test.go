@@ -47,7 +47,8 @@ var rows = []row{
 		r.do("TryDo", tries|patient, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).TryDo(r.ctx, f) })
 	}},
 	{name: "Lead", lock: single, leads: true, program: func(r *run) {
-		r.do("Lead", patient, longWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Lead(r.ctx, f) })
+		m := r.s.Mutex(key).With(mutex.LockOptions{MinHold: r.ownOptions().MinHold})
+		r.do("Lead", patient, longWork, func(f func(context.Context) error) error { return m.Lead(r.ctx, f) })
 	}},
 
 	{name: "All.Hold", lock: group, collects: true, batches: true, program: func(r *run) {

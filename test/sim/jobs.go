@@ -42,7 +42,7 @@ func (u *use) lead(ctx context.Context, s *mutex.Session) error {
 	w, leads, sawLoss := u.c.w, false, false
 	var lost error
 	err := u.do(ctx, leader, func(ctx context.Context, f func(context.Context) error) error {
-		lost = s.Mutex(keyName(leader)).Lead(ctx, func(ctx context.Context) error {
+		lost = s.Mutex(keyName(leader)).With(mutex.LockOptions{MinHold: u.c.plan.MinHold}).Lead(ctx, func(ctx context.Context) error {
 			if leads {
 				w.log.breach(Truth, "client %d leads again before it has ended", u.c.id)
 			}
