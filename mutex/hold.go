@@ -27,6 +27,7 @@ type Hold struct {
 	ended     time.Duration
 	err       *LostError
 	lostCh    chan struct{} // made when somebody calls Lost
+	unwatched bool          // no caller looks for a loss, so Options.Report is told
 	listeners map[*listener]struct{}
 
 	link     context.Context // for the observer; nil if that does not know the hold
@@ -171,6 +172,17 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 // retryInBackground has the session repeat a release that got no answer, since the caller will not.
 func (h *Hold) retryInBackground(ctx context.Context) { h.k.releaseLater(ctx, unconfirmed) }
 
+// reportLoss has Options.Report told once if the hold is lost, or has been.
+func (h *Hold) reportLoss() {
+	k := h.k
+	k.mu.Lock()
+	defer k.unlockAndReport(h)
+	if !h.unwatched && h.err != nil {
+		k.reports = append(k.reports, h.err)
+	}
+	h.unwatched = true
+}
+
 // announce tells the observer that the hold has begun. ctx is that of the OpLock.
 func (h *Hold) announce(ctx context.Context) {
 	k := h.k
@@ -241,6 +253,9 @@ func (h *Hold) setLost(why Reason, cause error) {
 	h.err = &LostError{Key: h.Key(), Reason: why, Err: cause}
 	if h.lostCh != nil {
 		close(h.lostCh)
+	}
+	if h.unwatched {
+		h.k.reports = append(h.k.reports, h.err)
 	}
 }
 

@@ -29,7 +29,8 @@ type TryLocker interface {
 // confirmed. Unlock reports such a fault, and so does Lock, once in each call: to Options.Report
 // if m is a *Leased, and otherwise to slog. A *Leased then repeats the release in the background.
 //
-// A loss goes unnoticed until Unlock. Code that has to know earlier uses Do.
+// A *Leased reports a loss at the moment it happens, such as the end of Options.MaxHold, and not again
+// at Unlock. The code under the lock goes on regardless. Code that has to stop uses Do.
 //
 // A sync.Cond over it wakes goroutines of this process only.
 func Locker(ctx context.Context, m Mutex) TryLocker {
@@ -56,7 +57,7 @@ func (l *locker) Lock() {
 		}
 	}
 	for {
-		err := l.lock(tell)
+		err := l.lock(forHolder, tell)
 		if err == nil {
 			return
 		}
@@ -67,17 +68,24 @@ func (l *locker) Lock() {
 	}
 }
 
-// lock is Lock of the Mutex. A *Leased reports at once that its backend is unavailable.
-func (l *locker) lock(unavailable func(error)) error {
-	if m, ok := l.m.(*Leased); ok {
-		_, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, kind: currentHold, onAttempt: unavailable})
-		return err
+// lock is Lock or TryLock of the Mutex. A *Leased reports at once that its backend is unavailable.
+func (l *locker) lock(waits waitFor, unavailable func(error)) error {
+	m, ok := l.m.(*Leased)
+	switch {
+	case !ok && waits == forHolder:
+		return l.m.Lock(l.ctx)
+	case !ok:
+		return l.m.TryLock(l.ctx)
 	}
-	return l.m.Lock(l.ctx)
+	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
+	if err == nil {
+		h.reportLoss()
+	}
+	return err
 }
 
 func (l *locker) TryLock() bool {
-	err := l.m.TryLock(l.ctx)
+	err := l.lock(forNothing, nil)
 	if misused(err) {
 		panic(fmt.Errorf("mutex: TryLock of a Locker: %w", err))
 	}
@@ -85,14 +93,17 @@ func (l *locker) TryLock() bool {
 }
 
 func (l *locker) Unlock() {
+	var h *Hold
 	if m, ok := l.m.(*Leased); ok {
-		if h := m.Current(); h != nil {
+		if h = m.Current(); h != nil {
 			defer h.retryInBackground(l.ctx)
 		}
 	}
 	err := l.m.Unlock(l.ctx)
 	switch {
 	case err == nil:
+	case h != nil && errors.Is(err, ErrLost):
+		h.reportLoss()
 	case errors.Is(err, ErrNotLocked) || misused(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:

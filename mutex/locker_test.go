@@ -174,3 +174,31 @@ func TestLockerDoesNotReportContention(t *testing.T) {
 		defer mu.Unlock()
 	})
 }
+
+func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var told reports
+		n := newNetwork()
+		m := newMutex(t, n, &mutex.Options{MaxHold: time.Minute, Report: told.report})
+		l := mutex.Locker(t.Context(), m)
+		for _, lock := range []func(){l.Lock, func() { l.TryLock() }} {
+			lock()
+			time.Sleep(time.Minute)
+			told.want(t, "max_hold")
+			l.Unlock()
+			told.want(t)
+		}
+
+		l.Lock()
+		thief := steal(t, n.Inner, n.Calls("acquire")[2].Lease.Owner)
+		l.Unlock() // only the release finds this loss
+		told.want(t, "lease lost")
+		wantNoErr(t, n.Inner.Release(t.Context(), thief))
+
+		wantNoErr(t, m.Lock(t.Context())) // this caller can watch its hold
+		time.Sleep(time.Minute)
+		told.want(t)
+		l.Unlock()
+		told.want(t, "max_hold")
+	})
+}
