@@ -86,3 +86,18 @@ func ExampleReporter_Report() {
 	// is it over: false
 	// is it over: true
 }
+
+// A handler waits for the server only when it locks. Close waits for the releases.
+func ExampleOptions_asyncUnlock() {
+	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{AsyncUnlock: true})
+	ctx := context.Background()
+
+	for range 2 {
+		fmt.Println(s.Mutex("order/17").TryDo(ctx, func(context.Context) error { return nil }))
+	}
+	fmt.Println(s.Close(ctx))
+	// Output:
+	// <nil>
+	// <nil>
+	// <nil>
+}

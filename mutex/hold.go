@@ -105,6 +105,7 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 // It returns nil when that is confirmed, and a *LostError if the hold was lost before. After any
 // other error the outcome is unknown: the key is free at the end of its term at the latest, and
 // Unlock can be called again to try once more. Otherwise a further Unlock returns the first result.
+// With Options.AsyncUnlock it does not wait for the confirmation.
 //
 // If MinHold has not passed, the key stays locked. Unlock then extends the lease if its term is too
 // short. If that fails, Unlock still returns nil: the session goes on trying, and tells

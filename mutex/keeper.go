@@ -57,6 +57,7 @@ type keeper struct {
 	returned      chan struct{}      // closed when that call returns; made by the first waiter
 	cancelRenewal context.CancelFunc // ends that call if it is a renewal
 	releaseSent   bool               // a Release may have arrived, so the next one repeats it
+	async         bool               // its Unlock has not waited for the release, and Session.async has it
 	described     bool               // the backend may know who the holder is
 
 	draws    int     // random times drawn so far
@@ -130,6 +131,9 @@ func (k *keeper) enter(next leaseState) {
 	}
 	if next == done {
 		k.untrack()
+		if k.async {
+			k.s.async.remove(k)
+		}
 	}
 }
 
@@ -255,6 +259,9 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 		k.giveBack(ctx, now)
 		return nil
 	}
+	if first && k.releasesAsync(ctx) {
+		return nil
+	}
 
 	left := k.term.validUntil(now) - now.At
 	if left <= 0 {
@@ -277,6 +284,15 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 		h.setLost(Taken, err)
 	}
 	return cmp.Or(h.lostError(), err)
+}
+
+// releasesAsync leaves the release to the session if Options.AsyncUnlock applies, and reports whether
+// it did so.
+func (k *keeper) releasesAsync(ctx context.Context) bool {
+	if k.async = k.opts.AsyncUnlock && k.opts.MinHold == 0 && k.s.async.add(k); k.async {
+		k.discard(ctx)
+	}
+	return k.state == discarded
 }
 
 // afterHold decides what becomes of the lease when its holder has unlocked it.
@@ -831,10 +847,10 @@ func (k *keeper) reserveTokens(ctx context.Context) bool {
 	return true
 }
 
-// releaseIdle makes one attempt to release a lease that never had a hold.
+// releaseIdle makes one attempt to release a lease that has no hold.
 func (k *keeper) releaseIdle(ctx context.Context) error {
 	k.mu.Lock()
-	defer k.mu.Unlock()
+	defer k.unlockAndReport(nil)
 	return k.release(ctx, ctx, nil, 0)
 }
 
@@ -853,15 +869,24 @@ func (k *keeper) releaseAndWait(ctx, bound context.Context) error {
 // releaseUntilAnswered repeats the release of a discarded lease until it is answered or ctx ends.
 func (k *keeper) releaseUntilAnswered(ctx context.Context) {
 	k.mu.Lock()
-	defer k.mu.Unlock()
+	defer k.unlockAndReport(nil)
 	defer k.enter(done)
-	for n := 1; ctx.Err() == nil; n++ {
-		if err := k.release(ctx, ctx, nil, 0); k.state == done || isInvalid(err) {
+	err := errUnknown
+	for n := 1; ctx.Err() == nil && !isInvalid(err); n++ {
+		if err = k.release(ctx, ctx, nil, 0); k.state == done {
 			return
 		}
 		limit := releaseBackOff.limit(n)
 		pause := limit/2 + k.jitter(limit)
 		k.withoutLock(func() { sleep.For(ctx, pause) })
+	}
+	k.reportAsync(err)
+}
+
+// reportAsync tells Options.Report why a release has failed, if its Unlock has not waited for it.
+func (k *keeper) reportAsync(err error) {
+	if k.async && k.state == discarded && err != nil {
+		k.reports = append(k.reports, fmt.Errorf("the release after Unlock has failed: %w", err))
 	}
 }
 
@@ -898,6 +923,7 @@ func (k *keeper) release(ctx, bound context.Context, h *Hold, resends int) error
 		k.s.contention.released(k.key)
 	}
 	if err == nil || errors.Is(err, ErrLost) {
+		k.reportAsync(err)
 		k.enter(done)
 	}
 	return err

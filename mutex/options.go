@@ -61,6 +61,16 @@ type Options struct {
 	// now and then.
 	Linger time.Duration
 
+	// AsyncUnlock makes Unlock and Do return without waiting for the server, which saves the caller
+	// one of a lock's two round trips. The session releases the lock in the background, and Close
+	// waits for that, so close the session before the program ends.
+	//
+	// Unlock still returns a loss that the holder knows of. A loss that only the release finds, or a
+	// release that fails for a whole term, goes to Report. For a moment other processes, and Inspect,
+	// may find the key held. This session's next Lock or TryLock of it waits for the release instead.
+	// Unlock waits as usual if the lock has a MinHold, or if 256 releases are under way.
+	AsyncUnlock bool
+
 	// Patience limits the time that a Lock without a deadline waits for a lock server that
 	// is unavailable (backend.ErrUnavailable): it restarts, fails over, or can't be reached. It
 	// counts from the beginning of the outage for all locks of the session, so during a long
@@ -88,6 +98,7 @@ type Options struct {
 	//   - of a Locker, that the hold was lost, that its release was not confirmed, or why its Lock
 	//     has to try again;
 	//   - of Lead and Follow, that the server is unavailable or the leader has lost its lock;
+	//   - with AsyncUnlock, that a release has failed;
 	//   - that MinHold may end early, or has done so;
 	//   - that a call has bypassed a layer, with a wrong result (backend.Resolve);
 	//   - that another process uses another n for a Semaphore;

@@ -34,6 +34,7 @@ type Session struct {
 	gates      gateTable
 	outage     outage
 	contention contention
+	async      asyncReleases
 	leaps      leapWatch
 	sizes      sizeWatches
 	anonymous  atomic.Bool // the backend takes no descriptions of holders
@@ -76,7 +77,11 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	s.repairs.Max = maxRepairs
 	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
 	s.ownerFor = func(string) string { return newOwner() }
-	s.stack = backend.Resolve(b)
+	if opts.AsyncUnlock {
+		s.async.byKey = make(map[string]*keeper)
+		s.backend = backend.NewLayer(backend.Hooks{Around: s.async.around})(b)
+	}
+	s.stack = backend.Resolve(s.backend)
 	s.waiter, s.contention.enabled = s.stack.Waiter(), s.stack.MayWaitFirst()
 	s.observer, _ = backend.As[Observer](b)
 	s.open, s.beginClosing = context.WithCancel(context.Background())

@@ -1,0 +1,131 @@
+package mutex_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// releasingIn puts a layer over b in which each release takes d to arrive.
+func releasingIn(d time.Duration, b backend.Backend) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpRelease {
+			time.Sleep(d)
+		}
+		return c.Next(ctx)
+	}})(b)
+}
+
+func TestAsyncUnlockReturnsAtOnceAndCloseWaits(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, begin := memory.New(nil), time.Now()
+		s := newSession(t, releasingIn(time.Second, b), &mutex.Options{AsyncUnlock: true})
+		ctx, cancel := context.WithCancel(t.Context())
+		h := hold(t, s.Mutex("k"))
+		wantNoErr(t, h.Unlock(ctx))
+		wantNoErr(t, h.Unlock(ctx))
+		wantNoErr(t, s.Mutex("do").Do(ctx, doNothing))
+		cancel()
+		wantNow(t, begin, 0)
+		wantNoErr(t, s.Close(t.Context()))
+		wantNow(t, begin, time.Second)
+		wantFree(t, b, "k", "do")
+	})
+}
+
+func TestAsyncUnlockRefusesNoCallOfItsSession(t *testing.T) {
+	type unlocker interface{ Unlock(context.Context) error }
+	for name, try := range map[string]func(context.Context, *mutex.Session) (unlocker, error){
+		"mutex": func(ctx context.Context, s *mutex.Session) (unlocker, error) { return s.Mutex("k").TryHold(ctx) },
+		"group": func(ctx context.Context, s *mutex.Session) (unlocker, error) {
+			return s.All("a", "b", "c").TryHold(ctx)
+		},
+		"semaphore": func(ctx context.Context, s *mutex.Session) (unlocker, error) {
+			return s.Semaphore("s", 2).TryAcquire(ctx, 2)
+		},
+		"probed": func(ctx context.Context, s *mutex.Session) (unlocker, error) {
+			return s.Semaphore("s", 40).TryAcquire(ctx, 40)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSession(t, releasingIn(10*ms, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
+				for i := range 5 {
+					h, err := try(t.Context(), s)
+					if err != nil {
+						t.Errorf("try %d: %v", i+1, err)
+						break
+					}
+					begin := time.Now()
+					wantNoErr(t, h.Unlock(t.Context()))
+					wantNow(t, begin, 0)
+				}
+				wantNoErr(t, s.Close(t.Context()))
+			})
+		})
+	}
+}
+
+func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var told reports
+		n := newNetwork()
+		m := newMutex(t, n, &mutex.Options{AsyncUnlock: true, MaxHold: time.Minute, Report: told.report})
+		h := hold(t, m)
+		time.Sleep(time.Minute)
+		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
+		told.want(t)
+
+		h = hold(t, m)
+		thief := steal(t, n.Inner, n.Calls("acquire")[1].Lease.Owner)
+		wantNoErr(t, h.Unlock(t.Context()))
+		told.want(t, "lease lost")
+		wantNoErr(t, n.Inner.Release(t.Context(), thief))
+
+		fail := func(context.Context, backend.Lease) error { return errLink }
+		n.OnRelease(fail)
+		wantNoErr(t, m.Do(t.Context(), doNothing))
+		wantErr(t, m.TryLock(t.Context()), errLink) // and not ErrHeld
+		n.OnRelease(nil)
+		wantNoErr(t, m.TryLock(t.Context()))
+		time.Sleep(time.Second)
+		told.want(t)
+
+		n.OnRelease(fail)
+		wantNoErr(t, m.Unlock(t.Context()))
+		time.Sleep(time.Minute)
+		told.want(t, "the release after Unlock has failed")
+	})
+}
+
+func TestAsyncUnlockWaitsAtItsBound(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSession(t, releasingIn(time.Second, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
+		for range 2 { // the room comes back
+			begin := time.Now()
+			for i := range 256 {
+				wantNoErr(t, s.Mutex(fmt.Sprint(i)).Do(t.Context(), doNothing))
+			}
+			wantNow(t, begin, 0)
+			wantNoErr(t, s.Mutex("k").Do(t.Context(), doNothing))
+			wantNow(t, begin, time.Second)
+			synctest.Wait()
+		}
+	})
+}
+
+func TestAsyncUnlockDoesNotApplyToMinHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, begin := memory.New(nil), time.Now()
+		m := newMutex(t, releasingIn(time.Second, b), &mutex.Options{AsyncUnlock: true, MinHold: ms})
+		wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(2 * ms); return nil }))
+		wantNow(t, begin, time.Second+2*ms)
+		free(t, b)
+	})
+}
