@@ -1,0 +1,264 @@
+package interrupt
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// A jobStore makes the backend of one more process.
+type jobStore func() backend.Backend
+
+func memoryJobStore() jobStore {
+	node := memory.New(nil)
+	return func() backend.Backend { return link{new(network), node} }
+}
+
+func quorumJobStore() jobStore {
+	a, b, c := memoryJobStore(), memoryJobStore(), memoryJobStore()
+	return func() backend.Backend { return must(quorum.New([]backend.Backend{a(), b(), c()}, nil)) }
+}
+
+func casJobStore() jobStore {
+	table := &jobTable{rows: map[string]cas.Entry{}}
+	return func() backend.Backend { return must(cas.New(table, nil)) }
+}
+
+// jobTable is a store for package cas with an exact clock.
+type jobTable struct {
+	mu     sync.Mutex
+	rows   map[string]cas.Entry
+	writes int
+}
+
+func (s *jobTable) Get(_ context.Context, key string) (cas.Entry, error) {
+	time.Sleep(latency)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.rows[key]
+	e.Earliest, e.Latest = time.Now(), time.Now().Add(time.Microsecond)
+	return e, nil
+}
+
+func (s *jobTable) Swap(_ context.Context, key, version string, data []byte) (string, error) {
+	time.Sleep(latency)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.rows[key].Version != version {
+		return "", cas.ErrConflict
+	}
+	s.writes++
+	s.rows[key] = cas.Entry{Data: data, Version: strconv.Itoa(s.writes)}
+	return s.rows[key].Version, nil
+}
+
+// onEachStore runs f in a bubble for each kind of backend.
+func onEachStore(t *testing.T, f func(t *testing.T, store jobStore, replicated bool)) {
+	for name, newStore := range map[string]func() jobStore{"memory": memoryJobStore, "quorum": quorumJobStore, "cas": casJobStore} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { f(t, newStore(), name == "quorum") })
+		})
+	}
+}
+
+// jobHost starts a process. Each call of its backend passes before, which may be nil and may fail
+// it. The test ends the process unless it has called exit.
+func jobHost(t *testing.T, b backend.Backend, o mutex.Options, before func(backend.Call) error) (s *mutex.Session, exit func()) {
+	if before != nil {
+		b = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if err := before(c); err != nil {
+				return backend.Reply{}, err
+			}
+			return c.Next(ctx)
+		}})(b)
+	}
+	o.Report = func(key string, err error) { t.Logf("Report(%s): %v", key, err) }
+	s = must(mutex.NewSession(b, &o))
+	exit = sync.OnceFunc(func() {
+		if err := errors.Join(s.Close(context.Background()), backend.Close(context.Background(), b)); err != nil {
+			t.Errorf("at the exit: %v", err)
+		}
+		time.Sleep(readTimeout)
+	})
+	t.Cleanup(exit)
+	return s, exit
+}
+
+// runJob runs a job that takes d, unless another host has the key.
+func runJob(s *mutex.Session, key string, minHold, d time.Duration) error {
+	return s.Mutex(key).With(mutex.LockOptions{MinHold: minHold}).TryDo(context.Background(), func(context.Context) error {
+		time.Sleep(d)
+		return nil
+	})
+}
+
+// However long the job takes, its program exits, a late host skips it, and the next run finds the key free.
+func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
+	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
+		const minHold = 55 * time.Second
+		other, _ := jobHost(t, store(), mutex.Options{}, nil)
+		for d := 40 * time.Second; d < minHold; d += time.Second {
+			begin := time.Now()
+			var host sync.WaitGroup
+			host.Go(func() {
+				s, exit := jobHost(t, store(), mutex.Options{}, nil)
+				defer exit()
+				if err := runJob(s, key, minHold, d); err != nil {
+					t.Errorf("the job of %v: %v", d, err)
+				}
+			})
+			time.Sleep(minHold - 10*time.Millisecond)
+			if err := runJob(other, key, 0, 0); !errors.Is(err, mutex.ErrHeld) {
+				t.Errorf("after a job of %v, just before the end of MinHold: %v", d, err)
+			}
+			time.Sleep(time.Until(begin.Add(minHold + 2*backend.Drift(minHold))))
+			if err := runJob(other, key, 0, 0); err != nil {
+				t.Errorf("after a job of %v and MinHold: %v", d, err)
+			}
+			host.Wait()
+			time.Sleep(ttl)
+		}
+	})
+}
+
+// Repeating all these parks takes far longer than a term.
+func TestParksDelayNoRenewal(t *testing.T) {
+	onEachStore(t, func(t *testing.T, store jobStore, replicated bool) {
+		const parks = 2000
+		var slow atomic.Bool
+		var repeats atomic.Int64
+		s, _ := jobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
+			if c.Op == backend.OpPark && slow.Load() {
+				repeats.Add(1)
+				time.Sleep(3 * time.Second)
+			}
+			return nil
+		})
+		for i := range parks {
+			if err := runJob(s, fmt.Sprint("order/", i), 24*time.Hour, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		slow.Store(true)
+		if err := runJob(s, key, 0, time.Minute); err != nil {
+			t.Errorf("beside %d parks: %v", parks, err)
+		}
+		if n := repeats.Load(); n > 0 != replicated {
+			t.Errorf("%d parks were repeated", n)
+		}
+		slow.Store(false)
+		time.Sleep(3 * time.Second)
+	})
+}
+
+func TestRevokeIsQuickAfterParksHaveFailed(t *testing.T) {
+	for _, failures := range []int64{1, 20, 1 << 30} {
+		t.Run(fmt.Sprint(failures), func(t *testing.T) {
+			onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
+				var parks atomic.Int64
+				s, _ := jobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
+					if c.Op == backend.OpPark && parks.Add(1) <= failures {
+						return errNoAnswer
+					}
+					return nil
+				})
+				if err := runJob(s, key, 23*time.Hour, 0); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Minute)
+				operator, _ := jobHost(t, store(), mutex.Options{}, nil)
+				seen, err := operator.Inspect(t.Context(), key)
+				if err != nil || !seen.Held || seen.Parked != (parks.Load() > failures) || failures < 100 && !seen.Parked {
+					t.Fatalf("after %d calls of Park: %+v, %v", parks.Load(), seen, err)
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), ttl+time.Second)
+				defer cancel()
+				if err := operator.Revoke(ctx, key, seen.Token); err != nil {
+					t.Error(err)
+				}
+				if err := runJob(operator, key, 0, 0); err != nil {
+					t.Errorf("after Revoke: %v", err)
+				}
+				time.Sleep(ttl) // the session learns of it
+			})
+		})
+	}
+}
+
+func TestNextLeaderFollowsAtOnceDespiteMinHold(t *testing.T) {
+	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
+		for host := range 2 {
+			s, exit := jobHost(t, store(), mutex.Options{MinHold: time.Hour}, nil)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if err := s.Mutex(key).Lead(ctx, func(context.Context) error { return nil }); err != nil {
+				t.Errorf("host %d: %v", host+1, err)
+			}
+			cancel()
+			exit()
+		}
+	})
+}
+
+// forgetful grants everything and stores nothing, so that only the session's memory is measured.
+type forgetful struct{ requests *atomic.Int64 }
+
+func (f forgetful) count() error { f.requests.Add(1); return nil }
+
+func (f forgetful) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) {
+	return l, f.count()
+}
+func (f forgetful) Renew(context.Context, backend.Lease) error   { return f.count() }
+func (f forgetful) Release(context.Context, backend.Lease) error { return f.count() }
+func (forgetful) MaxTTL() time.Duration                          { return maxTTL }
+func (f forgetful) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
+	return f.count()
+}
+
+func TestParkedKeysCostNothing(t *testing.T) {
+	keys := 20_000
+	if effort.IsLong() {
+		keys = 1_000_000
+	}
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int64
+		s, exit := jobHost(t, forgetful{&requests}, mutex.Options{}, nil)
+		before := heap()
+		for i := range keys {
+			if err := runJob(s, fmt.Sprint("order/", i), 24*time.Hour, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+		grown := heap() - before
+		t.Logf("%d parks keep %d bytes", keys, grown)
+		if grown > 1<<20 {
+			t.Fatal("want less than a megabyte")
+		}
+		time.Sleep(25 * time.Hour)
+		exit()
+		if n := requests.Load(); n != 2*int64(keys) {
+			t.Errorf("%d requests for %d keys; want an Acquire and a Park for each", n, keys)
+		}
+	})
+}
