@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/options"
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -35,8 +36,11 @@ func New(s *mutex.Session) *Locker {
 	return &Locker{s: s, sections: &sections{byName: map[string]*section{}}}
 }
 
-// With returns a Locker for the same locks that takes them with the options o.
-func (l *Locker) With(o mutex.LockOptions) *Locker { return &Locker{l.s, o, l.sections} }
+// With returns a Locker for the same locks that takes them with the options o. Zero in a field
+// keeps the present value.
+func (l *Locker) With(o mutex.LockOptions) *Locker {
+	return &Locker{l.s, options.Merge(l.options, o), l.sections}
+}
 
 func (l *Locker) mutex(name string) *mutex.Leased {
 	return l.s.Mutex(name).With(l.options).WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})

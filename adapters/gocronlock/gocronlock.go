@@ -28,6 +28,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/options"
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -43,9 +44,9 @@ type Lock interface {
 // gocron does not stop a job whose lock is lost. A job that should stop, or needs its token, finds
 // its hold with Session.Mutex(name).Current().
 type Locker[L Lock] struct {
-	s         *mutex.Session
-	options   mutex.LockOptions
-	reporters *sync.Map // from the name of a job to its *mutex.Reporter
+	s       *mutex.Session
+	options mutex.LockOptions
+	faults  *faults
 }
 
 // NewLocker returns a Locker on s. The type argument is gocron.Lock. Give it a MinHold with
@@ -57,18 +58,20 @@ func NewLocker[L Lock](s *mutex.Session) *Locker[L] {
 	if _, ok := any((*mutex.Hold)(nil)).(L); !ok {
 		panic(fmt.Sprintf("gocronlock: the type argument is gocron.Lock, not %v", reflect.TypeFor[L]()))
 	}
-	return &Locker[L]{s: s, reporters: new(sync.Map)}
+	return &Locker[L]{s: s, faults: &faults{open: make(map[string]*mutex.Reporter)}}
 }
 
-// With returns a Locker for the same locks that takes them with the options o.
-func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] { return &Locker[L]{l.s, o, l.reporters} }
+// With returns a Locker for the same locks that takes them with the options o. Zero in a field
+// keeps the present value.
+func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
+	return &Locker[L]{l.s, options.Merge(l.options, o), l.faults}
+}
 
 // Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It does not wait
 // for an unavailable backend. After any error gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
-	stored, _ := l.reporters.LoadOrStore(job, m.Reporter())
-	reporter := stored.(*mutex.Reporter)
+	reporter := jobReporter{l.faults, m}
 	err := m.TryLock(ctx)
 	watch.Attempt(reporter, err)
 	if err != nil {
@@ -86,7 +89,7 @@ func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 // jobLock is a hold that also reports the error of its Unlock.
 type jobLock struct {
 	*mutex.Hold
-	reporter *mutex.Reporter
+	reporter jobReporter
 }
 
 func (l jobLock) Unlock(ctx context.Context) error {

@@ -17,6 +17,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/options"
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex"
@@ -70,10 +71,11 @@ func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locke
 // that use New before you start the others. Clients resume their uploads afterwards.
 func New[L Lock](s *mutex.Session, failed error) *Locker[L] { return NewWithPrefix[L](s, "", failed) }
 
-// With returns a Locker for the same locks that takes them with the options o.
+// With returns a Locker for the same locks that takes them with the options o. Zero in a field
+// keeps the present value.
 func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 	with := *l
-	with.options = o
+	with.options = options.Merge(l.options, o)
 	return &with
 }
 

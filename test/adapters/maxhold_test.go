@@ -23,9 +23,10 @@ import (
 // These adapters outlast the default MaxHold, but keep to one that the user has set.
 func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	const key = "k"
+	named := mutex.LockOptions{Label: "a second With keeps what the first has set"}
 	adapters := map[string]func(context.Context, *mutex.Session, mutex.LockOptions) error{
 		"certmagic": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return certmagiclock.New(s).With(o).Lock(ctx, key)
+			return certmagiclock.New(s).With(o).With(named).Lock(ctx, key)
 		},
 		"elector": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
 			return gocronlock.NewElector(s.Mutex(key).With(o)).IsLeader(ctx)
@@ -37,7 +38,7 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 			return migratelock.New[database.Driver](&store{}, s.Mutex(key).With(o), 0).Lock()
 		},
 		"tusd": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			l, _ := tusdlock.NewWithPrefix[handler.Lock](s, key, handler.ErrLockTimeout).With(o).NewLock("")
+			l, _ := tusdlock.NewWithPrefix[handler.Lock](s, key, handler.ErrLockTimeout).With(o).With(named).NewLock("")
 			return l.Lock(ctx, func() {})
 		},
 	}
@@ -63,4 +64,22 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestSecondWithOfGocronKeepsMinHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := session(t, memory.New(nil), nil)
+		defer s.Close(t.Context())
+		locker := gocronlock.NewLocker[gocronlock.Lock](s).With(mutex.LockOptions{MinHold: time.Minute}).With(mutex.LockOptions{MaxHold: 6 * time.Hour})
+		lock, err := locker.Lock(t.Context(), "k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := lock.Unlock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := locker.Lock(t.Context(), "k"); !errors.Is(err, mutex.ErrHeld) {
+			t.Errorf("a second run within MinHold got %v, want ErrHeld", err)
+		}
+	})
 }

@@ -9,9 +9,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
+// Reporter has the method of mutex.Reporter.
+type Reporter interface{ Report(err error) }
+
 // Attempt reports the result of an attempt to lock. ErrHeld counts as a success, since the backend
 // has answered. A caller that gave up says nothing about the backend.
-func Attempt(r *mutex.Reporter, err error) {
+func Attempt(r Reporter, err error) {
 	switch {
 	case errors.Is(err, backend.ErrUnavailable):
 		r.Report(err)
@@ -24,7 +27,7 @@ func Attempt(r *mutex.Reporter, err error) {
 }
 
 // Failure reports err, unless it is nil or the program has ended the hold by closing its session.
-func Failure(r *mutex.Reporter, err error) {
+func Failure(r Reporter, err error) {
 	if lost, ok := errors.AsType[*mutex.LostError](err); err == nil || ok && lost.Reason == mutex.Closed {
 		return
 	}

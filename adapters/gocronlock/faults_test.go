@@ -1,0 +1,47 @@
+package gocronlock
+
+import (
+	"context"
+	"strconv"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// refusing fails each Acquire with err, if that is set.
+type refusing struct {
+	backend.Backend
+	err error
+}
+
+func (b *refusing) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if b.err != nil {
+		return backend.Lease{}, b.err
+	}
+	return b.Backend.Acquire(ctx, want)
+}
+
+func TestLockerRemembersOnlyAFewJobsThatFailed(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		want int
+	}{{nil, 0}, {backend.ErrHeld, 0}, {&backend.Error{Err: backend.ErrUnavailable, Unsent: true}, maxFaults}} {
+		b := &refusing{memory.New(nil), c.err}
+		s, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+		locker := NewLocker[Lock](s)
+		for i := range maxFaults + 10 {
+			if lock, err := locker.Lock(t.Context(), strconv.Itoa(i)); err == nil {
+				_ = lock.Unlock(t.Context())
+			}
+		}
+		if got := len(locker.faults.open); got != c.want {
+			t.Errorf("after runs that ended with %v, the Locker remembers %d jobs, want %d", c.err, got, c.want)
+		}
+	}
+}
