@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -342,11 +343,20 @@ func fill(t *testing.T, b backend.Backend, n int, except ...int) (free func(slot
 	return func(slot int) { wantNoErr(t, b.Release(t.Context(), lease(slot))) }
 }
 
+// showCrowd lets a session learn that most slots of pool are held, and that fewer than two are free.
+func showCrowd(t *testing.T, b *batcher, pool *mutex.Semaphore) {
+	t.Helper()
+	_, err := pool.TryAcquire(within(t, time.Minute), 2)
+	wantErr(t, err, mutex.ErrHeld)
+	b.takeCalls()
+}
+
 func TestLastFreeSlotCostsThreeCalls(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := newBatcher(memory.New(nil))
 		fill(t, b.Backend, 1000, 617)
 		pool := newSession(t, b, nil).Semaphore("k", 1000)
+		showCrowd(t, b, pool)
 		for _, get := range []func(context.Context, int) (*mutex.Holds, error){pool.Acquire, pool.TryAcquire, pool.Acquire} {
 			hs, err := get(t.Context(), 1)
 			if err != nil || !slices.Equal(hs.Slots(), []int{617}) {
@@ -368,20 +378,22 @@ func TestPatienceDoesNotCutTheProbeOfACallerWithADeadline(t *testing.T) {
 		fill(t, b.Backend, 1000, 617)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		_, err := newSession(t, b, &mutex.Options{Patience: ms}).Semaphore("k", 1000).TryAcquire(ctx, 2)
+		pool := newSession(t, b, &mutex.Options{Patience: ms}).Semaphore("k", 1000)
+		showCrowd(t, b, pool)
+		_, err := pool.TryAcquire(ctx, 2)
 		wantErr(t, err, mutex.ErrHeld)
 		b.wantCalls(t, map[string]int{"probe": 1})
 	})
 }
 
-func TestRoomySemaphoreIsProbedOnce(t *testing.T) {
+func TestRoomySemaphoreIsNotProbed(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := newBatcher(memory.New(nil))
 		pool := newSession(t, b, nil).Semaphore("k", 1000)
 		for range 10 {
 			wantNoErr(t, pool.Do(t.Context(), 1, doNothing))
 		}
-		b.wantCalls(t, map[string]int{"probe": 1, "acquire": 10, "release": 10})
+		b.wantCalls(t, map[string]int{"acquire": 10, "release": 10})
 	})
 }
 
@@ -395,6 +407,76 @@ func TestTryFindsScatteredSlotsOfSeveralProbes(t *testing.T) {
 		}
 		wantNoErr(t, hs.Unlock(t.Context()))
 	})
+}
+
+// One slot is free at every moment, but a rival moves to it just before the caller's first requests.
+func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
+	const n = 8
+	bubble(t, func(t *testing.T) {
+		b := &movingSlot{batcher: newBatcher(memory.New(nil)), t: t, n: n, moves: 3}
+		fill(t, b.Backend, n, b.free)
+		hs, err := newSession(t, b, nil).Semaphore("k", n).TryAcquire(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantNoErr(t, hs.Unlock(t.Context()))
+	})
+}
+
+// movingSlot has one free slot. If that is asked for, the filler takes it and frees the one before.
+type movingSlot struct {
+	*batcher
+	t              *testing.T
+	n, free, moves int
+}
+
+func (b *movingSlot) Batches(self backend.Backend) bool { return self == b }
+
+func (b *movingSlot) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if filler := (backend.Lease{Key: fmt.Sprint("k#", b.free), Owner: "filler", TTL: time.Hour}); want.Key == filler.Key && b.moves > 0 {
+		_, err := b.Backend.Acquire(ctx, filler)
+		b.free, b.moves = (b.free+b.n-1)%b.n, b.moves-1
+		filler.Key = fmt.Sprint("k#", b.free)
+		wantNoErr(b.t, errors.Join(err, b.Backend.Release(ctx, filler)))
+	}
+	return b.batcher.Acquire(ctx, want)
+}
+
+// The door admits far fewer callers than these slots serve, so most have to get by without it.
+func TestSlotsAreNotIdleBesideAQueue(t *testing.T) {
+	const slots, job, run = 32, 25 * ms, time.Second
+	for _, workers := range []int{28, 64} {
+		for _, batches := range []bool{false, true} {
+			bubble(t, func(t *testing.T) {
+				store, end := memory.New(nil), time.Now().Add(run)
+				var jobs atomic.Int64
+				var all sync.WaitGroup
+				for range 4 {
+					b := newBatcher(store)
+					b.declines = !batches
+					s := newSession(t, b, nil)
+					defer s.Close(context.Background())
+					for range workers / 4 {
+						all.Go(func() {
+							for time.Now().Before(end) {
+								wantNoErr(t, s.Semaphore("k", slots).Do(t.Context(), 1, func(context.Context) error {
+									if time.Sleep(job/2 + rand.N(job)); time.Now().Before(end) {
+										jobs.Add(1)
+									}
+									return nil
+								}))
+							}
+						})
+					}
+				}
+				all.Wait()
+				busy := float64(jobs.Load()) * float64(job) / float64(run)
+				if t.Logf("%d workers, batches %v: %.1f slots busy", workers, batches, busy); busy < 0.7*float64(min(slots, workers)) {
+					t.Error("want at least 70 % of what is possible")
+				}
+			})
+		}
+	}
 }
 
 func TestIdleWaiterOnlyProbes(t *testing.T) {
@@ -474,7 +556,7 @@ func TestNewcomerLeavesFreeSlotsToTheQueue(t *testing.T) {
 		fill(t, store, 1000, 617)
 		defer hold(t, newMutexOf(t, store, "k#door")).Unlock(t.Context())
 		pool, passed := newSession(t, newBatcher(store), nil).Semaphore("k", 1000), 0
-		for range 10 { // each has a chance of 2 in 1,000
+		for range 10 { // each has a chance of 8 in 1,000
 			if pool.Do(within(t, 100*ms), 1, doNothing) == nil {
 				passed++
 			}
@@ -509,21 +591,19 @@ func TestSemaphoreWorksWithoutItsProbes(t *testing.T) {
 
 func TestAnsweredProbeEndsAnOutage(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		b, back := newBatcher(memory.New(nil)), time.Now().Add(7*time.Second)
-		b.onResult = func(_ context.Context, _ backend.Lease, r *backend.Result) {
-			if time.Now().Before(back) {
-				r.Err = backend.ErrUnavailable
-			}
-		}
-		fill(t, b.Backend, 40)
-		s := newSession(t, b, &mutex.Options{Patience: 6 * time.Second})
+		b := newBatcher(memory.New(nil))
+		fill(t, b.Backend, 40, 0)
+		s := newSession(t, b, &mutex.Options{Patience: 6 * time.Second, TTL: time.Minute})
 		defer s.Close(context.Background())
-		wantErr(t, s.Mutex("first").Do(t.Context(), doNothing), backend.ErrUnavailable)
+		acquire(t, s.Semaphore("k", 40), 1) // so the session remembers that it is crowded
+		showCrowd(t, b, s.Semaphore("k", 40))
+		back := time.Now().Add(7 * time.Second)
 		b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
 			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) { // also the notice of n
 				r.Err = backend.ErrUnavailable
 			}
 		}
+		wantErr(t, s.Mutex("first").Do(t.Context(), doNothing), backend.ErrUnavailable)
 		_, err := s.Semaphore("k", 40).TryAcquire(t.Context(), 1)
 		wantErr(t, err, mutex.ErrHeld)
 		wantNoErr(t, s.Mutex("second").Do(t.Context(), doNothing))

@@ -9,8 +9,7 @@ import (
 )
 
 const (
-	// fewSlots is the size of the largest semaphore whose slots are tried and queued for one by one.
-	// A larger one is probed (backend.Batcher).
+	// fewSlots is the number of slots up to which the holder of the door queues for each. For more it polls.
 	fewSlots = 32
 
 	// probePage is the number of slots in one probe. It leaves room for the door.
@@ -20,7 +19,7 @@ const (
 	probeEvery = 200 * time.Millisecond
 )
 
-// prober finds the free slots of a large semaphore for one caller, without taking them.
+// prober finds the free slots of a semaphore for one caller, without taking them.
 type prober struct {
 	*Semaphore
 	size *sizeWatch
@@ -35,23 +34,17 @@ type prober struct {
 type proberState uint8
 
 const (
-	probesOff     proberState = iota // the semaphore is small, or the backend has declined
+	probesOff     proberState = iota // the backend has no probes, or has declined
 	probesOn                         // there was no probe yet, or the last one failed
 	probeAnswered                    // the last probe had a result
 )
 
 func newProber(m *Semaphore, size *sizeWatch) prober {
 	p := prober{Semaphore: m, size: size}
-	if m.n > fewSlots && m.s.stack.CanBatch() {
+	if m.s.stack.CanBatch() {
 		p.state = probesOn
 	}
 	return p
-}
-
-// worthwhile reports whether a caller that has met so many held slots should probe. While most
-// slots are free, trying one at random saves a request.
-func (p *prober) worthwhile(refusals int) bool {
-	return p.state != probesOff && (refusals > fewRefusals || !p.size.roomy.Load())
 }
 
 // allLocal reports whether goroutines of the session have or want every slot. A try is then refused
@@ -68,6 +61,9 @@ func (p *prober) allLocal() bool {
 // probe returns those of the slots that look free, in the same order, and whether the door is held.
 // If ok is false the caller tries the slots themselves, which also tells it what is wrong.
 func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {
+	if p.state == probesOff {
+		return nil, false, false
+	}
 	keys := make([]string, len(slots), len(slots)+1)
 	for j, i := range slots {
 		keys[j] = p.slot(i)
@@ -93,7 +89,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	if len(free) == 0 { // otherwise an Acquire follows, which also shows whether the server takes writes
 		p.s.outage.end()
 	}
-	p.size.roomy.Store(4*len(free) >= 3*len(slots))
+	p.size.crowded.Store(2*len(free) < len(slots))
 	return free, stamps[len(slots)] != 0, true
 }
 

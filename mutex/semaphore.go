@@ -32,7 +32,7 @@ type Semaphore struct {
 //
 // All processes have to use the same n. Otherwise as many get in as the largest n allows, and a
 // caller that takes all of a smaller n is not alone. A process that notices another n tells
-// Options.Report.
+// Options.Report. It notices those that have been using the semaphore for a second or more.
 //
 // The slots are the locks key#0, key#1 and so on. Callers that have to wait queue for key#door,
 // and key#n1 and key#n2 say which n are in use.
@@ -61,6 +61,11 @@ func (m *Semaphore) Acquire(ctx context.Context, weight int) (*Holds, error) {
 
 // TryAcquire takes weight slots, or returns ErrHeld at once if fewer are free. Slots that a waiter
 // has collected are not free.
+//
+// If the backend can show all slots in one request (backend.Batcher, and n up to 1,023), a refusal
+// means that too few were free at one moment, or that other callers were faster five times in a row.
+// Elsewhere it means that the slots were held when they were asked for, one after the other. So
+// while holders come and go, a try may be refused there although a slot was free at every moment.
 func (m *Semaphore) TryAcquire(ctx context.Context, weight int) (*Holds, error) {
 	return m.acquire(ctx, weight, true)
 }

@@ -22,14 +22,16 @@ type semaphoreID struct {
 // sizeWatch finds out whether another process uses a semaphore with another n. It runs on a timer
 // while the session uses the semaphore, and delays no caller.
 //
-// Two locks, key#n1 and key#n2, serve as notice boards. A session whose n is on neither takes a
-// free one and describes it with its n. So while two values are in use, every session sees both.
+// Two locks, key#n1 and key#n2, serve as notice boards. A session's n belongs on the first board that
+// has no other n. If that board is free, a session in sustained use takes it, and describes it with
+// its n. So while two values are in use, every session sees both, and a brief use costs one read.
 type sizeWatch struct {
 	m        *Semaphore
+	began    time.Time
 	users    atomic.Int64 // callers and holders
-	used     bool         // a caller has come since the last check; guarded by sizeWatches.mu
+	used     time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
 	scanned  time.Time    // when a waiter last tried all slots; likewise
-	roomy    atomic.Bool  // the last probe found most slots free
+	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
 	reported atomic.Bool
 
 	// Only check uses these, and it never runs twice at once.
@@ -50,12 +52,12 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 	id := semaphoreID{m.key, m.n}
 	w := all.byID[id]
 	if w == nil {
-		w = &sizeWatch{m: m}
+		w = &sizeWatch{m: m, began: time.Now()}
 		all.byID[id] = w
 		time.AfterFunc(time.Millisecond, w.check)
 	}
 	w.users.Add(1)
-	w.used = true
+	w.used = time.Now()
 	return w
 }
 
@@ -77,8 +79,11 @@ func (w *sizeWatch) claimScan() bool {
 func (w *sizeWatch) check() {
 	s := w.m.s
 	s.sizes.mu.Lock()
-	needed := !s.closed() && (w.used || w.users.Load() > 0)
-	w.used = false
+	if w.users.Load() > 0 {
+		w.used = time.Now()
+	}
+	needed, sustained := !s.closed() && !w.used.IsZero(), w.used.Sub(w.began) >= sizeCheck
+	w.used = time.Time{}
 	if !needed {
 		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
 	}
@@ -88,7 +93,7 @@ func (w *sizeWatch) check() {
 			time.AfterFunc(sizeCheck, w.check)
 		}
 	}()
-	switch other, ok := w.update(needed); {
+	switch other, ok := w.update(needed, sustained); {
 	case !ok:
 	case other != 0:
 		w.other = other
@@ -101,7 +106,7 @@ func (w *sizeWatch) check() {
 
 // update reads the boards, and announces or withdraws this session's n. It returns another n that is
 // in use, or zero; ok is false if it could not tell.
-func (w *sizeWatch) update(needed bool) (other int, ok bool) {
+func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	s := w.m.s
 	if !s.work.Begin() {
 		return 0, false
@@ -112,10 +117,17 @@ func (w *sizeWatch) update(needed bool) (other int, ok bool) {
 	if !needed || w.notice != nil && w.notice.Err() != nil {
 		w.withdraw(ctx)
 	}
-	free, announced := "", w.notice != nil
-	for _, board := range []string{w.m.auxiliaryKey("#n2"), w.m.auxiliaryKey("#n1")} {
+	if !needed {
+		return 0, false
+	}
+	announced := false // by an earlier board
+	for _, board := range []string{w.m.auxiliaryKey("#n1"), w.m.auxiliaryKey("#n2")} {
 		if w.notice != nil && w.notice.Key() == board {
-			continue // it shows this session's own n
+			if announced {
+				w.withdraw(ctx)
+			}
+			announced = true
+			continue
 		}
 		seen, err := s.Inspect(ctx, board)
 		var n int
@@ -123,7 +135,11 @@ func (w *sizeWatch) update(needed bool) (other int, ok bool) {
 		case err != nil:
 			return 0, false // the callers of the semaphore see an outage themselves
 		case !seen.Held:
-			free = board
+			if sustained && !announced && !s.anonymous.Load() {
+				w.withdraw(ctx)
+				w.post(ctx, board)
+			}
+			return other, true
 		case seen.Holder == nil:
 			announced = true // perhaps: its description is on its way
 		default:
@@ -132,9 +148,6 @@ func (w *sizeWatch) update(needed bool) (other int, ok bool) {
 			}
 			announced = announced || n == w.m.n
 		}
-	}
-	if needed && !announced && free != "" && !s.anonymous.Load() {
-		w.post(ctx, free)
 	}
 	return other, true
 }

@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// fewRefusals is the number of held slots that a caller may meet before it has to queue at the door. It is
-	// small, so that newcomers can't take every free slot of a busy semaphore from the waiters.
-	fewRefusals = 1
+	// fewTries is the number of slots that a caller may try before it has to queue at the door. The door
+	// admits one caller in several round trips, so with fewer tries slots stay idle beside a queue. With
+	// more, newcomers leave so few free that the door gets slower still.
+	fewTries = 8
 
 	// lookAgainAfter is the interval at which a waiter looks for free slots that it is not queued for.
 	lookAgainAfter = time.Second
@@ -25,8 +26,8 @@ const (
 	// maxQueues limits the slots for which a caller queues at once. It leaves a request for lookForLarger.
 	maxQueues = maxBatch - 1
 
-	// maxTries limits the tries of a TryAcquire that finds only some of its slots.
-	maxTries = 3
+	// maxTries limits the tries of a TryAcquire that others get ahead of.
+	maxTries = 5
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -43,6 +44,7 @@ type slotCall struct {
 	next   int // the slot to look at next
 	probes prober
 	behind bool // the caller waits for the door, so its holder comes first
+	raced  bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the rest during requests in parallel
 	got       map[int]*Hold
@@ -83,14 +85,16 @@ func (c *slotCall) blockedBy(keys []string) bool {
 func (c *slotCall) missing() int { return c.weight - len(c.got) }
 
 // tryAll takes the slots if enough are free. Callers that try at the same time can share out the
-// free slots, so that nobody has enough. They then try again after a random pause.
+// free slots, so that nobody has enough, or take those that a probe has shown while others become
+// free. Neither proves that too few are free, so the caller tries again after a random pause.
 func (c *slotCall) tryAll(ctx context.Context) error {
 	for n := 1; ; n++ {
 		begun, first := time.Now(), c.next
+		c.raced = false
 		if err := c.takeFree(ctx, c.n-c.weight, false); err != nil || c.missing() <= 0 {
 			return err
 		}
-		if len(c.got) == 0 || n == maxTries {
+		if len(c.got) == 0 && !c.raced || n == maxTries {
 			return ErrHeld
 		}
 		c.next = first
@@ -133,17 +137,19 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 // takeAsNewcomer tries for one slot before the caller queues. If a probe shows that nobody waits,
 // any free slot will do. Otherwise the caller may only try a few, which it has chosen at random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
-	if !c.probes.worthwhile(0) || c.s.gates.state(c.door()).waiters > 0 {
-		return c.takeFree(ctx, fewRefusals, false)
+	if c.probes.state != probesOff && !c.size.crowded.Load() {
+		if err := c.takeFree(ctx, 0, false); err != nil || c.missing() <= 0 {
+			return err
+		}
 	}
 	slots := c.nextSlots(min(c.n, probePage))
 	free, queued, ok := c.probes.probe(ctx, slots)
 	if !ok {
-		return c.takeFree(ctx, fewRefusals, false)
+		return c.takeFree(ctx, fewTries-1, false)
 	}
-	c.contended = len(free) == 0
-	for j, i := range free[:min(len(free), fewRefusals+1)] {
-		if queued && !slices.Contains(slots[:fewRefusals+1], i) {
+	c.contended = c.contended || len(free) == 0
+	for j, i := range free[:min(len(free), fewTries)] {
+		if queued && slices.Index(slots, i) >= fewTries {
 			break
 		}
 		if err := c.lockAll(ctx, free[j:j+1], request{waits: forServer}); err != nil || c.missing() <= 0 {
@@ -166,7 +172,7 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 		_, err = c.g.lock(ctx, request{key: c.door(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
 	}, func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, lookAgainAfter) {
-			refusals, thorough := 2*fewRefusals+1, c.size.claimScan()
+			refusals, thorough := fewTries/2-1, c.size.claimScan()
 			if thorough {
 				refusals = c.n
 			}
@@ -187,12 +193,17 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 // than maxRefusals were held. It tries more at a time the more it has got. If hurry is set, it
 // also does so after many refusals, and may then get a few too many.
 //
-// A try, and a caller that may look at many slots, skip those that a probe has shown to be held.
+// A try, and a caller that may look at many slots, probe from their first refusal on, or at once if
+// the semaphore is crowded. They then begin anew, so that the probe shows all slots at one time.
 func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) error {
-	mayProbe := hurry || c.try && c.probes.state != probesOff && !c.probes.allLocal()
+	mayProbe := c.probes.state != probesOff && (hurry || c.try && !c.probes.allLocal())
+	probing := false
 	var free []int // a probe has shown them, and they were not tried yet
 	for left, refusals := c.n-len(c.got), 0; c.missing() > 0 && left > 0 && refusals <= maxRefusals; {
-		if mayProbe && len(free) == 0 && c.probes.worthwhile(refusals) {
+		if mayProbe && !probing && (refusals > 0 || c.size.crowded.Load()) {
+			probing, left, refusals = true, c.n-len(c.got), 0
+		}
+		if mayProbe && probing && len(free) == 0 {
 			var held int
 			free, held, mayProbe = c.probeNext(ctx, min(left, probePage))
 			left, refusals = left-held, refusals+held
@@ -211,8 +222,9 @@ func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) er
 		if err := c.lockAll(ctx, slots, request{waits: forServer.unless(c.try)}); err != nil {
 			return err
 		}
-		left -= len(slots)
-		refusals += len(slots) - (len(c.got) - before)
+		refused := len(slots) - (len(c.got) - before)
+		left, refusals = left-len(slots), refusals+refused
+		c.raced = c.raced || mayProbe && probing && refused > 0
 	}
 	return nil
 }

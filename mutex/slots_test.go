@@ -153,7 +153,7 @@ func TestBothSidesReportAnotherN(t *testing.T) {
 		same.want(t)
 
 		reader := acquire(t, newSession(t, b, &mutex.Options{Report: large.report}).Semaphore("k", 8), 1)
-		time.Sleep(2 * time.Second)
+		time.Sleep(3 * time.Second)
 		small.want(t, "more than 4")
 		large.want(t, "fewer than 8")
 		wantNoErr(t, errors.Join(writer.Unlock(t.Context()), reader.Unlock(t.Context())))
@@ -161,6 +161,52 @@ func TestBothSidesReportAnotherN(t *testing.T) {
 		if held, _ := backend.Resolve(b).List(t.Context(), ""); len(held) > 0 {
 			t.Errorf("an unused semaphore leaves %+v", held)
 		}
+	})
+}
+
+// boardCounter counts the calls for the notice boards of semaphores.
+type boardCounter struct {
+	*memory.Backend
+	reads, writes atomic.Int32
+}
+
+func (b *boardCounter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	b.reads.Add(1)
+	return b.Backend.Inspect(ctx, key)
+}
+
+func (b *boardCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if strings.Contains(want.Key, "#n") {
+		b.writes.Add(1)
+	}
+	return b.Backend.Acquire(ctx, want)
+}
+
+func TestBriefUseCostsOneRead(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := &boardCounter{Backend: memory.New(nil)}
+		wantNoErr(t, newSession(t, b, nil).Semaphore("k", 3).Do(t.Context(), 1, func(context.Context) error { time.Sleep(900 * ms); return nil }))
+		if time.Sleep(time.Minute); b.reads.Load() != 1 || b.writes.Load() != 0 {
+			t.Errorf("%d reads and %d writes of the boards, want 1 and 0", b.reads.Load(), b.writes.Load())
+		}
+	})
+}
+
+// The session that came second has to move to the first board, which is all that a brief user reads.
+func TestBriefUserNoticesAnotherN(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
+		first := acquire(t, newSession(t, b, quiet).Semaphore("k", 4), 1)
+		time.Sleep(3 * time.Second)
+		acquire(t, newSession(t, b, quiet).Semaphore("k", 8), 1)
+		time.Sleep(3 * time.Second)
+		wantNoErr(t, first.Unlock(t.Context()))
+		time.Sleep(5 * time.Second)
+		var told reports
+		wantNoErr(t, newSession(t, b, &mutex.Options{Report: told.report}).Semaphore("k", 4).Do(t.Context(), 1, doNothing))
+		time.Sleep(10 * ms)
+		told.want(t, "more than 4")
+		wantFree(t, b, "k#n2")
 	})
 }
 
