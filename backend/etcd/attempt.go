@@ -57,6 +57,7 @@ func (b *Backend) begin(l backend.Lease) *attempt {
 	s.mu.Unlock()
 	if a == nil {
 		a = &attempt{lock: b.lock(l.Key, owner)}
+		a.reader = l.Reader
 	}
 	return a
 }

@@ -104,8 +104,52 @@ func (a *attempt) leftovers(holder *entry) leftovers {
 	return leftovers{
 		revoke:    slices.DeleteFunc(slices.Clone(a.mustRevoke), inUse),
 		spareTerm: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.mustRevoke, a.lease.id),
-		spareSlot: a.slot != "" && (holder == nil || holder.key != a.keys.entry(a.slot)),
+		spareSlot: a.slot != "" && (holder == nil || holder.key != a.slotKey()),
 	}
+}
+
+// queue is the entries of one lock, the oldest first.
+type queue []*entry
+
+// holders returns the first entry, or all readers before the first entry that is no reader's.
+func (q queue) holders() queue {
+	n := slices.IndexFunc(q, func(e *entry) bool { return !e.isReader() })
+	if n < 0 {
+		return q
+	}
+	return q[:max(n, 1)]
+}
+
+// unrevoked leaves out the entries of revoked owners, and so the barriers.
+func (q queue) unrevoked() queue {
+	return slices.DeleteFunc(slices.Clone(q), func(e *entry) bool { return e.Revoked })
+}
+
+// readersFor returns the readers that hold the lock if Revoke with token is meant for them, and
+// otherwise nil. begun says that this call may have revoked some. The reader with the token may then
+// have left, but a revoked one shows that no other hold has come in between.
+func (q queue) readersFor(token backend.Token, begun bool) queue {
+	holders := q.holders()
+	if slices.ContainsFunc(holders, func(e *entry) bool { return e.isReader() && (e.shownToken() == token || begun && e.Revoked) }) {
+		return holders
+	}
+	return nil
+}
+
+// keysAhead returns place.ahead from the answer to lookAhead. That begins with e itself, unless e is a
+// reader's. The result is nil if it begins with a later entry, and so may be incomplete.
+func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
+	switch {
+	case len(listed) > 0 && listed[0].CreateRevision == e.created:
+		listed = listed[1:]
+	case !e.isReader(), len(listed) > 0 && listed[0].CreateRevision > e.created:
+		return nil
+	}
+	keys := make([]string, len(listed))
+	for i, kv := range listed {
+		keys[i] = string(kv.Key)
+	}
+	return keys
 }
 
 // apply follows the deletions that a watch has reported. It returns false if the place has to be read.

@@ -1,9 +1,10 @@
 // Package etcd keeps locks in an etcd cluster.
 //
 // Each holder and each waiter has one entry under the lock's key, bound to an etcd lease. The
-// oldest entry holds the lock, and the others are the queue. The cluster alone ends a term, so no
-// client's clock takes part, and it deletes the entry then. Tokens come from etcd's revisions, and
-// begin at the time in microseconds, as those of the other stores do.
+// oldest entry holds the lock, and the others are the queue; a reader waits only for the entries of
+// writers. The cluster alone ends a term, so no client's clock takes part, and it deletes the entry
+// then. Tokens come from etcd's revisions, and begin at the time in microseconds, as those of the
+// other stores do.
 //
 // etcd counts in whole seconds, and a new leader starts every lease anew. So a dead holder's lock
 // can become free late, but never early. A park starts anew too, unless the cluster checkpoints its
@@ -54,8 +55,8 @@ type Options struct {
 	NoClockTokens bool
 }
 
-// Backend is a [backend.Backend] that can also wait, inspect, list, revoke, transfer and park. It
-// is safe for concurrent use.
+// Backend is a [backend.Backend] that shares a key among readers, and can also wait, inspect, list,
+// revoke, transfer and park. It is safe for concurrent use.
 type Backend struct {
 	name     string
 	layout   layout

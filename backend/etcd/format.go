@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -48,6 +49,22 @@ type lockKeys string
 
 func (k lockKeys) queue() string       { return string(k) + "queue/" }
 func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
+
+// readerSlots begins the slots of readers, and has the version of their rules. It sorts after all
+// other slots, so one range has the entries that a reader has to wait for. Unlike a field of the
+// value, it survives a write by a client that knows no readers.
+const readerSlots = "~read1/"
+
+// span is the keys from the first up to, and without, the second.
+type span struct{ from, to string }
+
+func withPrefix(prefix string) span { return span{prefix, clientv3.GetPrefixRangeEnd(prefix)} }
+
+// exclusive is the part of the queue without the readers.
+func (k lockKeys) exclusive() span { return span{k.queue(), k.queue() + readerSlots} }
+
+// barrier is the entry that keeps new readers out for the rest of a revoked reader's term.
+func (k lockKeys) barrier(owner digest) string { return k.entry("revoked-" + slot(owner)) }
 
 // spent is the mark of an owner that was revoked or has transferred its lease.
 func (k lockKeys) spent(owner digest) string { return string(k) + "spent/" + string(owner) }
@@ -146,6 +163,11 @@ func decodeEntry(kv *mvccpb.KeyValue) (*entry, error) {
 }
 
 func (e *entry) token() backend.Token { return cmp.Or(e.Token, backend.Token(e.created+e.Offset)) }
+
+// isReader reports whether e exists and is that of a reader.
+func (e *entry) isReader() bool {
+	return e != nil && strings.HasSuffix(e.key[:strings.LastIndexByte(e.key, '/')+1], "/"+readerSlots)
+}
 
 // shownToken returns the token that Inspect reports and Revoke expects.
 func (e *entry) shownToken() backend.Token { return cmp.Or(e.Shown, e.token()) }

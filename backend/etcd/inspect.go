@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -12,27 +13,67 @@ import (
 )
 
 // Inspect returns who holds a key, and how many wait for it. Left is rounded up to whole seconds.
-// It needs only the right to read.
+// Of readers it has the oldest one's token and description. It needs only the right to read.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
 	}
-	var seen backend.Inspection
-	v, err := b.lock(key, "").read(ctx)
-	if err == nil && v.first != nil {
-		seen, err = b.inspect(ctx, v)
-	}
+	seen, err := b.lock(key, "").inspect(ctx)
 	return seen, b.fail(ctx, "inspect", key, err)
 }
 
-// inspect completes the view of a lock that is held.
-func (b *Backend) inspect(ctx context.Context, v *view) (backend.Inspection, error) {
-	e := v.first
-	left, err := b.cluster.left(ctx, e.lease, v.raftTerm)
+func (l lock) inspect(ctx context.Context) (backend.Inspection, error) {
+	switch v, err := l.read(ctx); {
+	case err != nil || v.first == nil:
+		return backend.Inspection{}, err
+	case !v.first.isReader():
+		return l.b.inspectExclusive(ctx, v.first, v.entries-1, v.raftTerm)
+	}
+	q, raftTerm, err := l.readQueue(ctx)
+	if err != nil || len(q) == 0 {
+		return backend.Inspection{}, err
+	}
+	return l.b.inspectQueue(ctx, q, raftTerm)
+}
+
+// inspectQueue takes a queue that is not empty.
+func (b *Backend) inspectQueue(ctx context.Context, q queue, raftTerm uint64) (backend.Inspection, error) {
+	if !q[0].isReader() {
+		return b.inspectExclusive(ctx, q[0], len(q)-1, raftTerm)
+	}
+	holders := q.holders()
+	left, err := b.longestTerm(ctx, holders, raftTerm)
+	if err != nil {
+		return backend.Inspection{}, err
+	}
+	readers := len(holders.unrevoked())
+	return backend.Inspection{
+		Held: true, Revoked: readers == 0, Readers: readers, Token: q[0].shownToken(), Left: left,
+		Waiting: len(q[len(holders):].unrevoked()), Holder: q[0].Holder,
+	}, nil
+}
+
+// longestTerm returns an upper bound for the rest of the readers' terms. It skips those that can't
+// be longer, which are all but a few while readers come or renew.
+func (b *Backend) longestTerm(ctx context.Context, readers queue, raftTerm uint64) (longest time.Duration, _ error) {
+	for _, e := range slices.Backward(readers) {
+		if e.TTL.duration() > longest {
+			left, err := b.cluster.left(ctx, e.lease, raftTerm)
+			if err != nil {
+				return 0, err
+			}
+			longest = max(longest, atMost(left))
+		}
+	}
+	return longest, nil
+}
+
+func (b *Backend) inspectExclusive(ctx context.Context, e *entry, waiting int, raftTerm uint64) (backend.Inspection, error) {
+	left, err := b.cluster.left(ctx, e.lease, raftTerm)
 	parked := e.Park != 0
 	if err == nil && parked && e.Park != e.lease {
 		var rest seconds
-		rest, err = b.cluster.left(ctx, e.Park, v.raftTerm)
+		rest, err = b.cluster.left(ctx, e.Park, raftTerm)
 		parked = rest >= 0
 	}
 	if err != nil {
@@ -40,31 +81,35 @@ func (b *Backend) inspect(ctx context.Context, v *view) (backend.Inspection, err
 	}
 	return backend.Inspection{
 		Held: true, Revoked: e.Revoked, Parked: parked, Endless: e.lease == 0,
-		Token: e.shownToken(), Left: atMost(left), Waiting: v.entries - 1, Holder: e.Holder,
+		Token: e.shownToken(), Left: atMost(left), Waiting: waiting, Holder: e.Holder,
 	}, nil
 }
 
 // Describe stores who holds a lease, until the lease ends. A description of more than 8 KiB is a
-// *backend.InvalidError.
+// *backend.InvalidError. Of several readers only the oldest is stored, which is the one that Inspect shows.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := cmp.Or(held.Validate(), validateHolder(by)); err != nil {
 		return err
 	}
-	return b.fail(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held.Token, by))
+	return b.fail(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
 }
 
-// describe uses no attempt, since it may overlap the owner's other calls.
-func (l lock) describe(ctx context.Context, token backend.Token, by backend.Holder) error {
+// describe uses no attempt, since it may overlap the owner's other calls. So it does not know a
+// reader's slot, and sees only the oldest entry of all.
+func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	v, err := l.read(ctx)
 	if err != nil {
 		return err
 	}
 	for range maxRounds {
 		if !v.holds() {
+			if held.Reader && v.first.isReader() && !v.first.Revoked {
+				return nil
+			}
 			return backend.ErrLost
 		}
 		next := *v.own
-		next.Shown, next.Holder = token, &by
+		next.Shown, next.Holder = held.Token, &by
 		if slices.Equal(next.encode(), v.own.encode()) {
 			return nil
 		}
@@ -83,13 +128,13 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}
-	views, err := b.scan(ctx, prefix)
+	read, err := b.scan(ctx, b.layout.locks(prefix))
 	if err != nil {
 		return nil, b.fail(ctx, "list", prefix, err)
 	}
 	var all []backend.Listing
-	for _, key := range slices.Sorted(maps.Keys(views)) {
-		seen, err := b.inspect(ctx, views[key])
+	for _, key := range slices.Sorted(maps.Keys(read.queues)) {
+		seen, err := b.inspectQueue(ctx, read.queues[key], read.raftTerm)
 		if err != nil {
 			return nil, b.fail(ctx, "list", prefix, err)
 		}
@@ -101,18 +146,28 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 // pageSize keeps an answer below gRPC's limit of 4 MiB, with the longest keys and descriptions.
 const pageSize = 256
 
-// scan finds the first entry of each lock. Each page is read at its own revision, so a compaction
-// does no harm.
-func (b *Backend) scan(ctx context.Context, prefix string) (map[string]*view, error) {
-	views := make(map[string]*view)
-	req := &pb.RangeRequest{Key: []byte(b.layout.locks(prefix)), RangeEnd: rangeEnd(b.layout.locks(prefix)), Limit: pageSize}
+// scanned is the result of scan.
+type scanned struct {
+	queues   map[string]queue // by the name of the lock
+	revision int64            // of the first page
+	raftTerm uint64           // likewise
+}
+
+// scan reads the entries whose keys begin with prefix. Each page is read at its own revision, so a
+// compaction does no harm.
+func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
+	all := scanned{queues: make(map[string]queue)}
+	req := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: rangeEnd(prefix), Limit: pageSize}
 	for {
 		resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{Success: ops(rangeOp(req), get(b.layout.offset()))})
 		if err != nil {
-			return nil, err
+			return scanned{}, err
 		}
 		if _, err := decodeOffset(found(resp, 1)); err != nil {
-			return nil, err
+			return scanned{}, err
+		}
+		if all.revision == 0 {
+			all.revision, all.raftTerm = resp.Header.Revision, resp.Header.RaftTerm
 		}
 		page := resp.Responses[0].GetResponseRange()
 		for _, kv := range page.Kvs {
@@ -122,20 +177,27 @@ func (b *Backend) scan(ctx context.Context, prefix string) (map[string]*view, er
 			}
 			e, err := decodeEntry(kv)
 			if err != nil {
-				return nil, err
+				return scanned{}, err
 			}
-			v := views[key]
-			if v == nil {
-				v = &view{raftTerm: resp.Header.RaftTerm, first: e}
-				views[key] = v
-			}
-			if v.entries++; e.created < v.first.created {
-				v.first = e
-			}
+			all.queues[key] = append(all.queues[key], e)
 		}
 		if !page.More {
-			return views, nil
+			break
 		}
 		req.Key = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 	}
+	for _, q := range all.queues {
+		slices.SortFunc(q, func(a, b *entry) int { return cmp.Compare(a.created, b.created) })
+	}
+	return all, nil
+}
+
+// readQueue returns the lock's entries, without those that were made while it read the pages. A
+// reader among those might seem to hold the lock, although it waits for a writer that was missed.
+func (l lock) readQueue(ctx context.Context) (q queue, raftTerm uint64, _ error) {
+	read, err := l.b.scan(ctx, l.keys.queue())
+	for _, only := range read.queues {
+		q = slices.DeleteFunc(only, func(e *entry) bool { return e.created > read.revision })
+	}
+	return q, read.raftTerm, err
 }

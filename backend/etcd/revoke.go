@@ -1,7 +1,9 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,6 +14,8 @@ import (
 // Revoke marks the holder's entry, and leaves it on the etcd lease of the holder's term. So the
 // lock stays taken for as long as the holder can rely on it, even if a renewal is under way. left
 // is rounded up to whole seconds.
+//
+// Each reader has a token of its own. That of any reader which still holds the lock ends them all.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
@@ -25,10 +29,13 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 	if err != nil {
 		return 0, err
 	}
+	if v.first.isReader() {
+		return l.revokeReaders(ctx, token)
+	}
 	for range maxRounds {
 		e := v.first
 		switch {
-		case e == nil || e.shownToken() != token:
+		case e == nil || e.isReader() || e.shownToken() != token:
 			return 0, backend.ErrLost
 		case e.Revoked:
 			left, err := l.b.cluster.left(ctx, e.lease, v.raftTerm)
@@ -59,6 +66,61 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 		}
 	}
 	return 0, errUnsettled
+}
+
+// revokeAtOnce is the number of readers in one transaction. etcd allows 128 operations by default.
+const revokeAtOnce = 64
+
+// revokeReaders marks the readers that hold the lock. The first transaction keeps new ones out, so
+// the rounds end.
+func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Duration, error) {
+	begun := false
+	for range maxRounds {
+		q, raftTerm, err := l.readQueue(ctx)
+		if err != nil {
+			return 0, err
+		}
+		readers := q.readersFor(token, begun)
+		rest := readers.unrevoked()
+		switch {
+		case readers == nil && !begun:
+			return 0, backend.ErrLost
+		case len(rest) == 0:
+			return l.b.longestTerm(ctx, readers, raftTerm)
+		}
+		longest := slices.MaxFunc(rest, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
+		spent, err := l.b.cluster.grant(ctx, longest.TTL+spentFor)
+		if err != nil {
+			return 0, err
+		}
+		for some := range slices.Chunk(rest, revokeAtOnce) {
+			resp, inFlight, err := l.b.cluster.txn(ctx, l.readersRevocation(some, spent))
+			if isLeaseGone(err) {
+				err = errUnsettled
+			}
+			if err != nil {
+				return 0, err
+			}
+			begun = begun || inFlight || slices.ContainsFunc(resp.Responses, func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() })
+		}
+	}
+	return 0, errUnsettled
+}
+
+// readersRevocation marks each reader that is unchanged, and its owner as spent on the given lease.
+// A reader does not see the marks of others, so each also gets a barrier that ends with its entry.
+func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
+	all := new(pb.TxnRequest)
+	for _, e := range readers {
+		next := e.revoked()
+		barrier := record{Owner: e.Owner, TTL: e.TTL, Term: e.Term, Revoked: true}
+		all.Success = append(all.Success, nested(&pb.TxnRequest{Compare: unchanged(e), Success: ops(
+			put(e.key, next.encode(), next.lease),
+			put(l.keys.barrier(e.Owner), barrier.encode(), next.lease),
+			put(l.keys.spent(e.Owner), nil, spent),
+		)}))
+	}
+	return all
 }
 
 // spentFor is how long the mark of a spent owner outlasts its term. The owner may ask again until

@@ -13,7 +13,7 @@ type slot string
 // firstSlot is for an entry that is made only if the queue is empty.
 const firstSlot slot = "first"
 
-// slots hands out the slots of one backend's waiters. No other backend has the same ones.
+// slots hands out the slots of one backend's waiters and readers. No other backend has the same ones.
 type slots struct {
 	mu     sync.Mutex
 	prefix string

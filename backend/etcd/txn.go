@@ -3,7 +3,6 @@ package etcd
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // These functions build the parts of a transaction.
@@ -14,7 +13,7 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-func rangeEnd(prefix string) []byte { return []byte(clientv3.GetPrefixRangeEnd(prefix)) }
+func rangeEnd(prefix string) []byte { return []byte(withPrefix(prefix).to) }
 
 func get(key string) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: []byte(key)}) }
 
@@ -23,17 +22,17 @@ func getRange(prefix string) *pb.RequestOp {
 }
 
 // getOldest also counts the keys.
-func getOldest(prefix string) *pb.RequestOp {
+func getOldest(keys span) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{
-		Key: []byte(prefix), RangeEnd: rangeEnd(prefix), Limit: 1,
+		Key: []byte(keys.from), RangeEnd: []byte(keys.to), Limit: 1,
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
 	})
 }
 
 // getNewest lists the n newest keys that were created up to a revision. Zero means any revision.
-func getNewest(prefix string, n, revision int64) *pb.RequestOp {
+func getNewest(keys span, n, revision int64) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{
-		Key: []byte(prefix), RangeEnd: rangeEnd(prefix), Limit: n, MaxCreateRevision: revision, KeysOnly: true,
+		Key: []byte(keys.from), RangeEnd: []byte(keys.to), Limit: n, MaxCreateRevision: revision, KeysOnly: true,
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_DESCEND,
 	})
 }
@@ -44,10 +43,14 @@ func put(key string, value []byte, lease leaseID) *pb.RequestOp {
 
 // putIfLarger writes a value unless the key has a larger one.
 func putIfLarger(key string, value []byte) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{
+	return nested(&pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte(key), Target: pb.Compare_VALUE, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Value{Value: value}}},
 		Failure: ops(put(key, value, 0)),
-	}}}
+	})
+}
+
+func nested(txn *pb.TxnRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
 }
 
 func deleteKey(key string) *pb.RequestOp {
@@ -64,9 +67,9 @@ func absent(key string) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}
 }
 
-func empty(prefix string) *pb.Compare {
-	c := absent(prefix)
-	c.RangeEnd = rangeEnd(prefix)
+func empty(keys span) *pb.Compare {
+	c := absent(keys.from)
+	c.RangeEnd = []byte(keys.to)
 	return c
 }
 

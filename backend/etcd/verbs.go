@@ -12,7 +12,7 @@ import (
 )
 
 // Acquire makes one attempt. It creates an entry only if the lock has none, so it never overtakes
-// a waiter. The term of a new grant may be up to a fiftieth shorter than want.TTL.
+// a waiter; a reader's only if all others are readers. The term of a new grant may be up to a fiftieth shorter than want.TTL.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -115,17 +115,17 @@ func (a *attempt) isOnLease(e *entry) bool { return e != nil && e.lease == a.lea
 
 // create writes the owner's entry with a.lease.
 func (a *attempt) create(ctx context.Context, join bool) (place, error) {
-	if join && a.slot == "" {
+	if (join || a.reader) && a.slot == "" {
 		a.slot = a.b.slots.take()
 	}
 	r := record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Offset: a.b.offset.Load()}
-	key, free, look := a.keys.entry(firstSlot), empty(a.keys.queue()), a.look()
+	key, conditions := a.admission(join)
+	look := a.look()
 	if join {
-		key = a.keys.entry(a.slot)
-		free, look = absent(key), append(ops(a.lookAhead(0)), look...)
+		look = append(ops(a.lookAhead(0)), look...)
 	}
 	resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{
-		Compare: []*pb.Compare{free, absent(a.keys.spent(a.owner))},
+		Compare: conditions,
 		Success: append(ops(put(key, r.encode(), a.lease.id)), look...),
 		Failure: look,
 	})
@@ -150,12 +150,24 @@ func (a *attempt) create(ctx context.Context, join bool) (place, error) {
 	return p, nil
 }
 
+// admission returns the key for a new entry of the owner, and the conditions for writing it.
+func (l lock) admission(join bool) (key string, conditions []*pb.Compare) {
+	unspent := absent(l.keys.spent(l.owner))
+	switch key = l.slotKey(); {
+	case join:
+		return key, []*pb.Compare{absent(key), unspent}
+	case l.reader:
+		return key, []*pb.Compare{empty(l.rivals()), absent(key), unspent}
+	}
+	return l.keys.entry(firstSlot), []*pb.Compare{empty(l.rivals()), unspent}
+}
+
 // refuse ends the attempt of an owner that is not the holder.
 func (a *attempt) refuse(ctx context.Context, p place, want backend.Lease) (backend.Lease, error) {
 	if _, err := a.leave(ctx, p.own, p.first); err != nil {
 		return backend.Lease{}, err
 	}
-	if p.first == nil { // the owner is spent
+	if p.first == nil || a.reader { // the owner is spent, or may have seen a waiter
 		return backend.Lease{}, backend.ErrHeld
 	}
 	return backend.Lease{Key: want.Key, Token: p.first.token()}, backend.ErrHeld
@@ -180,6 +192,7 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 		want.TTL = e.termAt(start.Sub(renewed), want.TTL)
 	}
 	want.Token, want.First = after.token(), firstToken(e, told, after.token())
+	want.Shared = a.reader
 	return want, nil
 }
 
@@ -313,6 +326,13 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	d, err := a.leave(ctx, own, first)
 	if err != nil || d.deleted {
 		return err
+	}
+	if a.reader && d.taken && held.Token != 0 { // perhaps it has seen a writer that waits for other readers
+		v, err := a.b.lock(held.Key, "").read(ctx)
+		if err != nil {
+			return err
+		}
+		d.taken = v.first != nil && (!v.first.isReader() || v.first.Revoked)
 	}
 	if err = backend.ReleaseAnswer(held, d.taken); err != nil && d.perhapsDeleted {
 		return sentAgain{err}

@@ -14,15 +14,35 @@ import (
 // gives an entry a larger token raises the offset in the same step. Later entries have larger
 // revisions and read the offset before their grant, so their tokens are larger. All locks of a
 // prefix share the offset, so that a free lock needs no key.
+//
+// A reader does not see the other readers. So the rules are the same for every owner: it holds the
+// lock if its entry is the oldest that it sees.
 type lock struct {
-	b     *Backend
-	keys  lockKeys
-	owner digest // empty for an operator
-	slot  slot   // for the owner's entry as a waiter; empty if it has not asked for one
+	b      *Backend
+	keys   lockKeys
+	owner  digest // empty for an operator
+	slot   slot   // for the owner's entry as a waiter or a reader; empty if it has not asked for one
+	reader bool
 }
 
 func (b *Backend) lock(key string, owner digest) lock {
 	return lock{b: b, keys: b.layout.lock(key), owner: owner}
+}
+
+// rivals returns the part of the queue whose entries the owner has to wait for.
+func (l lock) rivals() span {
+	if l.reader {
+		return l.keys.exclusive()
+	}
+	return withPrefix(l.keys.queue())
+}
+
+// slotKey returns the key of the entry in the owner's slot.
+func (l lock) slotKey() string {
+	if l.reader {
+		return l.keys.entry(readerSlots + l.slot)
+	}
+	return l.keys.entry(l.slot)
 }
 
 // lastOffset is the shared offset as it was last read. A new entry stores it, and has to be
@@ -34,7 +54,7 @@ type view struct {
 	revision int64
 	raftTerm uint64
 	offset   int64
-	first    *entry // the holder; nil if the lock is free
+	first    *entry // the oldest entry that the owner sees; nil if there is none
 	own      *entry // the owner's, as the holder or as a waiter; nil if it has none
 	entries  int
 }
@@ -43,11 +63,11 @@ type view struct {
 func (v *view) holds() bool { return v.own != nil && v.own == v.first }
 
 // look returns the operations whose answers make a view.
-func (l lock) look() []*pb.RequestOp { return l.lookAt(getOldest(l.keys.queue())) }
+func (l lock) look() []*pb.RequestOp { return l.lookAt(getOldest(l.rivals())) }
 
 // lookAt is look with another way to read the holder's entry.
 func (l lock) lookAt(holder *pb.RequestOp) []*pb.RequestOp {
-	return ops(get(l.b.layout.offset()), get(l.keys.offset()), holder, get(l.keys.entry(l.slot)))
+	return ops(get(l.b.layout.offset()), get(l.keys.offset()), holder, get(l.slotKey()))
 }
 
 const lookOps = 4
@@ -66,13 +86,16 @@ func (l lock) view(resp *pb.TxnResponse) (*view, error) {
 		revision: resp.Header.Revision, raftTerm: resp.Header.RaftTerm, offset: max(shared, own),
 		first: first, entries: int(resp.Responses[at+2].GetResponseRange().GetCount()),
 	}
-	if first.belongsTo(l.owner) { // in whatever slot
+	if !l.reader && first.belongsTo(l.owner) { // in whatever slot
 		v.own = first
 		return v, nil
 	}
-	waiter, err := decodeEntry(found(resp, at+3))
-	if waiter.belongsTo(l.owner) {
-		v.own = waiter
+	inSlot, err := decodeEntry(found(resp, at+3))
+	if inSlot.belongsTo(l.owner) {
+		v.own = inSlot
+	}
+	if inSlot.isReader() && (first == nil || inSlot.created < first.created) {
+		v.first = inSlot
 	}
 	return v, err
 }

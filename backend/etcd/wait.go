@@ -14,19 +14,21 @@ import (
 // front is how many waiters watch the whole queue. They learn of their turn from its events, so a
 // hand-over needs no request. Each of the others watches the entry before its own, and reads its
 // place when that is deleted. That bounds the events that a release causes.
+//
+// A reader is never at the front, since any number of them may wait for the same entry.
 const front = 8
 
-// place is a view with the entries before the owner's.
+// place is a view with the entries before the owner's that it has to wait for.
 type place struct {
 	*view
-	ahead []string // their keys, the nearest first, and at most front+1; nil if they were not read
+	ahead []string // their keys, the nearest first, and at most front+2; nil if they were not read
 }
 
-func (p place) atFront() bool { return len(p.ahead) <= front }
+func (p place) atFront() bool { return len(p.ahead) <= front && !p.own.isReader() }
 
 // lookAhead lists the entries up to one with that revision of creation, or up to the newest.
 func (a *attempt) lookAhead(created int64) *pb.RequestOp {
-	return getNewest(a.keys.queue(), front+2, created)
+	return getNewest(a.rivals(), front+2, created)
 }
 
 // place decodes a response that ends with the answers to look, perhaps after that to lookAhead.
@@ -35,20 +37,13 @@ func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
 	if err != nil || !lookedAhead || v.own == nil {
 		return place{view: v}, err
 	}
-	p := place{view: v}
-	kvs := resp.Responses[len(resp.Responses)-lookOps-1].GetResponseRange().GetKvs()
-	if len(kvs) > 0 && kvs[0].CreateRevision == v.own.created {
-		p.ahead = make([]string, 0, len(kvs)-1)
-		for _, kv := range kvs[1:] {
-			p.ahead = append(p.ahead, string(kv.Key))
-		}
-	}
-	return p, nil
+	listed := resp.Responses[len(resp.Responses)-lookOps-1].GetResponseRange().GetKvs()
+	return place{v, v.own.keysAhead(listed)}, nil
 }
 
-// Wait joins the queue, and returns the grant when the entries before its own are gone. The term
-// of that grant may be up to an eighth shorter than want.TTL. If the waiter's own entry expires,
-// as when its process is paused, Wait returns a hint.
+// Wait joins the queue, and returns the grant when the entries before its own are gone; a reader
+// waits for no other reader. The term of that grant may be up to an eighth shorter than want.TTL. If
+// the waiter's own entry expires, as when its process is paused, Wait returns a hint.
 //
 // A waiter keeps its place through an election, and through an outage of up to twice
 // Options.Timeout. If it can't watch the queue, it finds its turn when it renews its place.
@@ -212,10 +207,14 @@ func (w *waiter) refresh(ctx context.Context) error {
 }
 
 // lookAround leaves out the holder's entry, for which etcd would load the whole queue. So the view
-// has a first entry only if that is the owner's.
+// has a first entry only if that is the owner's. But a reader that saw none would hold the lock.
 func (w *waiter) lookAround() []*pb.RequestOp {
-	nothing := get(w.keys.queue())
-	return append(ops(w.lookAhead(w.at.own.created)), w.lookAt(nothing)...)
+	look := w.look()
+	if !w.reader {
+		nothing := get(w.keys.queue())
+		look = w.lookAt(nothing)
+	}
+	return append(ops(w.lookAhead(w.at.own.created)), look...)
 }
 
 // moveTo takes the place from a response that ends with the answers to lookAround.

@@ -46,7 +46,9 @@ func TestOneMember(t *testing.T) {
 		"SilentStream": testSilentStream, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
 		"Escaping": testEscaping, "ClientRepeats": testClientRepeats, "RenewalOutlastsPark": testRenewalOutlastsPark,
 		"HolderJoinsItsQueue": testHolderJoinsItsQueue, "SlotOfARevokedHolder": testSlotOfARevokedHolder, "LateRebind": testLateRebind,
-		"ReleasedClients": testReleasedClients,
+		"ReleasedClients": testReleasedClients, "ThousandReaders": testThousandReaders, "ReadersEnterTogether": testReadersEnterTogether,
+		"RevokedReadersKeepNewOnesOut": testRevokedReadersKeepNewOnesOut, "DeletedReaderIsNotGranted": testDeletedReaderIsNotGranted,
+		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

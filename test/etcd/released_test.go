@@ -16,12 +16,42 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// buildReleased compiles testdata/contender with the last released commit.
-func buildReleased(t *testing.T) string {
-	script := exec.CommandContext(t.Context(), "../../scripts/released.sh")
+// testReleasedClients uses the last released commit and, in make long, the first that has this backend.
+func testReleasedClients(t *testing.T, s scene) {
+	for _, commit := range []string{"last", "dd2b8bc"} {
+		t.Run(commit, func(t *testing.T) {
+			if commit != "last" {
+				effort.Long(t, "an older released client")
+			}
+			program := buildReleased(t, commit)
+			testContention(t, s.below(t, commit+"/contention/"), program)
+			s := s.below(t, commit+"/operator/")
+			testReleasedOperator(t, s, func(verb string) string {
+				cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
+				cmd.Stderr = t.Output()
+				out, err := cmd.Output()
+				must(t, err)
+				return string(out)
+			})
+		})
+	}
+}
+
+// below returns a scene with a longer prefix.
+func (s scene) below(t *testing.T, suffix string) scene {
+	s.prefix += suffix
+	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
+	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
+	return s
+}
+
+// buildReleased compiles testdata/contender with a released commit.
+func buildReleased(t *testing.T, commit string) string {
+	script := exec.CommandContext(t.Context(), "../../scripts/released.sh", commit)
 	script.Stderr = t.Output()
 	out, err := script.Output()
 	must(t, err)
@@ -35,18 +65,20 @@ func buildReleased(t *testing.T) string {
 }
 
 // Released clients and today's share a queue that is longer than its front. Today's keep starting
-// anew, so the offset rises under holders and waiters of both kinds.
-func testReleasedClients(t *testing.T, s scene) {
-	var inside, last, releasedTurns, todaysTurns atomic.Int64
+// anew, so the offset rises under holders and waiters of both kinds. Then readers join them.
+func testContention(t *testing.T, s scene, program string) {
+	var inside, reading, last, lastRead, releasedTurns, todaysTurns, readersTurns atomic.Int64
 	work := func(token int64, turns *atomic.Int64) {
 		if holders, before := inside.Add(1), last.Swap(token); holders != 1 || token <= before {
 			t.Errorf("got token %d after %d with %d holders, want a larger one and one holder", token, before, holders)
+		}
+		if readers, read := reading.Load(), lastRead.Load(); readers != 0 || token <= read {
+			t.Errorf("got token %d after a reader's %d with %d readers, want a larger one and no reader", token, read, readers)
 		}
 		time.Sleep(time.Millisecond)
 		turns.Add(1)
 		inside.Add(-1)
 	}
-	program := buildReleased(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	released := exec.CommandContext(ctx, program, s.client.Endpoints()[0], s.prefix)
 	released.Stderr = t.Output()
@@ -111,4 +143,40 @@ func testReleasedClients(t *testing.T, s scene) {
 	}
 	bothGetTurns(0, 6)
 	bothGetTurns(60, 60)
+
+	read := func() error {
+		want := newReader()
+		got, err := s.b.Wait(ctx, want)
+		if err == nil && got.TTL == 0 {
+			err = errors.New("a reader has lost its place")
+		}
+		if err != nil {
+			return errors.Join(err, s.b.Release(t.Context(), want))
+		}
+		if reading.Add(1); inside.Load() != 0 {
+			t.Error("a reader is inside with a writer")
+		}
+		lastRead.Store(int64(got.Token))
+		time.Sleep(time.Millisecond)
+		readersTurns.Add(1)
+		reading.Add(-1)
+		return s.b.Release(t.Context(), got)
+	}
+	for range 12 {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				if err := read(); err != nil && ctx.Err() == nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	eventually(t, "readers get turns", func() error {
+		if n := readersTurns.Load(); n < 60 {
+			return fmt.Errorf("%d turns", n)
+		}
+		return nil
+	})
+	bothGetTurns(30, todaysTurns.Load()+30)
 }

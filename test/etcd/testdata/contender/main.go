@@ -1,12 +1,15 @@
 // Contender takes the lock "key" again and again, in several sessions. It prints the token of each
 // hold, and unlocks when it has read a line. The test builds it with a released distmutex.
+// With a verb, it makes that call once and prints the result.
 //
-//	contender ENDPOINT PREFIX
+//	contender ENDPOINT PREFIX [try|list|revoke]
 package main
 
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -15,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/etcd"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -22,6 +26,10 @@ import (
 func main() {
 	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:2], DialOptions: []grpc.DialOption{grpc.WithNoProxy()}}))
 	b := must(etcd.New(client, &etcd.Options{Prefix: os.Args[2], Timeout: time.Minute}))
+	if len(os.Args) > 3 {
+		operate(context.Background(), b, os.Args[3])
+		return
+	}
 	goOn := make(chan struct{})
 	for range 6 {
 		m := must(mutex.NewSession(b, &mutex.Options{TTL: time.Minute})).Mutex("key")
@@ -38,6 +46,25 @@ func main() {
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		goOn <- struct{}{}
+	}
+}
+
+func operate(ctx context.Context, b *etcd.Backend, verb string) {
+	switch verb {
+	case "try":
+		_, err := b.Acquire(ctx, backend.Lease{Key: "key", Owner: rand.Text(), TTL: time.Minute})
+		if errors.Is(err, backend.ErrHeld) {
+			fmt.Println("held")
+			return
+		}
+		fmt.Println(must("granted", err))
+	case "list":
+		for _, l := range must(b.List(ctx, "")) {
+			fmt.Printf("%s %d revoked=%t\n", l.Key, l.Token, l.Revoked)
+		}
+	case "revoke":
+		must(b.Revoke(ctx, "key", must(b.Inspect(ctx, "key")).Token))
+		fmt.Println("done")
 	}
 }
 
