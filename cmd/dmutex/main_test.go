@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -59,22 +57,24 @@ type process struct {
 	ended          chan struct{}
 }
 
-// output is what a process has printed so far.
-type output struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
+// output is what a process has printed so far. It is a file, since a daemon that outlives the process
+// would keep a pipe open, and a time limit on reading that loses output when the test stalls.
+type output struct{ path string }
 
-func (o *output) Write(b []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(b)
+// create returns the file for the process. The caller closes it once the process has started.
+func (o *output) create(t *testing.T) *os.File {
+	t.Helper()
+	o.path = filepath.Join(t.TempDir(), "output")
+	f, err := os.OpenFile(o.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
 }
 
 func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.String()
+	text, _ := os.ReadFile(o.path)
+	return string(text)
 }
 
 // start runs dmutex as cron does: without a terminal, and with next to no environment.
@@ -97,8 +97,10 @@ func (p *process) begin() {
 	p.ended = make(chan struct{})
 	p.SysProcAttr = cmp.Or(p.SysProcAttr, new(syscall.SysProcAttr))
 	p.SysProcAttr.Setsid = true
-	p.Stdout, p.Stderr = &p.stdout, &p.stderr
-	p.WaitDelay = time.Second // a daemon that is left behind may have its output
+	stdout, stderr := p.stdout.create(p.t), p.stderr.create(p.t)
+	defer stdout.Close()
+	defer stderr.Close()
+	p.Stdout, p.Stderr = stdout, stderr
 	if err := p.Start(); err != nil {
 		p.t.Fatal(err)
 	}

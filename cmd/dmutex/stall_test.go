@@ -30,23 +30,25 @@ func ranApart(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out []byte
+	var out output
 	for range 4 {
 		test := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.parallel=8", "-test.timeout=10m", fmt.Sprint("-test.short=", testing.Short()))
-		test.Env, test.WaitDelay = append(os.Environ(), variable+"=1", "GORACE=atexit_sleep_ms=0"), time.Second
-		longest := longestPause(func() { out, err = test.CombinedOutput() })
+		file := out.create(t)
+		test.Env, test.Stdout, test.Stderr = append(os.Environ(), variable+"=1", "GORACE=atexit_sleep_ms=0"), file, file
+		longest := longestPause(func() { err = test.Run() })
+		file.Close()
 		switch {
 		case test.ProcessState != nil && test.ProcessState.Success():
-			if skipped := notChecked.Find(out); skipped != nil {
+			if skipped := notChecked.FindString(out.String()); skipped != "" {
 				t.Skipf("%s", skipped)
 			}
 			return true
 		case longest < stall:
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("%v\n%s", err, &out)
 		}
 		t.Logf("repeated after a stall of %v", longest)
 	}
-	t.Skipf("not checked: the machine stalled during each try. The last one ended so:\n%s", out)
+	t.Skipf("not checked: the machine stalled during each try. The last one ended so:\n%s", &out)
 	return true
 }
 
