@@ -13,7 +13,7 @@ import (
 
 func checkList(t *testing.T, flags []string) {
 	for _, name := range []string{"job/b", "job/a", "other"} {
-		start(t, run(flags, name, "--", "sleep", "600")...)
+		start(t, run(flags, "--label", "report", name, "--", "sleep", "600")...)
 	}
 	start(t, run(flags, "job/over", "--", "true")...).want(0, "")
 	list := func(args ...string) string {
@@ -21,8 +21,8 @@ func checkList(t *testing.T, flags []string) {
 		p.want(0, "")
 		return p.stdout.String()
 	}
-	await(t, "three locks in the list", func() bool { return strings.Count(list("--json"), `"label":"sleep"`) == 3 })
-	const rest = ` +held +\w+s +\d+s +[-0] +\d+ +sleep \(process \d+\) on \S+\n`
+	await(t, "three locks in the list", func() bool { return strings.Count(list("--json"), `"label":"report"`) == 3 })
+	const rest = ` +held +\w+s +\d+s +[-0] +\d+ +report \(process \d+\) on \S+\n`
 	if got := list("job/"); !regexp.MustCompile(`^NAME +STATE +AGE +LEFT +WAITING +TOKEN +HOLDER\njob/a` + rest + `job/b` + rest + `$`).MatchString(got) {
 		t.Errorf("got\n%s", got)
 	}

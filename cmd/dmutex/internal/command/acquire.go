@@ -24,7 +24,6 @@ const credentialVariable = "DMUTEX_CREDENTIAL"
 type acquire struct {
 	request
 	duration time.Duration
-	label    string
 	asJSON   bool
 }
 
@@ -45,8 +44,7 @@ func acquireCommand() *cli.Command {
 		Flags: append([]cli.Flag{
 			&timeFlag{Name: "for", Destination: &a.duration, HideDefault: true,
 				Usage: "the `TIME` after which the lock ends unless it was released: 1s to 31d"},
-			&cli.StringFlag{Name: "label", Destination: &a.label,
-				Usage: "a `TEXT` that dmutex status shows as the holder, such as the number of a pipeline"},
+			a.labelFlag(", such as the number of a pipeline"),
 			jsonFlag(&a.asJSON),
 		}, a.flags()...),
 		Action: func(ctx context.Context, c *cli.Command) error {
@@ -55,8 +53,6 @@ func acquireCommand() *cli.Command {
 				return failed(codeUsage, "write: %s", usage)
 			case a.duration < time.Second || a.duration > backend.MaxPark:
 				return failed(codeUsage, "--for takes a time from 1s to 31d, not %v", a.duration)
-			case len(a.label) > maxLabel:
-				return failed(codeUsage, "--label has %d bytes, more than %d", len(a.label), maxLabel)
 			}
 			if err := a.validate(); err != nil {
 				return err

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ func (r *run) execute(ctx context.Context) error {
 	if err != nil {
 		return notRun(err)
 	}
-	label := filepath.Base(r.argv[0]) // the arguments may be secret
+	label := cmp.Or(r.label, filepath.Base(r.argv[0])) // the arguments may be secret
 	if len(label) > maxLabel {
 		label = ""
 	}
@@ -37,9 +38,6 @@ func (r *run) execute(ctx context.Context) error {
 		return r.runJob(s, g, path, signals)
 	})
 }
-
-// maxLabel is the limit of mutex.Options.Label.
-const maxLabel = 256
 
 // runJob does everything from the grant on, and returns the *exit of dmutex.
 func (r *run) runJob(s *session, g grant, path string, signals chan os.Signal) error {

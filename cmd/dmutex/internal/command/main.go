@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v3"
 
@@ -19,7 +21,10 @@ import (
 func Main(args []string) int {
 	job.OutlivePipes()
 	cli.HelpPrinter = printHelp
-	err := root(args).Run(context.Background(), args)
+	args, err := commandFirst(root(nil), args)
+	if err == nil {
+		err = root(args).Run(context.Background(), args)
+	}
 	if err == nil {
 		return 0
 	}
@@ -34,6 +39,41 @@ func Main(args []string) int {
 		e.last()
 	}
 	return e.code
+}
+
+// commandFirst moves the name of a command before the options that precede it, since kubectl, etcdctl
+// and redis-cli have taught operators to write those first.
+func commandFirst(root *cli.Command, args []string) ([]string, error) {
+	takesValue := make(map[string]bool)
+	for _, c := range root.Commands {
+		for _, f := range c.Flags {
+			for _, name := range f.Names() {
+				takesValue[name] = f.(cli.DocGenerationFlag).TakesValue()
+			}
+		}
+	}
+	i := 1
+	for ; i < len(args) && strings.HasPrefix(args[i], "-"); i++ {
+		flag, _, hasValue := strings.Cut(args[i], "=")
+		takes, known := takesValue[strings.TrimLeft(flag, "-")]
+		if !known && i == 1 {
+			return args, nil // such as --help
+		} else if !known {
+			return nil, fmt.Errorf("write the command before %s", flag)
+		}
+		if takes && !hasValue {
+			i++
+		}
+	}
+	switch {
+	case i == 1:
+		return args, nil
+	case i >= len(args):
+		return nil, errors.New("the command is missing, such as run or status")
+	case root.Command(args[i]) == nil:
+		return nil, fmt.Errorf("there is no command %q", args[i])
+	}
+	return slices.Concat(args[:1], args[i:i+1], args[1:i], args[i+1:]), nil
 }
 
 // say prints one line on stderr. The message may contain text from other processes.

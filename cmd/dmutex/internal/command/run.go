@@ -52,12 +52,13 @@ func runCommand(processArgs []string) *cli.Command {
 			&timeFlag{Name: "min-hold", Category: holdingFlags, Destination: &r.minHold, HideDefault: true,
 				Usage: "keep the lock for at least this `TIME`, so that a quick job does not run again on a host whose clock is late"},
 			&timeFlag{Name: "max-hold", Category: holdingFlags, Destination: &r.maxHold, HideDefault: true,
-				Usage: "stop COMMAND after this `TIME`, so that a job that hangs does not block the others (default: never)"},
+				Usage: "the `TIME` by which COMMAND is stopped, so that a job that hangs does not block the others (default: never)"},
 			&timeFlag{Name: "ttl", Category: holdingFlags, Destination: &r.ttl, Value: 30 * time.Second,
-				Usage: "the `TIME` after which others get the lock of a host that has died"},
+				Usage: "the `TIME` after which others get the lock of a host that has died; a shorter --max-hold replaces the default"},
 			&timeFlag{Name: "kill-after", Category: holdingFlags, Destination: &r.killAfter, HideDefault: true,
 				Usage: "the `TIME` that COMMAND has to end when it is told to stop (default: a sixth of --ttl)"},
 			slotsFlag(&r.slots, "let up to `N` processes have NAME at once; all of them have to use the same N"),
+			r.labelFlag(" (default: the name of COMMAND)"),
 		}, r.flags()...),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if err := r.readArguments(c.Args().Slice(), processArgs); err != nil {
@@ -92,15 +93,21 @@ func (r *run) readArguments(args, processArgs []string) error {
 
 // complete fills in the defaults that depend on other flags, and checks the result.
 func (r *run) complete(c *cli.Command) error {
+	term := "--ttl" // the flag that has chosen the term
+	if !c.IsSet("max-hold") {
+		r.maxHold = math.MaxInt64
+	} else if !c.IsSet("ttl") && r.maxHold < r.ttl {
+		if r.maxHold < time.Second {
+			return failed(codeUsage, "--max-hold %v is less than a second: choose a longer time, or a --ttl that is as short", r.maxHold)
+		}
+		term, r.ttl = "--max-hold", r.maxHold.Truncate(time.Millisecond)
+	}
 	if !c.IsSet("kill-after") {
 		r.killAfter = r.ttl / 6
 	}
-	if !c.IsSet("max-hold") {
-		r.maxHold = math.MaxInt64
-	}
 	switch {
 	case r.killAfter > r.ttl/2:
-		return failed(codeUsage, "--kill-after %v is more than half of --ttl %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, r.ttl)
+		return failed(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, term, r.ttl)
 	case r.maxHold < r.ttl:
 		return failed(codeUsage, "--max-hold %v is less than --ttl %v: make --ttl shorter too", r.maxHold, r.ttl)
 	}

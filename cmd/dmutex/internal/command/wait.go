@@ -29,6 +29,7 @@ type request struct {
 	backend backends.Flags
 	name    string
 	slots   int // zero: a plain lock
+	label   string
 
 	try          bool
 	wait         time.Duration // for the lock; negative: without limit
@@ -52,8 +53,17 @@ func (r *request) flags() []cli.Flag {
 	}, backendFlags(&r.backend)...)
 }
 
+// maxLabel is the limit of mutex.Options.Label.
+const maxLabel = 256
+
+func (r *request) labelFlag(more string) cli.Flag {
+	return &cli.StringFlag{Name: "label", Destination: &r.label, Usage: "a `TEXT` that dmutex status shows as the holder" + more}
+}
+
 func (r *request) validate() error {
 	switch {
+	case len(r.label) > maxLabel:
+		return failed(codeUsage, "--label has %d bytes, more than %d", len(r.label), maxLabel)
 	case r.try && r.wait >= 0:
 		return failed(codeUsage, "-n does not wait for the lock, and -w does: choose one")
 	case r.conflictCode < 0 || r.conflictCode > 255:
