@@ -36,6 +36,7 @@ func TestSlotsAdmitAtMostN(t *testing.T) {
 			start(t, run(flags, "-n", "a", "--", "true")...).want(75, "")
 			waitsInVain(t, flags, 500*time.Millisecond)
 			says(t, printed(t, append(append([]string{"status"}, flags...), "a")...), "a#0  held", "a#1  held")
+			says(t, printed(t, "status", flags[0], flags[1], "a"), "a  free, but slots of that name are held")
 			next := start(t, run(flags, "a", "--", "sh", "-c", "exit 3")...)
 			holders[1].signal(syscall.SIGTERM)
 			next.want(3, "")
@@ -65,6 +66,8 @@ func TestSlotIsWaitedForLostAndParkedLikeALock(t *testing.T) {
 	start(t, run(flags, append(append([]string{"a", "--", program}, run(flags)...), "a", "--", "true")...)...).want(75, "would wait for itself")
 	start(t, run(flags, "--min-hold", "1h", "a", "--", "true")...).want(0, "")
 	start(t, run(flags, "-n", "a", "--", "true")...).want(75, "")
+	says(t, printed(t, append(at(s), "status", "--json", "a")...), `.*"held":false,"slots_held":true`)
+	says(t, printed(t, append(at(s), "revoke", "a")...), "a  free, but slots of that name are held")
 }
 
 func TestSlotsAreDecimal(t *testing.T) {

@@ -25,7 +25,12 @@ func listCommand() *cli.Command {
 		Usage:     "list the locks that are held",
 		UsageText: usage,
 		Description: "Prints a table of the locks that are held and whose names begin with PREFIX, which is plain text and " +
-			"not a pattern. A lock appears when it has been held for a second. A dash means unknown.",
+			"not a pattern. A lock appears when it has been held for a second. A dash means unknown. The states are:\n\n" +
+			"   held      a process has the lock, and renews it\n" +
+			"   shared:N  N readers have it, and HOLDER is one of them\n" +
+			"   parked    --min-hold or dmutex acquire keeps it, without a process\n" +
+			"   revoked   its holder has lost it, and others get it after LEFT\n" +
+			"   leftover  it is free, but still parked on some nodes of a quorum",
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() > 1 {
@@ -76,6 +81,8 @@ func printTable(w io.Writer, all []status) error {
 			state = "leftover"
 		case s.Parked:
 			state = "parked"
+		case s.Readers > 0:
+			state = fmt.Sprint("shared:", s.Readers)
 		case s.Endless:
 			left = "endless"
 		}

@@ -3,6 +3,7 @@ package command
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/urfave/cli/v3"
 
@@ -22,7 +23,7 @@ func revokeCommand() *cli.Command {
 		UsageText: usage,
 		Description: "The holder can't renew the lock any more, and dmutex run kills its command when it notices that. " +
 			"Others get the lock when the holder's term is over; dmutex revoke waits for that.\n\n" +
-			"It also ends a lock that --min-hold or dmutex acquire has parked, and removes what is left of one on the nodes of a quorum.",
+			"Of a shared lock it ends all readers. It also ends a lock that --min-hold or dmutex acquire has parked, and removes what is left of one on the nodes of a quorum.",
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON), &cli.Int64Flag{
 			Name: "token", Destination: &token, HideDefault: true, Config: cli.IntegerConfig{Base: 10},
 			Usage: "revoke only the hold with this `TOKEN`, as dmutex list or an error shows it",
@@ -38,11 +39,16 @@ func revokeCommand() *cli.Command {
 				was, err := inspect(ctx, s, c.Args().First())
 				switch {
 				case token != 0: // also for a leftover that keeps a quorum from answering Inspect
-					was.Token, was.Revoked = backend.Token(token), true
+					if err != nil || was.Token != backend.Token(token) { // the state is not that of this hold
+						was = status{Name: was.Name, Token: backend.Token(token)}
+					}
+					was.Revoked = true
 					err = revoke(ctx, s, was)
 				case err == nil && (was.Held || was.Leftovers > 0):
 					was.Revoked = true
 					err = revokeAll(ctx, s, was)
+				case err == nil:
+					was.SlotsHeld = slotsHeld(ctx, s, was.Name)
 				}
 				if err != nil {
 					return err
@@ -69,17 +75,39 @@ func revokeAll(ctx context.Context, s *session, was status) error {
 }
 
 func revoke(ctx context.Context, s *session, was status) error {
-	if was.Token == 0 {
-		return failed(codeUsage, "the holder of %q has no token, so the next holder could be hit: wait for it, or delete the key on the server", was.Name)
+	if was.Token == 0 || was.Endless {
+		return failed(codeUsage, "%s", was.insteadOfRevoking(false))
 	}
 	switch err := s.Revoke(ctx, was.Name, was.Token); {
-	case errors.Is(err, errors.ErrUnsupported) && was.Holder != nil:
-		return failed(codeUsage, "a lock of this kind ends with its process: kill %d on %s", was.Holder.PID, was.Holder.Host)
 	case errors.Is(err, errors.ErrUnsupported):
-		return failed(codeUsage, "a lock of this kind can't be revoked: end its process")
+		return failed(codeUsage, "%s", was.insteadOfRevoking(s.config.EndsWithProcess()))
 	case errors.Is(err, mutex.ErrLost):
 		return failed(codeLost, "that hold of %q has ended, and the lock was left alone: %w", was.Name, err)
 	default:
 		return err
 	}
+}
+
+// insteadOfRevoking says how to end a hold that can't be revoked. Removing its key is safe only when
+// the holder has stopped: until then it would work beside the next one.
+func (s status) insteadOfRevoking(endsWithProcess bool) string {
+	holder := "its holder"
+	if s.Holder != nil {
+		holder = holderName(s.Holder)
+	}
+	switch {
+	case endsWithProcess && s.Holder != nil && s.Readers > 1:
+		return fmt.Sprintf("a lock of this kind ends with its processes: kill %d on %s, and then each other of the %d readers", s.Holder.PID, s.Holder.Host, s.Readers)
+	case endsWithProcess && s.Holder != nil:
+		return fmt.Sprintf("a lock of this kind ends with its process: kill %d on %s", s.Holder.PID, s.Holder.Host)
+	case endsWithProcess:
+		return "a lock of this kind can't be revoked: end its process"
+	case s.Endless:
+		return fmt.Sprintf("%q has no expiry, so it can't be revoked: first stop %s, and only then delete the key on the server", s.Name, holder)
+	}
+	why := "this store, or the program that has the lock, does not support that"
+	if s.Token == 0 {
+		why = "its hold has no token, like those of other libraries"
+	}
+	return fmt.Sprintf("%q can't be revoked, since %s: stop %s, and the lock ends with its term", s.Name, why, holder)
 }

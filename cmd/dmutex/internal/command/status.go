@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -24,7 +26,11 @@ func statusCommand() *cli.Command {
 		Usage:     "say who has a lock",
 		UsageText: "dmutex status [options] NAME...",
 		Description: "Prints a line for each NAME: whether the lock is free, or who has it, since when, and how many wait " +
-			"for it. A holder is known by name when it has had the lock for a second.",
+			"for it. A holder is known by name when it has had the lock for a second. The line may also say:\n\n" +
+			"   N readers  processes share the lock, as with dmutex run --shared\n" +
+			"   parked     it needs no process: --min-hold or dmutex acquire keeps it\n" +
+			"   revoked    its holder has lost it, and others get it when the time is over\n\n" +
+			"In JSON these are readers, parked and blocked.",
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON), slotsFlag(&slots, "print a line for each of the `N` slots of NAME")),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if !c.Args().Present() {
@@ -37,6 +43,7 @@ func statusCommand() *cli.Command {
 						return err
 					}
 					for _, st := range all {
+						st.SlotsHeld = slots == 0 && !st.Held && slotsHeld(ctx, s, name)
 						if err := st.print(c.Root().Writer, asJSON); err != nil {
 							return err
 						}
@@ -53,22 +60,24 @@ type status struct {
 	Name      string          `json:"name"`
 	Held      bool            `json:"held"`
 	Token     backend.Token   `json:"token,omitempty"`
-	LeftMS    int64           `json:"left_ms,omitempty"`   // of the term, which each renewal restarts, or of the park
-	Endless   bool            `json:"endless,omitempty"`   // the key has no expiry
-	Waiting   *int            `json:"waiting,omitempty"`   // absent if unknown
-	Holder    *backend.Holder `json:"holder,omitempty"`    // absent if unknown
-	Parked    bool            `json:"parked,omitempty"`    // the lock needs no renewal
-	Leftovers int             `json:"leftovers,omitempty"` // the nodes that still have a free lock parked
-	Blocked   bool            `json:"blocked,omitempty"`   // the lock was revoked, and nobody gets it for LeftMS
-	Revoked   bool            `json:"revoked,omitempty"`   // by this call of revoke; the rest is the state before it
-	Error     string          `json:"error,omitempty"`     // watch can't reach the server; only Name is known
-	Time      time.Time       `json:"time,omitzero"`       // when watch saw this state
+	LeftMS    int64           `json:"left_ms,omitempty"`    // of the term, which each renewal restarts, or of the park
+	Endless   bool            `json:"endless,omitempty"`    // the key has no expiry
+	Waiting   *int            `json:"waiting,omitempty"`    // absent if unknown
+	Holder    *backend.Holder `json:"holder,omitempty"`     // absent if unknown
+	Parked    bool            `json:"parked,omitempty"`     // the lock needs no renewal
+	Readers   int             `json:"readers,omitempty"`    // the processes that share the lock; Holder is one of them
+	SlotsHeld bool            `json:"slots_held,omitempty"` // the lock is free, but slots of the same name are not
+	Leftovers int             `json:"leftovers,omitempty"`  // the nodes that still have a free lock parked
+	Blocked   bool            `json:"blocked,omitempty"`    // the lock was revoked, and nobody gets it for LeftMS
+	Revoked   bool            `json:"revoked,omitempty"`    // by this call of revoke; the rest is the state before it
+	Error     string          `json:"error,omitempty"`      // watch can't reach the server; only Name is known
+	Time      time.Time       `json:"time,omitzero"`        // when watch saw this state
 }
 
 func newStatus(name string, seen backend.Inspection) status {
 	s := status{
 		Name: name, Held: seen.Held, Token: seen.Token, LeftMS: seen.Left.Milliseconds(), Endless: seen.Endless,
-		Holder: seen.Holder, Parked: seen.Parked, Leftovers: seen.Leftovers, Blocked: seen.Revoked,
+		Holder: seen.Holder, Parked: seen.Parked, Leftovers: seen.Leftovers, Blocked: seen.Revoked, Readers: seen.Readers,
 	}
 	if seen.Held && seen.Waiting >= 0 {
 		s.Waiting = &seen.Waiting
@@ -92,6 +101,23 @@ func inspectAll(ctx context.Context, s *session, names []string) (all []status, 
 	return all, nil
 }
 
+// slotsHeld reports whether it finds that slots of name are held. It looks at the lock that the running
+// users of slots hold, and at the first slots, which may be parked. A list would be exact, but reads
+// all keys of some stores. A user may have the rights for name alone, so errors count as no.
+func slotsHeld(ctx context.Context, s *session, name string) bool {
+	var held atomic.Bool
+	var all sync.WaitGroup
+	for _, key := range append(keysOf(name, 8), name+"#n1") {
+		all.Go(func() {
+			if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {
+				held.Store(true)
+			}
+		})
+	}
+	all.Wait()
+	return held.Load()
+}
+
 // print prints one line. The error is an *exit.
 func (s status) print(w io.Writer, asJSON bool) error {
 	if asJSON {
@@ -107,15 +133,43 @@ func (s status) print(w io.Writer, asJSON bool) error {
 
 // identity changes when the lock changes hands, and not as time passes.
 func (s status) identity() string {
-	return fmt.Sprint(s.Held, s.Token, s.Holder != nil, s.Parked, s.Leftovers, s.Error)
+	return fmt.Sprint(s.Held, s.Token, s.Holder != nil, s.Parked, s.Blocked, s.Readers, s.Leftovers, s.Error)
 }
 
 func (s status) left() time.Duration {
 	return (time.Duration(s.LeftMS) * time.Millisecond).Round(time.Second)
 }
 
+// holderName leaves out what is not known: a leader of client-go has only a label.
 func holderName(h *backend.Holder) string {
-	return fmt.Sprintf("%s (process %d) on %s", cmp.Or(h.Label, h.Process), h.PID, h.Host)
+	name := cmp.Or(h.Label, h.Process, "a program")
+	if h.PID != 0 {
+		name += fmt.Sprintf(" (process %d)", h.PID)
+	}
+	if h.Host != "" {
+		name += " on " + h.Host
+	}
+	return name
+}
+
+// holders says who has the lock, or returns "" if that is not known.
+func (s status) holders() string {
+	var who string
+	if h := s.Holder; h != nil {
+		if who = holderName(h); !h.Since.IsZero() {
+			who += " since " + h.Since.Local().Format(time.DateTime)
+		}
+	}
+	switch readers := count(s.Readers, "reader"); {
+	case s.Readers == 0:
+		return who
+	case who == "":
+		return readers
+	case s.Readers == 1:
+		return readers + ": " + who
+	default:
+		return readers + ", among them " + who
+	}
 }
 
 // String describes the state. It does not escape the holder's text.
@@ -124,34 +178,45 @@ func (s status) String() string {
 	case s.Error != "":
 		return "not known: " + s.Error
 	case !s.Held && s.Leftovers > 0 && s.Revoked:
-		return fmt.Sprintf("free, and removed from the %s on which it was still parked", nodes(s.Leftovers))
+		return fmt.Sprintf("free, and removed from the %s on which it was still parked", count(s.Leftovers, "node"))
 	case !s.Held && s.Leftovers > 0:
-		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", nodes(s.Leftovers))
+		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", count(s.Leftovers, "node"))
+	case !s.Held && s.Revoked: // by its token, and nothing else is known of that hold
+		return fmt.Sprintf("revoked; it was the hold with token %d", s.Token)
+	case !s.Held && s.SlotsHeld:
+		return "free, but slots of that name are held: dmutex list shows them"
 	case !s.Held:
 		return "free"
 	case s.Endless:
-		return "held for ever: the key has no expiry, and must be deleted by hand"
+		return "held for ever: the key has no expiry, and must be deleted by hand once its holder is stopped"
 	}
 	words := []string{"held"}
 	if s.Revoked {
 		words[0] = "revoked; it was held"
 	}
-	if h := s.Holder; h != nil {
-		words = append(words, fmt.Sprintf("by %s since %s", holderName(h), h.Since.Local().Format(time.DateTime)))
+	if who := s.holders(); who != "" {
+		words = append(words, "by "+who)
 	}
-	words = append(words, fmt.Sprintf("for another %v unless renewed", s.left()))
+	left := fmt.Sprintf("for another %v", s.left())
+	if !s.Blocked {
+		left += " unless renewed"
+	}
+	words = append(words, left)
 	if s.Waiting != nil && *s.Waiting > 0 {
 		words = append(words, fmt.Sprintf("while %d wait", *s.Waiting))
 	}
 	if s.Parked {
 		words = append(words, "parked")
 	}
+	if s.Blocked && !s.Revoked {
+		words = append(words, "revoked")
+	}
 	return strings.Join(words, ", ")
 }
 
-func nodes(n int) string {
-	if n == 1 {
-		return "1 node"
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
 	}
-	return fmt.Sprint(n, " nodes")
+	return fmt.Sprint(n, " ", noun)
 }
