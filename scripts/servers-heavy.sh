@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Brings the servers that only the long tests need into the folder of scripts/servers.sh:
-# etcd is built from its Go module, in the version of test/servers/etcd/go.mod. The others are
-# conda-forge's builds, which takes micromamba on PATH. Nothing is installed and no root is needed.
+# Brings the servers and tools that only the long tests need into the folder of scripts/servers.sh:
+# etcd is built from its Go module, in the version of test/servers/etcd/go.mod. promtool is Debian's.
+# The others are conda-forge's builds, which takes micromamba on PATH. Nothing is installed and no root
+# is needed.
 #
 #   scripts/servers-heavy.sh    fetches what is missing; prints one line a program
 #
@@ -57,4 +58,5 @@ while read -r program package version; do
   [ -z "$program" ] || conda "$program" "$package" "$version" || missing+=" $program"
 done <<<"$packages"
 etcd || missing+=' etcd'
+scripts/servers.sh promtool || missing+=' promtool' # conda-forge's Prometheus lacks it
 [ -z "$missing" ] || { say "missing:$missing"; exit 1; }

@@ -9,7 +9,8 @@
 # suites named in suites(), as the newest version that fits the flavour, and apt
 # checks their signatures with the keys that those sources name.
 #
-#   scripts/servers.sh        fetches what is missing; prints one line a flavour
+#   scripts/servers.sh           fetches what is missing; prints one line a flavour
+#   scripts/servers.sh promtool  does the same for the tool that tests alert rules
 #
 # It exits with 0 if all are there, else with 1 after having said what is
 # missing and why. internal/redistest and test/internal/sqltest look in the same
@@ -17,7 +18,7 @@
 set -euo pipefail
 
 dir=${XDG_CACHE_HOME:-$HOME/.cache}/distmutex/servers-1
-flavours='redis7 redis8 valkey9 postgres pgbouncer mariadb'
+flavours=${*:-redis7 redis8 valkey9 postgres pgbouncer mariadb}
 
 say() { printf 'servers: %s\n' "$*" >&2; }
 
@@ -27,7 +28,7 @@ package() {
     redis*) echo redis-tools ;;
     valkey*) echo valkey-tools ;;
     postgres) apt-cache depends postgresql | awk '$2 ~ /^postgresql-[0-9]+$/ { print $2; exit }' ;;
-    pgbouncer) echo pgbouncer ;;
+    pgbouncer | promtool) echo "$1" ;;
     mariadb) echo mariadb-server-core ;;
   esac
 }
@@ -36,7 +37,7 @@ fits() {
     redis7) echo '^([0-9]+:)?7\.' ;;
     redis8) echo '^([0-9]+:)?8\.([4-9]|[1-9][0-9])\.' ;;
     valkey9) echo '^([0-9]+:)?9\.' ;;
-    postgres | pgbouncer | mariadb) echo . ;;
+    postgres | pgbouncer | mariadb | promtool) echo . ;;
   esac
 }
 
@@ -56,6 +57,7 @@ executables() {
   case $1 in
     postgres) command -v postgres || true; ls -d /usr/lib/postgresql/*/bin/postgres "$dir"/postgres/usr/lib/postgresql/*/bin/postgres 2>/dev/null || true ;;
     pgbouncer | mariadb) echo "$dir/$1/server" ;;
+    promtool) echo "$dir/$1/$1" ;;
     *) echo "$dir/bin/$1-server" ;;
   esac
 }
@@ -64,7 +66,7 @@ executables() {
 version() {
   local exe v
   while read -r exe; do
-    v=$("$exe" --version 2>/dev/null) && [[ $v =~ ((Redis|Valkey)' server v='|'postgres (PostgreSQL) '|'PgBouncer '|'Ver ')[0-9.]+ ]] && echo "${BASH_REMATCH[0]}" && return
+    v=$("$exe" --version 2>/dev/null) && [[ $v =~ ((Redis|Valkey)' server v='|'postgres (PostgreSQL) '|'PgBouncer '|'Ver '|'promtool, version ')[0-9.]+ ]] && echo "${BASH_REMATCH[0]}" && return
   done < <(executables "$1")
   return 1
 }
@@ -198,6 +200,7 @@ fetch() {
     postgres) wrap_postgres "$new" || return 1 ;;
     pgbouncer) wrap_server "$f" "$new" usr/sbin/pgbouncer || return 1 ;;
     mariadb) wrap_server "$f" "$new" usr/sbin/mariadbd || return 1 ;;
+    promtool) wrapper "$f" "$new" usr/bin/promtool . promtool >"$new/promtool" && chmod 755 "$new/promtool" || return 1 ;;
     *) wrap_redis "$f" "$new" || return 1 ;;
   esac
   rm -rf "${dir:?}/$f"
