@@ -1015,6 +1015,10 @@ func (k *keeper) call(ctx, bound context.Context, op Op, h *Hold, verb func(cont
 	if h != nil {
 		e = h.event(op)
 	}
+	if op == OpRenew && k.state == held {
+		now := k.s.clock.Now()
+		e.Left, e.Term = k.term.validUntil(now)-now.At, validityOf(k.term.lease.TTL)
+	}
 	k.calling = true
 	k.mu.Unlock()
 	defer func() {

@@ -55,6 +55,10 @@ type Event struct {
 	Held  time.Duration // OpEnded: how long the lock was held
 	Why   Reason        // OpEnded: Unlocked, or why it was lost
 
+	// Left is the validity that the hold has left when an OpRenew begins, whatever its MaxHold is, and
+	// Term is the validity with which its term began. Both are zero if no hold relies on the renewal.
+	Left, Term time.Duration
+
 	// Link is the context that Observe returned for the OpLock of this hold; nil
 	// in OpLock itself, and in OpRevoke. A renewal comes long after that Lock, and has a context of
 	// its own.

@@ -13,7 +13,8 @@
 //
 // # Spans
 //
-// All spans are INTERNAL and have distmutex.key and distmutex.outcome.
+// All spans are INTERNAL and have distmutex.key and distmutex.outcome. Those of a reader
+// have distmutex.reader, and no token.
 //
 //	acquire lock     all of Lock or TryLock; distmutex.try, .attempts, .token
 //	acquire attempt  one Acquire of the backend, within it; distmutex.token
@@ -42,6 +43,7 @@
 //	distmutex.hold.duration     histogram        s          reason   holds that have ended
 //	distmutex.lost              counter          {lock}     reason   holds that did not end by Unlock
 //	distmutex.renew.duration    histogram        s          outcome  attempts to renew
+//	distmutex.renew.validity    histogram        1                   share of a term left when renewed
 //	distmutex.release.duration  histogram        s          outcome  releases by Unlock and Close
 //	distmutex.node.duration     histogram        s          node, operation, outcome
 //	distmutex.node.aside        up-down counter  {node}     node     1 while a quorum has set it aside
@@ -50,6 +52,12 @@
 // distmutex.reason, which is a mutex.Reason; distmutex.node; and
 // distmutex.operation: acquire, renew, park or release. The key is left out unless
 // [Options].KeyOnMetrics asks for it.
+//
+// distmutex.renew.validity is the early warning of a loss. With the default RenewEvery it is
+// about 2/3, whatever the TTL is. A slow store and a process that pauses both lower it, and at 0
+// the lock is lost. Readers count as holds, so distmutex.held can be above 1 for one key.
+//
+// The folder deploy has alert rules for Prometheus and a dashboard for Grafana.
 //
 // A batch counts as one attempt for each key that a group gets from it, and as one
 // call of a node. Its outcome is its first failure, or else held if a key was refused.

@@ -3,6 +3,7 @@ package telemetry_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -57,8 +58,30 @@ func TestRenewal(t *testing.T) {
 		if got := r.describe(renewed, r.names()); got != "renew lock ~ acquire lock: 5ms, ok, token 1" {
 			t.Errorf("got %s", got)
 		}
-		r.wantMetrics(counted(`held{} 1`, `renew.duration{outcome=ok} 1: 0.005s`)...)
+		r.wantMetrics(counted(`held{} 1`, `renew.duration{outcome=ok} 1: 0.005s`, `renew.validity{} 1: 0.7`)...)
 	})
+}
+
+// The store is away for most of a term. Each attempt is quick, so only the validity shows the danger.
+func TestValidityShowsALateRenewal(t *testing.T) {
+	for outage, want := range map[time.Duration][2]float64{0: {0.6, 0.7}, 8 * time.Second: {0, 0.2}} {
+		bubble(t, renewing, func(t *testing.T, r *rig) {
+			r.server.answers(errLink)
+			r.lock()
+			time.Sleep(outage)
+			r.server.answers(nil)
+			var n int
+			var share float64
+			for end := time.Now().Add(ttl); n == 0 && time.Now().Before(end); time.Sleep(10 * ms) {
+				for _, series := range r.metrics() {
+					_, _ = fmt.Sscanf(series, "renew.validity{} %d: %f", &n, &share)
+				}
+			}
+			if n != 1 || share < want[0] || share > want[1] {
+				t.Errorf("after an outage of %v: %d renewals with a share of %v, want one within %v", outage, n, share, want)
+			}
+		})
+	}
 }
 
 // Failed renewals are tried again, until the hold expires.
@@ -134,7 +157,7 @@ func TestLosses(t *testing.T) {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
 			end:     func(t *testing.T, r *rig) { time.Sleep(12 * time.Second) },
 			spans:   []string{"renew lock ~ acquire lock: 0s, ok, token 1", "release attempt: 0s, ok, token 1"},
-			metrics: []string{`hold.duration{reason=max_hold} 1: 10.999s`, `renew.duration{outcome=ok} 1: 0s`},
+			metrics: []string{`hold.duration{reason=max_hold} 1: 10.999s`, `renew.duration{outcome=ok} 1: 0s`, `renew.validity{} 1: 0.5`},
 		},
 		mutex.Taken: {
 			options: &mutex.Options{TTL: ttl, RenewEvery: 3 * time.Second},

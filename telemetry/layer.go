@@ -112,11 +112,14 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 	return ctx, c
 }
 
-// span starts a span with the key and the node.
+// span starts a span with the key and the node, and marks that of a reader.
 func (l *layer) span(ctx context.Context, name, key string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
 	attrs := append(make([]attribute.KeyValue, 0, 2), attrKey.String(validText(key)))
 	if l.node != "" {
 		attrs = append(attrs, attrNode.String(l.node))
+	}
+	if reads(ctx) {
+		attrs = append(attrs, attrReader.Bool(true))
 	}
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindInternal), trace.WithAttributes(attrs...)}
 	ctx, span := l.t.tracer.Start(ctx, name, append(opts, more...)...)
@@ -152,7 +155,7 @@ func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err
 	} else if c.verb == acquire || c.verb == wait {
 		token = 0 // it was only a floor
 	}
-	if token != 0 && c.span.IsRecording() {
+	if token != 0 && c.span.IsRecording() && !reads(ctx) { // that of a reader fences nothing
 		c.span.SetAttributes(attrToken.Int64(int64(token)))
 	}
 	o.end(c.span)

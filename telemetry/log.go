@@ -16,7 +16,7 @@ import (
 // A lock that expired or was taken is logged as an error. These are warnings: a
 // hold that MaxHold or Close ended, a failed renewal, and each Session.Revoke.
 // Everything else has the debug level, since the caller gets the error. A record
-// has the key and any token, but never the owner.
+// has the key and any token, but never the owner. That of a reader has reader=true.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		lg := &logger{l: l}
@@ -93,6 +93,9 @@ func (lg *logger) log(ctx context.Context, m message, e mutex.Event, took time.D
 	attrs := append(make([]slog.Attr, 0, 6), slog.String("key", validText(e.Key)), slog.Duration("duration", took))
 	if e.Token != 0 {
 		attrs = append(attrs, slog.Int64("token", int64(e.Token)))
+	}
+	if e.Reader {
+		attrs = append(attrs, slog.Bool("reader", true))
 	}
 	if e.Op == mutex.OpEnded {
 		attrs = append(attrs, slog.String("reason", string(e.Why)))

@@ -20,6 +20,7 @@ const (
 	attrKeys     = attribute.Key("distmutex.keys")
 	attrToken    = attribute.Key("distmutex.token")
 	attrTry      = attribute.Key("distmutex.try")
+	attrReader   = attribute.Key("distmutex.reader")
 	attrAttempts = attribute.Key("distmutex.attempts")
 	attrOutcome  = attribute.Key("distmutex.outcome")
 	attrReason   = attribute.Key("distmutex.reason")
@@ -34,6 +35,7 @@ var (
 	waitBounds    = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
 	holdBounds    = []float64{.001, .01, .1, .5, 1, 5, 10, 30, 60, 300, 900, 1800, 3600}
 	callBounds    = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
+	shareBounds   = []float64{.1, .2, .3, .4, .5, .6, .7, .8, .9}
 	attemptBounds = []float64{0, 1, 2, 3, 4, 6, 8, 12, 16, 32, 64}
 )
 
@@ -44,10 +46,10 @@ type meters struct {
 	started sync.Map             // the keys whose series of lost exist; only "" unless withKey
 	idle    metric.MeterProvider // the global provider, if it had no SDK at New
 
-	acquire, hold, renew, release, node metric.Float64Histogram
-	attempts                            metric.Int64Histogram
-	waiting, held, aside                metric.Int64UpDownCounter
-	lost                                metric.Int64Counter
+	acquire, hold, renew, release, node, validity metric.Float64Histogram
+	attempts                                      metric.Int64Histogram
+	waiting, held, aside                          metric.Int64UpDownCounter
+	lost                                          metric.Int64Counter
 }
 
 func newMeters(m metric.Meter, withKey bool) (*meters, error) {
@@ -76,6 +78,9 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 	ms.attempts, err = m.Int64Histogram("distmutex.acquire.attempts", metric.WithUnit("{attempt}"),
 		metric.WithDescription("Attempts that a Lock or TryLock made."), metric.WithExplicitBucketBoundaries(attemptBounds...))
 	errs = append(errs, err)
+	ms.validity, err = m.Float64Histogram("distmutex.renew.validity", metric.WithUnit("1"),
+		metric.WithDescription("The share of a term that was left when its renewal succeeded."), metric.WithExplicitBucketBoundaries(shareBounds...))
+	errs = append(errs, err)
 	ms.lost, err = m.Int64Counter("distmutex.lost", metric.WithUnit("{lock}"),
 		metric.WithDescription("Locks lost before they were unlocked."))
 	return ms, errors.Join(append(errs, err)...)
@@ -87,7 +92,7 @@ func (m *meters) enabled(ctx context.Context) bool {
 		return false
 	}
 	return m.acquire.Enabled(ctx) || m.held.Enabled(ctx) || m.lost.Enabled(ctx) || m.waiting.Enabled(ctx) ||
-		m.hold.Enabled(ctx) || m.attempts.Enabled(ctx) || m.renew.Enabled(ctx) || m.release.Enabled(ctx)
+		m.hold.Enabled(ctx) || m.attempts.Enabled(ctx) || m.renew.Enabled(ctx) || m.release.Enabled(ctx) || m.validity.Enabled(ctx)
 }
 
 // lossReasons are the values of distmutex.reason on distmutex.lost.

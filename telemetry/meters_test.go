@@ -90,7 +90,11 @@ func points(m metricdata.Metrics) []string {
 		}
 	case metricdata.Histogram[float64]:
 		for _, p := range d.DataPoints {
-			add(p.Attributes, "%d: %gs", p.Count, p.Sum)
+			if m.Unit == "1" { // jitter moves each share by up to 0.034
+				add(p.Attributes, "%d: %.1f", p.Count, p.Sum)
+			} else {
+				add(p.Attributes, "%d: %gs", p.Count, p.Sum)
+			}
 		}
 	default:
 		all = append(all, fmt.Sprintf("%s is a %T", m.Name, d))

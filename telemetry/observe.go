@@ -13,13 +13,14 @@ import (
 // operation is an event that takes time. The context carries it to the calls of the
 // backend that it makes, and from a Lock to the later events of its hold.
 type operation struct {
-	op       mutex.Op
-	try      bool
-	metrics  bool // metrics were enabled at its start; otherwise its end is not counted either
-	begun    time.Time
-	span     trace.Span
-	recorded bool // the span was recording before it ended
-	attempts atomic.Int64
+	op         mutex.Op
+	try        bool
+	metrics    bool // metrics were enabled at its start; otherwise its end is not counted either
+	begun      time.Time
+	left, term time.Duration // of a renewal: see mutex.Event
+	span       trace.Span
+	recorded   bool // the span was recording before it ended
+	attempts   atomic.Int64
 }
 
 // operationOf is the context key of a layer's operation. Each layer has its own, so
@@ -29,6 +30,14 @@ type operationOf struct{ *layer }
 func (l *layer) operation(ctx context.Context) *operation {
 	o, _ := ctx.Value(operationOf{l}).(*operation)
 	return o
+}
+
+// readerKey marks the context of a reader's operation, also for the layers of a quorum's nodes.
+type readerKey struct{}
+
+func reads(ctx context.Context) bool {
+	reader, _ := ctx.Value(readerKey{}).(bool)
+	return reader
 }
 
 // Observe makes a layer a mutex.Observer.
@@ -75,11 +84,14 @@ func (l *layer) begin(ctx context.Context, e mutex.Event, name string, how ...tr
 	if !tracing && !metrics {
 		return ctx, nil
 	}
-	o := &operation{op: e.Op, try: e.Try, metrics: metrics, begun: time.Now(), span: noSpan}
+	o := &operation{op: e.Op, try: e.Try, metrics: metrics, begun: time.Now(), left: e.Left, term: e.Term, span: noSpan}
 	if e.Batched {
 		o.attempts.Store(1)
 	}
 	if tracing {
+		if e.Reader != reads(ctx) {
+			ctx = context.WithValue(ctx, readerKey{}, e.Reader)
+		}
 		ctx, o.span = l.span(ctx, name, e.Key, append(how, l.spanOptions(e)...)...)
 		o.recorded = o.span.IsRecording()
 	}
@@ -125,6 +137,9 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 			}
 		case mutex.OpRenew:
 			m.took(ctx, m.renew, took, as)
+			if out.err == nil && o.term > 0 {
+				m.validity.Record(ctx, float64(max(o.left-took, 0))/float64(o.term), m.with(labels{key: key}).record...)
+			}
 		case mutex.OpUnlock:
 			m.took(ctx, m.release, took, as)
 		}

@@ -67,20 +67,20 @@ func TestInstruments(t *testing.T) {
 			if m.Description == "" {
 				t.Errorf("%s has no description", m.Name)
 			}
-			if h, ok := m.Data.(metricdata.Histogram[float64]); ok && h.DataPoints[0].Bounds[0] >= .01 {
+			if h, ok := m.Data.(metricdata.Histogram[float64]); ok && m.Unit == "s" && h.DataPoints[0].Bounds[0] >= .01 {
 				t.Errorf("%s has the buckets of milliseconds: %v", m.Name, h.DataPoints[0].Bounds)
 			}
 		}
 		for name, unit := range map[string]string{
 			"distmutex.acquire.duration": "s", "distmutex.hold.duration": "s", "distmutex.renew.duration": "s",
 			"distmutex.release.duration": "s", "distmutex.node.duration": "s", "distmutex.acquire.attempts": "{attempt}",
-			"distmutex.waiting": "{caller}", "distmutex.held": "{lock}", "distmutex.lost": "{lock}",
+			"distmutex.waiting": "{caller}", "distmutex.held": "{lock}", "distmutex.lost": "{lock}", "distmutex.renew.validity": "1",
 		} {
 			if units[name] != unit {
 				t.Errorf("%s: unit %q, want %q", name, units[name], unit)
 			}
 		}
-		if len(units) != 9 {
+		if len(units) != 10 {
 			t.Errorf("got %v", units)
 		}
 	})

@@ -193,7 +193,7 @@ func (r *rig) describe(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) s
 		r.t.Errorf("%s: status %v, error.type %q, outcome %q", s.Name(), s.Status(), failure.AsString(), outcome)
 	}
 	line += ", " + outcome
-	for _, name := range []string{"token", "attempts", "try", "keys", "node"} {
+	for _, name := range []string{"token", "attempts", "try", "reader", "keys", "node"} {
 		if v, ok := attrs["distmutex."+name]; ok && v.String() != "false" {
 			line += fmt.Sprintf(", %s %s", name, v.String())
 		}
