@@ -1,0 +1,64 @@
+# Alert rules for Prometheus: name this file under rule_files. The metrics have the names that
+# OpenTelemetry's Prometheus exporter gives them by default.
+groups:
+  - name: distmutex
+    rules:
+      - alert: DistmutexLockLost
+        expr: increase(distmutex_lost_total{distmutex_reason=~"expired|taken"}[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} lost a lock while it worked ({{ $labels.distmutex_reason }})'
+          description: >-
+            expired: the store did not answer for a whole term, or the process was paused.
+            taken: somebody revoked or deleted the lock, or the store forgot it.
+            The process logs the key as "lock lost".
+
+      - alert: DistmutexHolderHangs
+        expr: increase(distmutex_lost_total{distmutex_reason="max_hold"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} held a lock until MaxHold ended it'
+          description: The job hangs, misses an Unlock, or needs a longer MaxHold.
+
+      # A renewal is due with two thirds of the term left. If your RenewEvery is more than
+      # 60 % of the TTL, choose a lower bucket.
+      - alert: DistmutexLockNearlyLost
+        expr: increase(distmutex_renew_validity_bucket{le="0.3"}[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its term left'
+          description: The store was slow or away, or the process was paused. Mend that, or raise the TTL.
+
+      # A lock that another process holds is no error, so it has no error_type.
+      - alert: DistmutexStoreFails
+        expr: >-
+          sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid"}[5m]))
+          / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the attempts of {{ $labels.job }} to lock fail'
+          description: The store is unavailable, or refuses the program. Run dmutex doctor.
+
+      - alert: DistmutexNodeAside
+        expr: max by (job, distmutex_node) (distmutex_node_aside) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} does not use the node {{ $labels.distmutex_node }} of its quorum'
+          description: The node is down or misconfigured, so the quorum survives one failure less. Run dmutex doctor.
+
+      # Standbys of a leader wait all the time, so only a number that keeps rising counts.
+      - alert: DistmutexWaitersPileUp
+        expr: sum by (job) (distmutex_waiting) > sum by (job) (distmutex_waiting offset 10m)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'more and more callers of {{ $labels.job }} wait for a lock, now {{ $value }}'
+          description: A lock is stuck, or has more callers than it can serve. Run dmutex list.

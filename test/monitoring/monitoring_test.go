@@ -1,0 +1,174 @@
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/mutex"
+)
+
+const (
+	rulesFile     = "../../telemetry/deploy/alerts.yaml"
+	dashboardFile = "../../telemetry/deploy/dashboard.json"
+)
+
+// situations has all the alerts that fire in each.
+var situations = []struct {
+	name   string
+	alerts []string
+	happen func(*program)
+}{
+	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
+		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
+		p.work.Go(func() { p.job(p.Mutex("leader"), time.Hour) })
+		p.job(p.Mutex("leader"), time.Hour)
+	}},
+	{"a node restarts", nil, func(p *program) { p.outage(2*time.Minute, p.nodes[0]) }},
+	{"a node stays down", []string{"DistmutexNodeAside"}, func(p *program) { p.outage(time.Hour, p.nodes[0]) }},
+	{"the store is away for most of a term", []string{"DistmutexLockNearlyLost"}, func(p *program) {
+		outageUnderLock(p, 6*time.Second)
+	}},
+	{"the store is away for longer than a term", []string{"DistmutexLockLost"}, func(p *program) {
+		outageUnderLock(p, 15*time.Second)
+	}},
+	{"the store stays away", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) { p.outage(time.Hour, p.nodes...) }},
+	{"a job hangs", []string{"DistmutexHolderHangs"}, func(p *program) {
+		p.job(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
+	}},
+	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.job(p.Mutex("usual"), time.Hour) }},
+}
+
+// outageUnderLock begins the outage a second after the grant.
+func outageUnderLock(p *program, d time.Duration) {
+	p.work.Go(func() { p.job(p.Mutex("job"), 30*time.Second) })
+	p.sleep(time.Second)
+	p.outage(d, p.nodes...)
+}
+
+// someOfEverything gives each metric and label a value.
+func someOfEverything(p *program) { p.outage(2*time.Minute, p.nodes...) }
+
+func TestEachNameIsExported(t *testing.T) {
+	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
+	var exported []string
+	for _, s := range record(t, someOfEverything) {
+		exported = append(exported, name.FindAllString(s.Series, -1)...)
+	}
+	for _, file := range []string{rulesFile, dashboardFile} {
+		used := name.FindAllString(read(t, file), -1)
+		if len(used) == 0 {
+			t.Errorf("%s names no metric", file)
+		}
+		for _, n := range used {
+			if !slices.Contains(exported, n) {
+				t.Errorf("%s names %s, which is not exported", file, n)
+			}
+		}
+	}
+}
+
+func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
+	promtool := findPromtool(t)
+	var fired []string
+	for _, s := range situations {
+		fired = append(fired, s.alerts...)
+		t.Run(s.name, func(t *testing.T) {
+			ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
+			for _, alert := range s.alerts {
+				ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
+			}
+			evaluate(t, promtool, record(t, s.happen), ever)
+		})
+	}
+	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1) {
+		if !slices.Contains(fired, rule[1]) {
+			t.Errorf("no situation fires %s", rule[1])
+		}
+	}
+}
+
+func TestEachQueryOfTheDashboardHasData(t *testing.T) {
+	promtool := findPromtool(t)
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ Expr string } }
+	}
+	must(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
+	variables := strings.NewReplacer("$job", ".*", "$__rate_interval", "4m")
+	var all []query
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets { // the comparison drops NaN
+			all = append(all, query{Expr: "group((" + variables.Replace(target.Expr) + ") >= 0)", Want: []sample{{"{}", 1}}})
+		}
+	}
+	if len(all) == 0 {
+		t.Fatal("the dashboard has no query")
+	}
+	evaluate(t, promtool, record(t, someOfEverything), all...)
+}
+
+// query is an expression, and its result after the last scrape.
+type query struct {
+	Expr string   `json:"expr"`
+	At   string   `json:"eval_time"`
+	Want []sample `json:"exp_samples"`
+}
+
+type sample struct {
+	Labels string `json:"labels"`
+	Value  int    `json:"value"`
+}
+
+// evaluate lets promtool test rules apply the rules to the input, and check the queries.
+func evaluate(t *testing.T, promtool string, input []series, queries ...query) {
+	t.Helper()
+	for i := range queries {
+		queries[i].At = fmt.Sprint(scrapes-1, "m")
+	}
+	rules, err := filepath.Abs(rulesFile)
+	must(t, err)
+	test, err := json.Marshal(map[string]any{ // JSON is YAML
+		"rule_files": []string{rules},
+		"tests":      []map[string]any{{"interval": "1m", "input_series": input, "promql_expr_test": queries}},
+	})
+	must(t, err)
+	file := filepath.Join(t.TempDir(), "test.yaml")
+	must(t, os.WriteFile(file, test, 0o600))
+	if out, err := exec.Command(promtool, "test", "rules", file).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// findPromtool returns the program that scripts/servers-heavy.sh has fetched, or the one on PATH.
+func findPromtool(t *testing.T) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("not checked with -short: rules and queries in promtool")
+	}
+	cache, _ := os.UserCacheDir()
+	for _, program := range []string{filepath.Join(cache, "distmutex", "servers-1", "promtool", "promtool"), "promtool"} {
+		if path, err := exec.LookPath(program); err == nil {
+			return path
+		}
+	}
+	missing := t.Skipf
+	if os.Getenv("DISTMUTEX_REQUIRE_SERVERS") != "" {
+		missing = t.Fatalf
+	}
+	missing("not checked: promtool was not found; run scripts/servers-heavy.sh")
+	return ""
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	return string(text)
+}

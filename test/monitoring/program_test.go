@@ -1,0 +1,170 @@
+package monitoring
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/telemetry"
+)
+
+// A program is scraped once a minute for 40 minutes. Its trouble begins after ten.
+const (
+	scrapes = 40
+	trouble = 10 * time.Minute
+)
+
+// node is a server of a quorum.
+type node struct {
+	*backendtest.Double
+	name string
+	down atomic.Bool
+}
+
+func (n *node) Name() string { return n.name }
+
+// program takes locks on a quorum of three, with the default options.
+type program struct {
+	*mutex.Session
+	nodes []*node
+	ctx   context.Context
+	work  sync.WaitGroup
+}
+
+// every calls f in a goroutine of its own after each interval.
+func (p *program) every(interval time.Duration, f func()) {
+	p.work.Go(func() {
+		for p.sleep(interval) {
+			p.work.Go(f)
+		}
+	})
+}
+
+func (p *program) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-p.ctx.Done():
+	}
+	return p.ctx.Err() == nil
+}
+
+// job works under a lock for d, or until it loses the lock.
+func (p *program) job(m *mutex.Leased, d time.Duration) {
+	_ = m.Do(p.ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, d)
+		defer cancel()
+		<-ctx.Done()
+		return nil
+	})
+}
+
+func (p *program) outage(d time.Duration, nodes ...*node) {
+	for _, n := range nodes {
+		n.down.Store(true)
+		defer n.down.Store(false)
+	}
+	p.sleep(d)
+}
+
+// series is an input of promtool: a value for each scrape, with _ while there was none.
+type series struct {
+	Series string `json:"series"`
+	Values string `json:"values"`
+}
+
+// record runs a program in virtual time, and returns what Prometheus would have scraped from it. The
+// program runs a job each minute, so its counters exist before the trouble.
+func record(t *testing.T, inTrouble func(*program)) (all []series) {
+	values := map[string][]string{}
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewRegistry()
+		reader, err := exporter.New(exporter.WithRegisterer(registry))
+		must(t, err)
+		tel, err := telemetry.New(&telemetry.Options{MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))})
+		must(t, err)
+
+		ctx, stop := context.WithCancel(t.Context())
+		p := &program{ctx: ctx}
+		var measured []backend.Backend
+		for _, name := range []string{"a", "b", "c"} {
+			n := &node{Double: backendtest.New(memory.New(nil)), name: name}
+			n.OnRequest(func(context.Context, backendtest.Call) error {
+				if n.down.Load() {
+					return backend.ErrUnavailable
+				}
+				return nil
+			})
+			p.nodes, measured = append(p.nodes, n), append(measured, tel.Middleware(n))
+		}
+		q, err := quorum.New(measured, &quorum.Options{OnNode: tel.OnNode})
+		must(t, err)
+		defer q.Close(t.Context())
+		p.Session, err = mutex.NewSession(tel.Middleware(q), &mutex.Options{Report: func(string, error) {}})
+		must(t, err)
+		defer p.Close(t.Context())
+		defer p.work.Wait()
+		defer stop()
+
+		p.every(time.Minute, func() { p.job(p.Mutex("usual"), 5*time.Second) })
+		p.work.Go(func() {
+			if p.sleep(trouble + 20*time.Second) { // between two usual jobs
+				inTrouble(p)
+			}
+		})
+		time.Sleep(50 * time.Second)
+		for i := range scrapes {
+			for name, value := range scrape(t, registry) {
+				for len(values[name]) < i {
+					values[name] = append(values[name], "_")
+				}
+				values[name] = append(values[name], value)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+	for name, v := range values {
+		all = append(all, series{name, strings.Join(v, " ")})
+	}
+	return all
+}
+
+// scrape asks as Prometheus 3 does, which would also accept names with dots.
+func scrape(t *testing.T, registry *prometheus.Registry) map[string]string {
+	request, reply := httptest.NewRequest(http.MethodGet, "/metrics", nil), httptest.NewRecorder()
+	request.Header.Set("Accept", "text/plain;version=0.0.4;escaping=allow-utf-8")
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(reply, request)
+	if reply.Code != http.StatusOK {
+		t.Fatalf("status %d: %s", reply.Code, reply.Body)
+	}
+	samples := map[string]string{}
+	for line := range strings.Lines(reply.Body.String()) {
+		if name, value, ok := strings.Cut(strings.TrimSpace(line), "} "); ok && strings.HasPrefix(name, "distmutex_") {
+			samples[fmt.Sprintf(`%s,job="app",instance="web-1"}`, name)] = value
+		}
+	}
+	return samples
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
