@@ -3,32 +3,38 @@
 //
 // So it can neither park nor transfer a lock. A note in the file would not do: released versions of
 // dmutex take every file that is not locked.
+//
+// doc/dev/files.md describes the files.
 package filelock
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Backend keeps locks in a folder. Its methods may be called at the same time.
 type Backend struct {
 	dir  string
 	mu   sync.Mutex
-	held map[string]*hold // by key
+	held map[string]map[string]*hold // by key and owner
 }
 
-// hold is a file that this process has locked.
+// hold is a lease of this process.
 type hold struct {
-	*record
-	owner string
+	*record         // the key's file for a writer, and a file of its own for a reader
+	shared  *record // the key's file for a reader; nil for a writer
+	about   description
 	state
 	timer *time.Timer // unlocks the file at the end of the term
 }
@@ -42,7 +48,7 @@ func Open(dir string) (*Backend, error) {
 }
 
 // In returns the backend of a folder, and does not create that.
-func In(dir string) *Backend { return &Backend{dir: dir, held: make(map[string]*hold)} }
+func In(dir string) *Backend { return &Backend{dir: dir, held: make(map[string]map[string]*hold)} }
 
 // path returns the file of a key. The file stays when the lock is free: if it were deleted, two
 // processes could lock different files of the same name.
@@ -50,20 +56,17 @@ func (b *Backend) path(key string) string {
 	return filepath.Join(b.dir, fmt.Sprintf("%x.lock", sha256.Sum256([]byte(key))))
 }
 
-// verb runs one verb for a lease. The hold is nil if this process has not locked the key.
+// verb runs one verb for a lease. The hold is nil unless its owner holds the key.
 func (b *Backend) verb(ctx context.Context, op string, l backend.Lease, f func(h *hold) error) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	h, err := b.held[l.Key], ctx.Err()
-	if h != nil && (!time.Now().Before(h.ends) || h.gone()) {
-		b.free(l.Key, h)
-		h = nil
-	}
+	b.prune(l.Key)
+	err := ctx.Err()
 	if err == nil {
-		err = f(h)
+		err = f(b.held[l.Key][l.Owner])
 	}
 	if err != nil {
 		return &backend.Error{Op: op, Key: l.Key, Err: err}
@@ -71,51 +74,135 @@ func (b *Backend) verb(ctx context.Context, op string, l backend.Lease, f func(h
 	return nil
 }
 
-// free unlocks the file of a hold.
-func (b *Backend) free(key string, h *hold) {
+// prune frees the holds of a key whose term is over, or whose file was deleted.
+func (b *Backend) prune(key string) {
+	for owner, h := range b.held[key] {
+		if !time.Now().Before(h.ends) || cmp.Or(h.shared, h.record).gone() {
+			b.free(key, owner)
+		}
+	}
+}
+
+// free unlocks the files of a hold.
+func (b *Backend) free(key, owner string) {
+	h := b.held[key][owner]
 	h.timer.Stop()
+	h.unlock()
+	if delete(b.held[key], owner); len(b.held[key]) == 0 {
+		delete(b.held, key)
+	}
+}
+
+func (h *hold) unlock() {
+	if h.shared != nil {
+		_ = h.Truncate(0) // or it would describe the next reader for a moment
+		defer h.shared.Close()
+	}
 	h.Close()
-	delete(b.held, key)
+}
+
+// excludes reports whether a hold of this process excludes l.
+func (b *Backend) excludes(l backend.Lease) bool {
+	for _, h := range b.held[l.Key] {
+		return h.shared == nil || !l.Reader // the others are of the same kind
+	}
+	return false
 }
 
 // Acquire locks the file of a key, unless another process has done so.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	err := b.verb(ctx, "acquire", want, func(h *hold) error {
-		if h != nil && h.owner != want.Owner {
-			return backend.ErrHeld
-		}
+	err := b.verb(ctx, "acquire", want, func(h *hold) (err error) {
 		if h == nil {
-			r, err := lock(b.path(want.Key))
+			switch {
+			case b.excludes(want):
+				return backend.ErrHeld
+			case want.Reader:
+				h, err = lockToRead(b.path(want.Key), want.Key, time.Now())
+			default:
+				h, err = lockToWrite(b.path(want.Key))
+			}
 			if err != nil {
 				return err
 			}
-			h = &hold{record: r, owner: want.Owner}
-			if h.token, err = r.next(); err != nil {
-				r.Close()
-				return err
+			if b.held[want.Key] == nil {
+				b.held[want.Key] = make(map[string]*hold)
 			}
-			b.held[want.Key] = h
-			h.timer = time.AfterFunc(want.TTL, func() { b.expire(want.Key, h) })
+			key := want.Key
+			b.held[key][want.Owner] = h
+			h.timer = time.AfterFunc(want.TTL, func() {
+				b.mu.Lock()
+				defer b.mu.Unlock()
+				b.prune(key)
+			})
 		}
-		want.Token = max(want.Token, h.token)
-		return h.extend(want, h.ends)
+		err = h.extend(want, h.ends)
+		want.Token, want.Shared = h.token, h.shared != nil
+		return err
 	})
 	return want, err
+}
+
+func lockToWrite(path string) (*hold, error) {
+	r, err := lock(path, exclusive)
+	if err != nil {
+		return nil, err
+	}
+	h := &hold{record: r}
+	if h.token, err = r.next(); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return h, nil
+}
+
+// The intervals at which Wait tries, less up to a half at random.
+const (
+	firstPoll = 10 * time.Millisecond
+	lastPoll  = 200 * time.Millisecond
+)
+
+// Wait tries until it gets the key. Unlike a caller that repeats Acquire, it can be seen: a writer
+// keeps new readers out while it waits for others to leave.
+func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	var seen backend.Lease // has the key once it was found held
+	door, closed := doorOf(b.path(want.Key)), false
+	defer func() {
+		if closed {
+			door.closeUntil(time.Time{}) // another writer that waits closes it again
+		}
+	}()
+	for poll := firstPoll; ; poll = min(2*poll, lastPoll) {
+		want.Start = time.Now()
+		got, err := b.Acquire(ctx, want)
+		if err == nil {
+			return got, nil
+		} else if !errors.Is(err, backend.ErrHeld) {
+			return seen, err
+		}
+		if seen.Key = want.Key; !want.Reader && hasReaders(b.path(want.Key)) {
+			door.closeUntil(time.Now().Add(closedFor))
+			closed = true
+		}
+		sleep.For(ctx, poll-rand.N(poll/2))
+	}
 }
 
 // Renew starts the term of a lease anew.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return b.verb(ctx, "renew", held, func(h *hold) error {
-		if h == nil || h.owner != held.Owner {
+		if h == nil {
 			return backend.ErrLost
 		}
 		return h.extend(held, time.Time{})
 	})
 }
 
-// extend starts the term of l, which ends no sooner than least. It raises the token to that of l.
+// extend starts the term of l, which ends no sooner than least. It raises a writer's token to that of l.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
-	now, to := time.Now(), state{max(l.Token, h.token), least}
+	now, to := time.Now(), state{h.token, least}
+	if h.shared == nil {
+		to.token = max(l.Token, h.token)
+	}
 	if end := now.Add(l.TTL); end.After(to.ends) {
 		to.ends = end
 	}
@@ -127,28 +214,23 @@ func (h *hold) extend(l backend.Lease, least time.Time) error {
 	return nil
 }
 
-// expire unlocks the file when the term is over.
-func (b *Backend) expire(key string, h *hold) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.held[key] == h && !time.Now().Before(h.ends) {
-		b.free(key, h)
-	}
-}
-
 // Release unlocks the file.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return b.verb(ctx, "release", held, func(h *hold) error {
 		switch {
-		case h != nil && h.owner == held.Owner:
-			b.free(held.Key, h)
+		case h != nil:
+			b.free(held.Key, held.Owner)
 			return nil
 		case held.Token == 0: // nothing was granted
 			return nil
-		case h != nil || held.Ended(time.Now()):
+		case b.excludes(held) || held.Ended(time.Now()):
 			return backend.ErrLost
 		}
-		r, err := lock(b.path(held.Key)) // only to see whether another has it
+		kind := exclusive
+		if held.Reader {
+			kind = shared
+		}
+		r, err := lock(b.path(held.Key), kind) // only to see whether another has it
 		if errors.Is(err, backend.ErrHeld) {
 			return backend.ErrLost
 		} else if err != nil {
@@ -162,8 +244,10 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 func (b *Backend) Close(context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for key, h := range b.held {
-		b.free(key, h)
+	for key, holds := range b.held {
+		for owner := range holds {
+			b.free(key, owner)
+		}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package filelock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,20 +20,29 @@ import (
 type description struct {
 	backend.Holder
 	Key []byte `json:"key,omitempty"` // for List, since the file's name is a hash; older versions neither write nor read it
+
+	// Only the file of a reader has these.
+	Run   time.Time `json:"run,omitzero"`    // since when readers have held the key without a break
+	First bool      `json:"first,omitempty"` // this reader began that run
 }
 
 // Describe notes in the file who has locked it.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	return b.verb(ctx, "describe", held, func(h *hold) error {
-		if h == nil || h.owner != held.Owner {
+		if h == nil {
 			return backend.ErrLost
 		}
-		line, err := json.Marshal(description{by, []byte(held.Key)})
-		if err == nil {
-			_, err = h.WriteAt(append(line, '\n'), stateLength)
-		}
-		return err
+		h.about.Holder, h.about.Key = by, []byte(held.Key)
+		return h.describe()
 	})
+}
+
+func (h *hold) describe() error {
+	line, err := json.Marshal(h.about)
+	if err == nil {
+		_, err = h.WriteAt(append(line, '\n'), stateLength)
+	}
+	return err
 }
 
 // Inspect reports who has locked a file. It only needs the right to read.
@@ -77,26 +87,52 @@ func (b *Backend) List(ctx context.Context, prefix string) (all []backend.Listin
 	return all, nil
 }
 
-// inspect reads the file of a lock. The key is empty unless the holder has noted it.
+// inspect reads the files of a lock. The key is empty unless a holder has noted it.
 func inspect(path string) (seen backend.Inspection, key string, err error) {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	var all []holder
+	writer, err := holderOf(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return seen, "", nil
-	} else if err != nil {
-		return seen, "", err
+	case writer != nil:
+		all = append(all, *writer)
+	case err == nil:
+		all, err = readersOf(path)
+		seen.Readers = len(all)
+	}
+	if err != nil {
+		return backend.Inspection{}, "", err
+	}
+	for _, h := range all {
+		seen.Held, seen.Waiting = true, -1
+		seen.Token, seen.Left = max(seen.Token, h.token), max(seen.Left, time.Until(h.ends))
+		if key = cmp.Or(key, string(h.Key)); h.Holder != (backend.Holder{}) && (seen.Holder == nil || h.Since.Before(seen.Holder.Since)) {
+			seen.Holder = &h.Holder
+		}
+	}
+	return seen, key, nil
+}
+
+// holder is what a locked file says.
+type holder struct {
+	state
+	description
+}
+
+// holderOf reads a file, or returns nil if nobody has locked it exclusively.
+func holderOf(path string) (*holder, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
 	}
 	defer f.Close() // which unlocks it
 	if err := tryLock(f, shared); !errors.Is(err, backend.ErrHeld) {
-		return seen, "", err
+		return nil, err
 	}
-	s, err := (&record{f}).read()
-	if err != nil {
-		return seen, "", err
+	var h holder
+	if h.state, err = (&record{f}).read(); err != nil {
+		return nil, err
 	}
-	seen = backend.Inspection{Held: true, Token: s.token, Left: max(time.Until(s.ends), 0), Waiting: -1}
-	var d description
-	if json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&d) == nil { // else there is no description yet
-		seen.Holder = &d.Holder
-	}
-	return seen, string(d.Key), nil
+	_ = json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&h.description) // there may be none yet
+	return &h, nil
 }

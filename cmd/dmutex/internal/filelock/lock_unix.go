@@ -17,8 +17,8 @@ const noFollow = unix.O_NOFOLLOW
 
 // The kinds of lock. On NFS an exclusive lock needs a file that is open for writing.
 const (
-	shared    = unix.LOCK_SH
-	exclusive = unix.LOCK_EX
+	shared    lockKind = unix.LOCK_SH
+	exclusive lockKind = unix.LOCK_EX
 )
 
 // share lets the users who may create files in the folder write to a new file, whatever the umask
@@ -38,8 +38,8 @@ func share(f *os.File) {
 }
 
 // tryLock locks a file until it is closed, or the process ends.
-func tryLock(f *os.File, kind int) error {
-	err := unix.Flock(int(f.Fd()), kind|unix.LOCK_NB)
+func tryLock(f *os.File, kind lockKind) error {
+	err := unix.Flock(int(f.Fd()), int(kind)|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return backend.ErrHeld
 	}

@@ -13,8 +13,8 @@ const noFollow = 0
 
 // The kinds of lock.
 const (
-	shared    = 0
-	exclusive = windows.LOCKFILE_EXCLUSIVE_LOCK
+	shared    lockKind = 0
+	exclusive lockKind = windows.LOCKFILE_EXCLUSIVE_LOCK
 )
 
 // share does nothing: a new file inherits the access list of its folder.
@@ -22,9 +22,9 @@ func share(*os.File) {}
 
 // tryLock locks a file until it is closed, or the process ends. It locks a byte far beyond the end
 // of the file, since other processes can't read a locked byte.
-func tryLock(f *os.File, kind uint32) error {
+func tryLock(f *os.File, kind lockKind) error {
 	where := windows.Overlapped{OffsetHigh: 1 << 20}
-	err := windows.LockFileEx(windows.Handle(f.Fd()), kind|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &where)
+	err := windows.LockFileEx(windows.Handle(f.Fd()), uint32(kind)|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &where)
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
 		return backend.ErrHeld
 	}

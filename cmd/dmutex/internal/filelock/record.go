@@ -26,23 +26,26 @@ const (
 	stateLength = 20 + 1 + 20 + 1
 )
 
+// lockKind is shared or exclusive.
+type lockKind int
+
 // moment is the longest time for which Inspect locks a file, unless the machine stalls.
 const moment = 5 * time.Millisecond
 
 // lock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this process
 // starts don't inherit the file, and so can't keep the lock.
-func lock(path string) (*record, error) {
+func lock(path string, kind lockKind) (*record, error) {
 	f, err := openOrCreate(path)
 	if err != nil {
 		return nil, err
 	}
-	err = tryLock(f, exclusive)
+	err = tryLock(f, kind)
 	for range 2 {
 		if !errors.Is(err, backend.ErrHeld) {
 			break
 		}
 		time.Sleep(moment / 2)
-		err = tryLock(f, exclusive)
+		err = tryLock(f, kind)
 	}
 	r := &record{f}
 	if err == nil && r.gone() {

@@ -1,0 +1,129 @@
+package filelock
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/bits"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// A reader has a shared lock on the key's file, and that alone excludes writers. Its own file only
+// tells others of it, and the door only lets writers have their turn.
+
+// readerFile returns the name of the nth file for the readers of the lock in path. The files are
+// used again and never deleted, so the first one that is missing is the end.
+func readerFile(path string, n int) string { return fmt.Sprintf("%s.v1.reader%d", path, n) }
+
+// readersOf returns the readers of the lock in path.
+func readersOf(path string) (all []holder, err error) {
+	for n := 0; ; n++ {
+		h, err := holderOf(readerFile(path, n))
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return all, nil
+		case err != nil:
+			return nil, err
+		case h != nil:
+			all = append(all, *h)
+		}
+	}
+}
+
+func hasReaders(path string) bool {
+	all, _ := readersOf(path)
+	return len(all) > 0
+}
+
+// lockToRead joins the readers of the lock in path, or returns ErrHeld.
+func lockToRead(path, key string, now time.Time) (_ *hold, err error) {
+	others, err := readersOf(path)
+	if err != nil {
+		return nil, err
+	}
+	h := &hold{about: description{Key: []byte(key), Run: now, First: true}}
+	for _, other := range others {
+		if !other.Run.IsZero() { // else it is about to write that
+			h.about.Run, h.about.First = other.Run, false
+		}
+	}
+	door := doorOf(path)
+	if gapIsDue(now.Sub(h.about.Run)) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }) {
+		door.closeUntil(now.Add(closedFor)) // for a writer that can't, and so until after the last reader has left
+		return nil, backend.ErrHeld
+	}
+	if door.isClosed(now) {
+		return nil, backend.ErrHeld
+	}
+
+	if h.shared, err = lock(path, shared); err != nil {
+		return nil, err
+	}
+	if h.record, err = freeReaderFile(path); err != nil {
+		h.shared.Close()
+		return nil, err
+	}
+	// The next writer's token is above the last one's, and above 1.
+	last, err := h.shared.read()
+	h.token = max(last.token, 1)
+	if err = errors.Join(err, h.Truncate(0), h.write(state{h.token, now}), h.describe()); err != nil {
+		h.unlock()
+		return nil, err
+	}
+	return h, nil
+}
+
+// freeReaderFile locks the first file for readers that is not in use.
+func freeReaderFile(path string) (*record, error) {
+	for n := 0; ; n++ {
+		f, err := openOrCreate(readerFile(path, n))
+		if err != nil {
+			return nil, err
+		}
+		if err = tryLock(f, exclusive); err == nil {
+			return &record{f}, nil
+		}
+		if f.Close(); !errors.Is(err, backend.ErrHeld) {
+			return nil, err
+		}
+	}
+}
+
+// gapIsDue reports whether readers that have overlapped for this long should make way, since a
+// released version of dmutex waits unseen. That is so in the last tenth of their first minute, of their
+// first two, four, and so on. Sooner or later such a time is longer than their holds.
+func gapIsDue(run time.Duration) bool {
+	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
+	return run >= period-period/10
+}
+
+// door is the path of a file with the time until which new readers stay out. Exclusion does not
+// depend on it, so a door that can't be read or written is open.
+type door string
+
+// closedFor is the time for which the door stays closed after a writer has died or stopped. It is
+// several times the longest pause between two tries of a writer.
+const closedFor = time.Second
+
+func doorOf(path string) door { return door(path + ".v1.door") }
+
+func (d door) closeUntil(t time.Time) {
+	if f, err := openOrCreate(string(d)); err == nil {
+		_ = (&record{f}).write(state{ends: t})
+		f.Close()
+	}
+}
+
+func (d door) isClosed(now time.Time) bool {
+	f, err := os.Open(string(d))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	s, err := (&record{f}).read()
+	return err == nil && s.ends.After(now) && s.ends.Sub(now) < 2*closedFor // or the clock was set back
+}

@@ -1,0 +1,142 @@
+package filelock
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// process has a backend of its own, and one lease on the key a.
+type process struct {
+	*Backend
+	t     *testing.T
+	lease backend.Lease
+}
+
+func newProcess(t *testing.T, dir string, reader bool) *process {
+	p := &process{In(dir), t, backend.Lease{Key: "a", Owner: "me", TTL: 24 * time.Hour, Reader: reader}}
+	t.Cleanup(p.end)
+	return p
+}
+
+func (p *process) end() { _ = p.Close(context.Background()) }
+
+func (p *process) try() bool {
+	p.t.Helper()
+	got, err := p.Acquire(p.t.Context(), p.lease)
+	if err == nil {
+		p.lease.Token = got.Token
+	} else if !errors.Is(err, backend.ErrHeld) {
+		p.t.Fatal(err)
+	}
+	return err == nil
+}
+
+// wait returns a channel that is closed when the process has the lock.
+func (p *process) wait(ctx context.Context) <-chan struct{} {
+	granted := make(chan struct{})
+	go func() {
+		if _, err := p.Wait(ctx, p.lease); err == nil {
+			close(granted)
+		}
+	}()
+	return granted
+}
+
+func TestWaitingWriterStopsNewReaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		first, second, late := newProcess(t, dir, true), newProcess(t, dir, true), newProcess(t, dir, true)
+		writer := newProcess(t, dir, false)
+		if !first.try() || writer.try() || !second.try() {
+			t.Fatal("readers have to share, and a writer that only tries has to leave no trace")
+		}
+		if all, err := writer.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Key != "a" || all[0].Readers != 2 {
+			t.Errorf("got %+v, %v, want two readers of a", all, err)
+		}
+
+		impatient, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		writer.wait(impatient)
+		time.Sleep(9 * time.Second)
+		if late.try() {
+			t.Fatal("a reader has passed a writer that waits")
+		}
+		<-impatient.Done()
+		synctest.Wait()
+		if !late.try() {
+			t.Fatal("a writer that has given up still stops readers")
+		}
+
+		granted := writer.wait(t.Context())
+		time.Sleep(time.Second)
+		first.end()
+		second.end()
+		late.end()
+		if first.try() {
+			t.Fatal("a reader has come back before the writer's turn")
+		}
+		<-granted
+		if first.try() {
+			t.Fatal("a reader is in beside the writer")
+		}
+		writer.end()
+		if !first.try() || !second.try() {
+			t.Error("readers stay out after the writer has left")
+		}
+	})
+}
+
+// A released version only repeats Acquire.
+func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		var readers sync.WaitGroup
+		defer readers.Wait()
+		defer cancel()
+		for range 2 {
+			reader := newProcess(t, dir, true)
+			readers.Go(func() {
+				for ctx.Err() == nil {
+					if _, err := reader.Wait(ctx, reader.lease); err == nil {
+						select {
+						case <-time.After(20 * time.Second):
+						case <-ctx.Done():
+						}
+						reader.end()
+					}
+				}
+			})
+			time.Sleep(10 * time.Second)
+		}
+		for writer := newProcess(t, dir, false); !writer.try(); time.Sleep(250 * time.Millisecond) {
+			if ctx.Err() != nil {
+				t.Fatal("the writer has starved")
+			}
+		}
+	})
+}
+
+func TestLongReaderKeepsNoReaderOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		long, short := newProcess(t, dir, true), newProcess(t, dir, true)
+		long.try()
+		for range 100 {
+			if time.Sleep(3 * time.Second); !short.try() {
+				t.Fatal("a reader was refused for a gap that can't come")
+			}
+			short.end()
+		}
+		if files, _ := os.ReadDir(dir); len(files) != 3 {
+			t.Errorf("got %v, want the key's file and two for readers", files)
+		}
+	})
+}
