@@ -44,4 +44,14 @@ func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 		holder.signal(syscall.SIGTERM)
 		next.want(0, "")
 	}
+
+	begun := filepath.Join(t.TempDir(), "begun")
+	reader := begin(program, "run", "--shared", "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 600")
+	awaitFile(t, begun)
+	begin(old, "run", "-n", "a", "--", "true").want(75, "")
+	begin(old, "list").want(0, "")
+	writer := begin(old, "run", "a", "--", "sh", "-c", "echo; exec sleep 600")
+	reader.signal(syscall.SIGTERM)
+	await(t, "turn of the released version", func() bool { return writer.stdout.String() != "" })
+	begin(program, "run", "--shared", "-n", "a", "--", "true").want(75, "")
 }

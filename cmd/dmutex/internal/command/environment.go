@@ -1,15 +1,20 @@
 package command
 
 import (
+	"errors"
 	"net/url"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // outerVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
+// A reader has no token, so its value is readerMark and the ID of its process.
 const outerVariable = "DMUTEX_HOLDS"
+
+const readerMark = "reader-"
 
 // holds has the tokens of holds, by key.
 type holds struct{ url.Values }
@@ -23,21 +28,42 @@ func outerHolds() holds {
 
 // includes reports whether one of the holds has the lock now, and can't end while its job waits.
 func (h holds) includes(s status) bool {
-	return s.Held && !s.Parked && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10))
+	return s.Held && !s.Parked &&
+		(h.reads(s.Name) || s.Readers == 0 && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10)))
+}
+
+// reads reports whether one of the holds is a reader of key that still runs.
+func (h holds) reads(key string) bool {
+	return slices.ContainsFunc(h.Values[key], func(value string) bool {
+		id, isReader := strings.CutPrefix(value, readerMark)
+		pid, err := strconv.Atoi(id)
+		return isReader && err == nil && pid > 0 && runs(pid)
+	})
+}
+
+// runs reports whether a process exists. On Windows, finding it is the test.
+func runs(pid int) bool {
+	p, err := os.FindProcess(pid)
+	if err != nil {
+		return false
+	}
+	defer p.Release()
+	return !errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
 // environment returns the environment of a job. It removes the variables of an outer dmutex, since
 // most programs would read the first of two.
 func (r *request) environment(g grant) []string {
-	token := strconv.FormatInt(int64(g.token), 10)
 	all := outerHolds()
-	all.Add(g.key, token)
-	own := []string{
-		"DMUTEX_NAME=" + r.name,
-		"DMUTEX_TOKEN=" + token,
-		"DMUTEX_EXPIRES=" + strconv.FormatInt(g.Until().Unix(), 10),
-		outerVariable + "=" + all.Encode(),
+	own := []string{"DMUTEX_NAME=" + r.name, "DMUTEX_EXPIRES=" + strconv.FormatInt(g.Until().Unix(), 10)}
+	if r.shared {
+		all.Add(g.key, readerMark+strconv.Itoa(os.Getpid()))
+	} else {
+		token := strconv.FormatInt(int64(g.token), 10)
+		all.Add(g.key, token)
+		own = append(own, "DMUTEX_TOKEN="+token)
 	}
+	own = append(own, outerVariable+"="+all.Encode())
 	if r.slots > 0 {
 		own = append(own, "DMUTEX_SLOT="+strconv.Itoa(g.slot))
 	}

@@ -37,7 +37,7 @@ func runCommand(processArgs []string) *cli.Command {
 			"A TIME is written like 30 (seconds), 0.5, 90s, 5min, 1h30m or 1d.\n\n" +
 			"The environment of COMMAND has:\n\n" +
 			"   DMUTEX_NAME     NAME\n" +
-			"   DMUTEX_TOKEN    a number that grows with each hold\n" +
+			"   DMUTEX_TOKEN    a number that grows with each hold; not with --shared\n" +
 			"   DMUTEX_EXPIRES  when the lock ends unless renewed, in seconds since 1970\n" +
 			"   DMUTEX_SLOT     with --slots, the number of the slot, from 0\n\n" +
 			"Exit codes:\n\n" + codeTable() + "\n" +
@@ -46,7 +46,9 @@ func runCommand(processArgs []string) *cli.Command {
 			"One after the other, waiting for at most ten minutes:\n\n" +
 			"   dmutex run -w 10m migrate -- ./migrate up\n\n" +
 			"On at most two hosts at once:\n\n" +
-			"   dmutex run --slots 2 restart-web -- systemctl restart web",
+			"   dmutex run --slots 2 restart-web -- systemctl restart web\n\n" +
+			"Beside other reports, but never during a migration:\n\n" +
+			"   dmutex run --shared migrate -- ./report",
 		StopOnNthArg: new(1), // what follows NAME belongs to COMMAND
 		Flags: append([]cli.Flag{
 			&timeFlag{Name: "min-hold", Category: holdingFlags, Destination: &r.minHold, HideDefault: true,
@@ -57,6 +59,8 @@ func runCommand(processArgs []string) *cli.Command {
 				Usage: "the `TIME` after which others get the lock of a host that has died; a shorter --max-hold replaces the default"},
 			&timeFlag{Name: "kill-after", Category: holdingFlags, Destination: &r.killAfter, HideDefault: true,
 				Usage: "the `TIME` that COMMAND has to end when it is told to stop (default: a sixth of --ttl)"},
+			&cli.BoolFlag{Name: "shared", Aliases: []string{"s"}, Destination: &r.shared,
+				Usage: "share the lock with other readers; a run without this flag waits for them all, and stops new ones meanwhile"},
 			slotsFlag(&r.slots, "let up to `N` processes have NAME at once; all of them have to use the same N"),
 			r.labelFlag(" (default: the name of COMMAND)"),
 		}, r.flags()...),
@@ -106,6 +110,10 @@ func (r *run) complete(c *cli.Command) error {
 		r.killAfter = r.ttl / 6
 	}
 	switch {
+	case r.shared && r.minHold > 0:
+		return failed(codeUsage, "--min-hold keeps a job from running again, and --shared lets others run it anyway: choose one")
+	case r.shared && r.slots > 0:
+		return failed(codeUsage, "--slots limits the holders of a lock, and --shared admits any number: choose one")
 	case r.killAfter > r.ttl/2:
 		return failed(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, term, r.ttl)
 	case r.maxHold < r.ttl:

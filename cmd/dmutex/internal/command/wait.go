@@ -28,7 +28,8 @@ import (
 type request struct {
 	backend backends.Flags
 	name    string
-	slots   int // zero: a plain lock
+	slots   int  // zero: a plain lock
+	shared  bool // as a reader
 	label   string
 
 	try          bool
@@ -143,7 +144,7 @@ func catchEndingSignals() chan os.Signal {
 type grant struct {
 	holdable
 	key   string
-	token backend.Token
+	token backend.Token // zero for a reader
 	slot  int
 }
 
@@ -201,7 +202,7 @@ func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Si
 	switch {
 	case interrupted != nil, deadlocked != nil:
 		return cmp.Or(interrupted, deadlocked)
-	case isMistake(refusal):
+	case isMistake(refusal), errors.As(refusal, new(*exit)):
 		return exitFor(refusal)
 	case errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable):
 		r.saySkipped(s, time.Since(began))
@@ -218,15 +219,29 @@ func (r *request) lock(ctx context.Context, s *session, f func(grant)) error {
 	if r.slots > 0 {
 		return r.lockSlot(ctx, s, f)
 	}
-	do := s.Mutex(r.name).Do
-	if r.onlyTries() {
-		do = s.Mutex(r.name).TryDo
+	m := s.RWMutex(r.name)
+	do, try := m.Do, m.TryDo
+	if r.shared {
+		do, try = m.RDo, m.TryRDo
 	}
-	return do(ctx, func(ctx context.Context) error {
+	// What keeps a reader out waits for the readers that are in, and so for an outer dmutex too.
+	nested := r.shared && outerHolds().reads(r.name)
+	if r.onlyTries() || nested {
+		do = try
+	}
+	err := do(ctx, func(ctx context.Context) error {
 		h := mutex.FromContext(ctx)
 		f(grant{holdable: h, key: r.name, token: h.Token()})
 		return nil
 	})
+	if nested && !r.onlyTries() && errors.Is(err, mutex.ErrHeld) && !errors.Is(err, backend.ErrUnavailable) {
+		return r.waitsForItself()
+	}
+	return err
+}
+
+func (r *request) waitsForItself() error {
+	return failed(r.conflictCode, "this dmutex runs under the lock %q already, so it would wait for itself", r.name)
 }
 
 func (r *request) lockSlot(ctx context.Context, s *session, f func(grant)) error {
@@ -277,6 +292,9 @@ func (r *request) watchHolders(ctx context.Context, s *session) error {
 	outer, tell := outerHolds(), isTerminal(os.Stderr)
 	keys := keysOf(r.name, r.slots)
 	nested := !slices.ContainsFunc(keys, func(key string) bool { return !outer.Has(key) })
+	if r.shared && outer.reads(r.name) {
+		return nil // it only tries
+	}
 	if !tell && !nested {
 		return nil
 	}
@@ -287,7 +305,7 @@ func (r *request) watchHolders(ctx context.Context, s *session) error {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil && !slices.ContainsFunc(all, func(st status) bool { return !outer.includes(st) }):
-			return failed(r.conflictCode, "this dmutex runs under the lock %q already, so it would wait for itself", r.name)
+			return r.waitsForItself()
 		}
 		now, who := "", holdersOf(all)
 		for _, st := range all {

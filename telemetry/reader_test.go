@@ -1,0 +1,26 @@
+package telemetry_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func TestSpansOfAReaderAreMarkedAndHaveNoToken(t *testing.T) {
+	bubble(t, &mutex.Options{TTL: ttl}, func(t *testing.T, r *rig) {
+		h, err := r.session.RWMutex("k").RHold(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(4 * time.Second)
+		if err := h.Unlock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		r.wantSpans(
+			"acquire attempt < acquire lock: 0s, ok, reader true",
+			"acquire lock: 0s, ok, attempts 1, reader true",
+			"renew lock ~ acquire lock: 0s, ok, reader true",
+			"release lock ~ acquire lock: 0s, ok, reader true")
+	})
+}
