@@ -91,7 +91,7 @@ func root(args []string) *cli.Command {
 			"   dmutex run migrate -- ./migrate up",
 		Commands: []*cli.Command{
 			runCommand(args), acquireCommand(), releaseCommand(), statusCommand(), listCommand(), watchCommand(),
-			revokeCommand(), doctorCommand(), declareNewCommand(), manCommand(), helpCommand(),
+			revokeCommand(), doctorCommand(), declareNewCommand(), storesCommand(), manCommand(), helpCommand(),
 		},
 		EnableShellCompletion: true,
 		HideHelpCommand:       true, // the library would add one to each command, and no lock could be named help
