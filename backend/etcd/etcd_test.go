@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // These tests need no etcd. Those that do are in test/etcd.
@@ -76,6 +77,16 @@ func TestLastingFailuresAreNotUnavailable(t *testing.T) {
 		}
 		client.Close()
 	}
+}
+
+func TestParkAsksToBeRememberedUntilItsEnd(t *testing.T) {
+	b, err := New(untrusted(t), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var asked repair.Request
+	_ = b.Park(asked.Context(t.Context()), backend.Lease{Key: "key", Owner: "owner", TTL: time.Second}, time.Hour, backend.Holder{})
+	equal(t, "the time asked for", asked.After(), time.Hour)
 }
 
 func TestClassify(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // Park binds the entry to an etcd lease for d. A new leader starts that lease anew, from its last
@@ -14,6 +15,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
 		return err
 	}
+	repair.Ask(ctx, d) // so the session remembers the park, and releases one that an election has prolonged
 	a := b.begin(held)
 	defer a.end(held)
 	return b.fail(ctx, "park", held.Key, a.park(ctx, held, roundUp(d), by))
