@@ -89,6 +89,17 @@ func (e entry) revoked() entry {
 	return e
 }
 
+// noteWrite takes the result of a request that changes the owner's entry. After an answer, the entry
+// has another revision than earlier requests expect.
+func (a *attempt) noteWrite(err error, inFlight bool) {
+	a.mustWrite = err != nil && (a.mustWrite || inFlight)
+}
+
+// needsWrite reports whether the owner's entry in v has to be written as next before a verb answers.
+func (a *attempt) needsWrite(v *view, next *entry) bool {
+	return *next != *v.own || v.offsetFor(next) != 0 || a.mustWrite
+}
+
 // leftovers says what becomes of the things of an owner that has no entry any more.
 type leftovers struct {
 	revoke    []leaseID // a late request could give these an entry

@@ -1,12 +1,14 @@
 package etcd
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -154,4 +156,70 @@ func TestWaiterFollowsEvents(t *testing.T) {
 			t.Errorf("%s: got %d ahead and holds = %t, want %d", name, left, p.holds(), c.left)
 		}
 	}
+}
+
+func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
+	e := entry{created: 7, record: record{Offset: 100}}
+	a, v := new(attempt), &view{own: &e, offset: 100}
+	equal(t, "nothing has changed", a.needsWrite(v, new(e)), false)
+	equal(t, "a new lease", a.needsWrite(v, new(e.renewedFor(20, newer, 0))), true)
+	equal(t, "the offset is below the token", a.needsWrite(&view{own: &e, offset: 99}, new(e)), true)
+	for _, step := range []struct {
+		what           string
+		err            error
+		inFlight, want bool
+	}{
+		{"a refusal", rpctypes.ErrNoSpace, false, false},
+		{"no answer", errUnsettled, true, true},
+		{"a refusal after that", rpctypes.ErrNoSpace, false, true},
+		{"an answer to the second copy", nil, true, false},
+	} {
+		a.noteWrite(step.err, step.inFlight)
+		equal(t, step.what, a.needsWrite(v, new(e)), step.want)
+	}
+}
+
+func TestRequestWithoutAnAnswerMayStillArrive(t *testing.T) {
+	for err, want := range map[error]bool{nil: false, rpctypes.ErrLeaseNotFound: false, rpctypes.ErrNoSpace: false, rpctypes.ErrTimeout: true, errUnsettled: true} {
+		if mayStillArrive(err) != want {
+			t.Errorf("%v: want %t", err, want)
+		}
+	}
+}
+
+func TestAttemptIsRememberedWhileItHasSomethingToUndo(t *testing.T) {
+	l := backend.Lease{Key: "key", Owner: "owner", TTL: time.Second}
+	for what, change := range map[string]func(*attempt){
+		"nothing":             func(*attempt) {},
+		"a lease":             func(a *attempt) { a.lease.id = term },
+		"an entry":            func(a *attempt) { a.entry = new(entry) },
+		"a request in flight": func(a *attempt) { a.mustRevoke = []leaseID{term} },
+	} {
+		b := new(Backend)
+		a := b.begin(l)
+		change(a)
+		a.end(l)
+		equal(t, what, b.begin(l) == a, what != "nothing")
+	}
+}
+
+func TestOtherFormatsAreRefused(t *testing.T) {
+	for _, value := range []string{`{"v":2}`, `{}`, `{"v":1,"ttl":"x"}`, `text`} {
+		_, err := decodeEntry(&mvccpb.KeyValue{Value: []byte(value)})
+		equal(t, "the entry "+value, errors.Is(err, ErrFormat), true)
+	}
+	for _, value := range []string{"2:0000000000000007", "1:7", "1:000000000000000x"} {
+		_, err := decodeOffset(&mvccpb.KeyValue{Value: []byte(value)})
+		equal(t, "the offset "+value, errors.Is(err, ErrFormat), true)
+	}
+	offset, err := decodeOffset(&mvccpb.KeyValue{Value: encodeOffset(7)})
+	equal(t, "an offset", offset == 7 && err == nil, true)
+}
+
+func TestSpareLeaseHasTheTermAndIsGivenOutOnce(t *testing.T) {
+	var s spareLeases
+	s.add(lease{term, 60, time.Now()})
+	s.add(lease{park, 30, time.Now()})
+	s.add(lease{newer, 60, time.Now().Add(-time.Minute)})
+	equal(t, "the leases", []leaseID{s.take(60).id, s.take(60).id}, []leaseID{term, 0})
 }

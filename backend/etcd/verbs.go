@@ -280,12 +280,11 @@ func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftT
 		if err := edit(&next, v.raftTerm); err != nil {
 			return nil, err
 		}
-		changes := a.store(&next, v)
-		if next == *v.own && len(changes) == 1 && !a.mustWrite {
+		if !a.needsWrite(v, &next) {
 			return v.own, nil
 		}
-		out, err := a.write(ctx, v.own, changes...)
-		if a.mustWrite = err != nil && (a.mustWrite || out.inFlight); isLeaseGone(err) {
+		out, err := a.write(ctx, v.own, a.store(&next, v)...)
+		if a.noteWrite(err, out.inFlight); isLeaseGone(err) {
 			out.view, err = a.read(ctx)
 		}
 		if err != nil {
@@ -358,7 +357,7 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 		a.entry, park = own, own.Park // so that the attempt is remembered after an error
 		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unchanged(own), Success: ops(deleteKey(own.key)), Failure: a.look()})
 		if err != nil {
-			a.mustWrite = a.mustWrite || inFlight
+			a.noteWrite(err, inFlight)
 			return d, err
 		}
 		if d.deleted = resp.Succeeded; d.deleted {

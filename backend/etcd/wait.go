@@ -270,7 +270,7 @@ func (w *waiter) rebind(ctx context.Context) error {
 	resp, inFlight, err := w.b.cluster.txn(ctx, &pb.TxnRequest{
 		Compare: unchanged(own), Success: append(ops(put(own.key, next.encode(), next.lease)), w.lookAround()...), Failure: w.lookAround(),
 	})
-	if w.mustWrite = err != nil && (w.mustWrite || inFlight); err != nil {
+	if w.noteWrite(err, inFlight); err != nil {
 		return err
 	}
 	if err := w.moveTo(resp); err != nil || w.at.own == nil {
