@@ -44,7 +44,7 @@ func getsFaults(row row, sc scenario) bool {
 func TestInterrupt(t *testing.T) {
 	previous := debug.SetGCPercent(800) // the heap is small, and collecting it took a quarter of the time
 	t.Cleanup(func() { debug.SetGCPercent(previous) })
-	for _, row := range rows {
+	for _, row := range slices.Concat(rows, readerRows) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
 			for _, sc := range scenarios(row) {
