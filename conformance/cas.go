@@ -16,7 +16,7 @@ import (
 // storeChecks is the table of the cases that check a cas.Store itself. They run before the others,
 // one at a time, and only if the backend is one of package cas.
 func storeChecks() []check {
-	return slices.Concat(basicStoreChecks, recordChecks, storeClockChecks, storeFaultChecks, watchChecks, deleteChecks, scanChecks)
+	return slices.Concat(basicStoreChecks, recordChecks, storeClockChecks, entryChecks, storeFaultChecks, watchChecks, deleteChecks, scanChecks)
 }
 
 // casBackend is a *cas.Backend, or a type that embeds one.
@@ -56,6 +56,8 @@ func (n needs) missingInStore(t *trial) string {
 		return "the store is no Deleter or BatchDeleter"
 	case n&batchDeleting != 0 && !has[cas.BatchDeleter](s):
 		return "the store is no BatchDeleter"
+	case n&entrySwapping != 0 && !has[cas.EntrySwapper](s):
+		return "the store is no EntrySwapper"
 	case n&storeClock != 0:
 		if e, err := s.Get(t.ctx, t.key); err == nil && e.Earliest.IsZero() && e.Latest.IsZero() {
 			return "the store has no clock"

@@ -187,6 +187,28 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 	return next, nil
 }
 
+func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (next string, _ error) {
+	err := s.send(ctx, "SwapEntry", func() {
+		e := s.entry(key)
+		for m, differs := range map[mistake]bool{
+			"SwapEntry ignores the version": e.Version != old.Version,
+			"SwapEntry ignores the data":    !bytes.Equal(e.Data, old.Data),
+			"SwapEntry ignores Earliest":    e.Earliest.Before(old.Earliest),
+			"SwapEntry ignores Latest":      e.Latest.After(old.Latest),
+		} {
+			if differs && s.mistake != m || s.mistake == "SwapEntry creates nothing" && old.Version == "" {
+				return
+			}
+		}
+		next = rand.Text()
+		s.rows[s.name(key)] = cas.Entry{Data: data, Version: next}
+	})
+	if err == nil && next == "" {
+		err = cas.ErrConflict
+	}
+	return next, err
+}
+
 // remove returns whether the record had the version, and whether there was one.
 func (s *casStore) remove(ctx context.Context, method, key, version string) (matched, found bool, err error) {
 	if s.mistake == mistake(method+" compares before it removes") {

@@ -36,6 +36,13 @@ func (t *storeTrial) methods() []method {
 			return err
 		}},
 	}
+	if s, ok := t.mine.(cas.EntrySwapper); ok {
+		absent := t.possible(t.key + "e")
+		all = append(all, method{"SwapEntry", func(ctx context.Context) error {
+			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.record(""))
+			return err
+		}})
+	}
 	if s, ok := t.mine.(cas.Scanner); ok {
 		all = append(all, method{"Scan", func(ctx context.Context) error {
 			return s.Scan(ctx, t.key, func(string, cas.Entry) error { return nil })

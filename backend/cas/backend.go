@@ -54,6 +54,7 @@ type Backend struct {
 	opts  Options
 	seen  tracker
 
+	guesser  *guesser
 	optional optional
 	waiters  atomic.Int64 // the calls of Wait in progress
 
@@ -90,7 +91,7 @@ func New(s Store, o *Options) (*Backend, error) {
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
-	return &Backend{store: s, opts: opts, prober: newProber()}, nil
+	return &Backend{store: s, opts: opts, guesser: newGuesser(s), prober: newProber()}, nil
 }
 
 // maxOvertaken limits the races that one Acquire loses. A far caller may find a busy key free in
@@ -106,8 +107,12 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 	want = want.Started()
 	me, c := digest(want.Owner), b.call("acquire", want.Key)
+	if got, done, err := c.grantUnread(ctx, me, want); done {
+		return got, err
+	}
 	lastToken, overtaken := backend.MaxToken, 0
 	err = c.update(ctx, func(s *state) (err error) {
+		b.guesser.saw(want.Key, s)
 		if s.Owner == me {
 			overtaken = 0
 		} else if s.version != "" && s.Token > lastToken {
@@ -166,7 +171,11 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		}
 		s.keep(held.TTL)
 		free(&s)
-		if err := c.write(ctx, &s); !errors.Is(err, ErrConflict) {
+		err := c.write(ctx, &s)
+		if err == nil {
+			b.guesser.released(held.Key, &s)
+		}
+		if !errors.Is(err, ErrConflict) {
 			return c.fail(ctx, err)
 		}
 	}

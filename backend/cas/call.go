@@ -116,7 +116,7 @@ func (b *Backend) stateOf(key string, e Entry) (_ *state, err error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
 		return nil, errClock
 	}
-	s := &state{version: e.Version, earliest: e.Earliest, latest: e.Latest}
+	s := &state{version: e.Version, data: e.Data, earliest: e.Earliest, latest: e.Latest}
 	// The local clock only refines a coarse one, so that tokens rise if a record is lost within
 	// one of its ticks.
 	now := time.Now().UnixMicro()
@@ -153,7 +153,11 @@ func (c *call) write(ctx context.Context, s *state) error {
 	var next string
 	err = c.request(ctx, func(ctx context.Context) (err error) {
 		c.sent = true
-		next, err = c.store.Swap(ctx, c.key, s.version, data)
+		if s.guessed {
+			next, err = c.guesser.store.SwapEntry(ctx, c.key, Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}, data)
+		} else {
+			next, err = c.store.Swap(ctx, c.key, s.version, data)
+		}
 		if err != nil && !errors.Is(err, ErrConflict) && s.claims {
 			c.seen.noAnswer(c.key, s)
 		}
@@ -168,7 +172,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if c.key != controlKey {
 		c.startSweep()
 	}
-	s.version, s.dirty, s.claims = next, false, false
+	s.version, s.data, s.dirty, s.claims, s.guessed = next, data, false, false, false
 	c.seen.wrote(c.key, s)
 	return nil
 }

@@ -44,10 +44,14 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 	of := func(b backend.Backend) *client { return b.(*client) }
 	return conformance.Harness{
 		Around: synctest.Test,
-		New:    func(t testing.TB) backend.Backend { return open(t, newServer(tick)) },
-		Peer:   func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).server) },
-		Wakes:  full,
-		Late:   2 * tick,
+		New: func(t testing.TB) backend.Backend {
+			s := newServer(tick)
+			s.swapsEntries = full
+			return open(t, s)
+		},
+		Peer:  func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).server) },
+		Wakes: full,
+		Late:  2 * tick,
 		Faults: conformance.Faults{
 			LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 				return of(b).loseReply(l.Key, 0)

@@ -1,6 +1,7 @@
 package cas_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -19,6 +20,8 @@ import (
 type server struct {
 	tick time.Duration // of its clock; zero if it has none
 	rate float64       // how much faster its clock runs than the clients'
+
+	swapsEntries bool // its full links are EntrySwappers
 
 	mu      sync.Mutex
 	began   time.Time
@@ -198,6 +201,18 @@ func (l fullLink) Watch(ctx context.Context, key, version, waiter string) error 
 	}
 }
 
+type entryLink struct{ fullLink }
+
+func (l entryLink) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (string, error) {
+	return send(ctx, l.link, "swap", key, func(s *server) (string, error) {
+		e := s.entry(key)
+		if e.Version != old.Version || !bytes.Equal(e.Data, old.Data) || e.Earliest.Before(old.Earliest) || e.Latest.After(old.Latest) {
+			return "", cas.ErrConflict
+		}
+		return s.put(key, data), nil
+	})
+}
+
 // client is a backend with its link.
 type client struct {
 	*cas.Backend
@@ -209,7 +224,9 @@ func connect(t testing.TB, s *server, full bool, o *cas.Options) *client {
 	t.Helper()
 	l := &link{server: s}
 	var store cas.Store = l
-	if full {
+	if full && s.swapsEntries {
+		store = entryLink{fullLink{l}}
+	} else if full {
 		store = fullLink{l}
 	}
 	b, err := cas.New(store, o)

@@ -132,6 +132,7 @@ func simulate(t *testing.T, seed uint64, plant func(*server)) (w *world) {
 	synctest.Test(t, func(t *testing.T) {
 		w = &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), full: seed%4 != 3}
 		w.server = newServer([]time.Duration{exact, time.Second, 0}[seed%3])
+		w.server.swapsEntries = seed%5 < 3
 		w.faults = 1 + w.pick(6)
 		w.server.offset = w.below(2000*time.Hour) - 1000*time.Hour
 		w.server.rate = float64(w.pick(19)-9) / 1000 // within the drift that a holder allows for
@@ -193,6 +194,9 @@ func (w *world) deleteFreeRecords(firstSeen map[string]time.Time) {
 			e := s.entry(key)
 			_, rest, _ := strings.Cut(string(e.Data), `"token":`)
 			_, _ = fmt.Sscanf(rest, "%d", &token)
+			if s.swapsEntries { // the token of a grant without a read may be so far behind the clock
+				token += (time.Second / 3).Microseconds()
+			}
 			if key != cas.ControlKey && !strings.Contains(rest, `"owner"`) && e.Earliest.UnixMicro() > token {
 				delete(s.rows, key)
 				delete(firstSeen, key)

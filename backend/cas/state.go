@@ -28,9 +28,11 @@ type state struct {
 	next    int64  // the places of the line below this number were served or passed over
 	note    string // see pack.go
 	version string
-	dirty   bool // the record has to be written
-	claims  bool // the write takes the key or a place, so it has to be cancelled if it gets no answer
-	newTurn bool // this call has begun the turn
+	data    []byte // as stored with that version
+	guessed bool   // it was not read, so the store has to check data, earliest and latest
+	dirty   bool   // the record has to be written
+	claims  bool   // the write takes the key or a place, so it has to be cancelled if it gets no answer
+	newTurn bool   // this call has begun the turn
 
 	asked            time.Time     // the local time before the read
 	took             time.Duration // the read

@@ -7,11 +7,12 @@
 //	Watcher                  waiters are woken; without it they poll
 //	Scanner or Pager         List
 //	Deleter or BatchDeleter  with one of those, unused records are removed
+//	EntrySwapper             most grants of a free key need no read
 //
 // Package conformance checks a store against the rules in these comments.
 //
-// Lock and Unlock of a free key take three requests together, a renewal two, and a refused
-// TryLock one.
+// Lock and Unlock of a free key take three requests together, or two with an EntrySwapper. A
+// renewal takes two, and a refused TryLock one.
 //
 // The clocks of clients need not agree. A term ends when the store's clock has passed its end,
 // or when a client has seen the same term for its whole length. So a store whose clock leaps
@@ -70,6 +71,18 @@ type Entry struct {
 	// Foreign is nil unless the store shares its objects with another protocol. If it is set, an
 	// object may have a Version and no Data yet.
 	Foreign *Foreign
+}
+
+// EntrySwapper is an optional interface of a Store that has a clock, and can test it in the
+// condition of a write. The backend then guesses what the read before a grant would return.
+type EntrySwapper interface {
+	// SwapEntry is Swap with old.Version, but writes only if Get could have returned old at some
+	// moment during the call: the record has old.Data or is missing too, the store's clock is from
+	// old.Earliest to old.Latest, and there is no foreign holder. Otherwise it returns ErrConflict,
+	// which it may also do in any case of doubt, since the backend then calls Get and Swap.
+	//
+	// No Get comes before it, so it has to make any other check that the store makes there.
+	SwapEntry(ctx context.Context, key string, old Entry, data []byte) (next string, err error)
 }
 
 // Watcher is an optional interface of a Store, which spares waiters from polling.

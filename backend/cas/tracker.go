@@ -105,6 +105,12 @@ func (t *tracker) use(key string, now time.Time) *tracked {
 	return k
 }
 
+func (t *tracker) knows(key string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.keys[key] != nil
+}
+
 func (t *tracker) forget(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -153,7 +153,8 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 		if err != nil && p.dialect.classify(err) == demoted {
 			p.refresh(generation)
 		}
-		if now, _ := p.current(); !intact() || now != generation {
+		// An open transaction would keep its rows locked.
+		if now, _ := p.current(); !intact() || now != generation || errors.Is(err, errNoAutocommit) {
 			discard(conn)
 		}
 		_ = conn.Close() // it fails only if the connection was discarded

@@ -14,11 +14,12 @@ var errReadOnly = errors.New("the server is read-only")
 // before a write.
 const writableFor = time.Second
 
-// primaryCheck keeps locks off a MySQL server with read_only, which does not bind an administrator.
-// A nil primaryCheck checks nothing: the other databases refuse such writes themselves.
+// primaryCheck keeps locks off a MySQL server with read_only, which does not bind an administrator,
+// and off a connection without autocommit. A nil primaryCheck checks nothing: the other databases
+// refuse such writes themselves, and always commit.
 //
-// The variable can't be a condition of the write. With binlog_format=STATEMENT a replica would
-// evaluate it again, and skip the write.
+// The variables can't be conditions of the write. With binlog_format=STATEMENT a replica would
+// evaluate them again, and skip the write.
 type primaryCheck struct {
 	writableAt atomic.Pointer[time.Time] // nil if the last answer was read-only
 }
@@ -36,7 +37,8 @@ func (c *primaryCheck) observe(value string) bool {
 	return true
 }
 
-// guard calls write, which uses conn, and fails if it has changed rows of a read-only server.
+// guard calls write, which uses conn, and fails if it has changed rows of a read-only server, or
+// has not committed them.
 //
 // Exclusion rests on the question after the write: if the server is still writable then, the write
 // came before any switchover. The question before it only keeps stray writes off a replica.
@@ -58,8 +60,12 @@ func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (
 
 func (c *primaryCheck) ask(ctx context.Context, conn *sql.Conn) error {
 	var value string
-	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnly).Scan(&value); err != nil {
+	var commits bool
+	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnly+", "+dialects[MySQL].commits).Scan(&value, &commits); err != nil {
 		return err
+	}
+	if !commits {
+		return errNoAutocommit
 	}
 	if !c.observe(value) {
 		return errReadOnly

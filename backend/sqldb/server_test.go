@@ -32,6 +32,7 @@ type server struct {
 type behavior struct {
 	delay            time.Duration // of each answer
 	readOnly, broken bool
+	noAutocommit     bool
 }
 
 const silent = 24 * time.Hour
@@ -121,7 +122,7 @@ func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedVa
 	}
 	switch {
 	case strings.HasPrefix(text, "SELECT @@"):
-		return &oneRow{readOnly}, err
+		return &oneRow{readOnly, !b.noAutocommit}, err
 	case strings.Contains(text, "pg_settings"):
 		return new(c.catalog), err
 	case strings.HasPrefix(text, "SELECT file"):
@@ -313,6 +314,20 @@ func TestSwitchoverAroundAWrite(t *testing.T) {
 			r.server.change(behavior{readOnly: true})
 			if r.is(r.swap(), backend.ErrUnavailable); len(r.server.writes) != writes {
 				t.Errorf("%v after a read, the former primary got %d writes, want %d", since, len(r.server.writes), writes)
+			}
+		})
+	}
+}
+
+func TestWriteWithoutAReadChecksItsServer(t *testing.T) {
+	for b, want := range map[behavior]error{{readOnly: true}: errReadOnly, {noAutocommit: true}: errNoAutocommit} {
+		inBubble(t, MySQL, func(t *testing.T, r *rig) {
+			r.is(r.get(time.Second), nil)
+			r.server.change(b)
+			_, err := r.SwapEntry(t.Context(), "k", cas.Entry{}, []byte("{}"))
+			r.is(err, want)
+			if _, open := r.server.count(); open == idle {
+				t.Errorf("%+v: the connection is still open", b)
 			}
 		})
 	}

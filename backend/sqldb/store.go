@@ -31,6 +31,7 @@ type store struct {
 var (
 	_ cas.Pager        = (*store)(nil)
 	_ cas.BatchDeleter = (*store)(nil)
+	_ cas.EntrySwapper = (*store)(nil)
 	_ backend.Closer   = (*store)(nil)
 )
 
@@ -104,10 +105,7 @@ func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	next := rand.Text() // a counter would start again after a deletion
-	var record any = string(data)
-	if s.dialect == MySQL {
-		record = data // whatever the connection's character set is
-	}
+	record := s.recordArg(data)
 	if version == "" {
 		return next, s.insert(ctx, record, next, []byte(key))
 	}
@@ -117,6 +115,36 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	}
 	err := s.update(ctx, waiter, record, next, []byte(key), version)
 	if s.notCreatedYet(err) { // the row was dropped with the table
+		return "", cas.ErrConflict
+	}
+	return next, err
+}
+
+func (s *store) recordArg(data []byte) any {
+	if s.dialect == MySQL {
+		return data // whatever the connection's character set is
+	}
+	return string(data)
+}
+
+// SwapEntry makes the checks of read in the write itself, except those of primaryCheck. It leaves a
+// missing table and a refused statement to Get and Swap, which create the one and explain the other.
+func (s *store) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (string, error) {
+	db, next := dialects[s.dialect], rand.Text()
+	text, args := "INSERT INTO {table} (record, version, name) SELECT ?, ?, ? FROM (SELECT 1 AS one) one WHERE ", []any{s.recordArg(data), next, []byte(key)}
+	if old.Version != "" {
+		text, args = updateRow+" AND record = ? AND ", append(args, old.Version, s.recordArg(old.Data))
+	}
+	text, args = text+db.clock+" BETWEEN ? AND ?", append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
+	returning := s.returning()
+	if s.dialect == PostgreSQL && returning == "" {
+		text += " AND NOT " + db.lazy
+	}
+	if old.Version == "" {
+		text += db.ifAbsent
+	}
+	err := s.changeRow(ctx, text+returning, args...)
+	if _, refused := errors.AsType[refusal](err); refused || errors.Is(err, ErrNoTable) {
 		return "", cas.ErrConflict
 	}
 	return next, err
@@ -140,19 +168,20 @@ func (s *store) insert(ctx context.Context, args ...any) error {
 // notifyPause is the time for which no notification is sent after one has failed.
 const notifyPause = time.Minute
 
+const updateRow = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
+
 // update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
 // commits wait for each other, so none is sent without a waiter.
 func (s *store) update(ctx context.Context, waiter string, args ...any) error {
-	const text = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
 	if failed := s.notifyFailed.Load(); waiter == "" || failed != nil && time.Since(*failed) < notifyPause {
-		return s.changeRow(ctx, text+s.returning(), args...)
+		return s.changeRow(ctx, updateRow+s.returning(), args...)
 	}
-	notifyErr := s.changeRow(ctx, text+s.returning("pg_notify('"+channel+"', ?)"), append(args, waiter)...)
+	notifyErr := s.changeRow(ctx, updateRow+s.returning("pg_notify('"+channel+"', ?)"), append(args, waiter)...)
 	if _, refused := errors.AsType[refusal](notifyErr); !refused {
 		return notifyErr
 	}
 	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by reading.
-	err := s.changeRow(ctx, text+s.returning(), args...)
+	err := s.changeRow(ctx, updateRow+s.returning(), args...)
 	if err == nil {
 		s.notifyFailed.Store(new(time.Now()))
 		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))

@@ -57,6 +57,7 @@ func TestPostgreSQL(t *testing.T) {
 	pg := sqltest.PostgreSQL(t)
 	d := served(sqldb.PostgreSQL, pg, pg)
 	d.run(t, "statements", testStatements)
+	d.run(t, "lazy commits", testLazyCommitsBegin)
 	d.run(t, "listen", testListen)
 	d.run(t, "errors", testPostgreSQLErrors)
 	d.common(t)

@@ -6,8 +6,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/test/internal/sqltest"
@@ -39,6 +41,22 @@ func TestCrashWithoutSynchronousCommit(t *testing.T) {
 
 	execute(t, db, "CREATE USER app", "GRANT ALL ON locks TO app", "REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC")
 	d.everything(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
+}
+
+// A write without a read must notice that commits have stopped waiting for the disk.
+func testLazyCommitsBegin(t *testing.T, d *database) {
+	db := d.open(t, "")
+	db.SetMaxOpenConns(1)
+	b := d.backend(t, db, sqldb.Options{Table: newTable()})
+	must(t, b.Check(t.Context()))
+	execute(t, db, "SET synchronous_commit = off")
+	absent := cas.Entry{Earliest: time.Now().Add(-time.Hour), Latest: time.Now().Add(time.Hour)}
+	_, err := b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, []byte("{}"))
+	is(t, err, cas.ErrConflict)
+	_, err = b.Store().Get(t.Context(), "k")
+	must(t, err)
+	_, err = b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, []byte("{}"))
+	must(t, err)
 }
 
 // A holder must not go on renewing in a file that nobody else can open.

@@ -48,8 +48,17 @@ func testStatements(t *testing.T, d *database) {
 			t.Errorf("%s took %d statements, want %d", what, c.Load(), want)
 		}
 	}
-	for range 2 { // without a row, and with one
-		expect("Acquire and Release", 3, func() { must(t, b.Release(ctx, acquire(t, b, "k", "a"))) })
+	cycle := func(key string) { must(t, b.Release(ctx, acquire(t, b, key, "a"))) }
+	expect("the first Acquire and Release", 3, func() { cycle("k") })
+	// After a stall the guess of the server's clock is wrong, and the grant reads.
+	for _, key := range []func() string{newTable, func() string { return "k" }} {
+		eventually(t, "ten cycles of two statements", func() bool {
+			c.Store(0)
+			for range 10 {
+				cycle(key())
+			}
+			return c.Load() == 20
+		})
 	}
 	held := acquire(t, b, "k", "b")
 	expect("Renew", 2, func() { must(t, b.Renew(ctx, held)) })
