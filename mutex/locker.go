@@ -93,13 +93,7 @@ func (l *locker) TryLock() bool {
 }
 
 func (l *locker) Unlock() {
-	var h *Hold
-	if m, ok := l.m.(*Leased); ok {
-		if h = m.Current(); h != nil {
-			defer h.retryInBackground(l.ctx)
-		}
-	}
-	err := l.m.Unlock(l.ctx)
+	h, err := l.unlock()
 	switch {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
@@ -109,6 +103,24 @@ func (l *locker) Unlock() {
 	default:
 		l.report(err)
 	}
+}
+
+// unlock is Unlock of the Mutex. Of a *Leased it also returns the hold, if there was one.
+func (l *locker) unlock() (*Hold, error) {
+	m, ok := l.m.(*Leased)
+	if !ok {
+		return nil, l.m.Unlock(l.ctx)
+	}
+	take := m.s.gates.takeCurrent
+	if m.opts.reader {
+		take = m.s.gates.takeCurrentReader
+	}
+	h := take(m.key)
+	if h == nil {
+		return nil, withKey("unlock", m.key, ErrNotLocked)
+	}
+	defer h.retryInBackground(l.ctx)
+	return h, h.Unlock(l.ctx)
 }
 
 func (l *locker) report(err error) {

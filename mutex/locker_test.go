@@ -202,3 +202,16 @@ func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
 		told.want(t, "max_hold")
 	})
 }
+
+func TestLockerOfAReaderReportsALossOnce(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var told reports
+		s := newSession(t, newNetwork(), &mutex.Options{MaxHold: time.Minute, Report: told.report})
+		l := mutex.RWLocker(t.Context(), s.RWMutex("k"))
+		l.RLock()
+		time.Sleep(time.Minute)
+		told.want(t, "max_hold")
+		l.RUnlock()
+		told.want(t)
+	})
+}
