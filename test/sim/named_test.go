@@ -110,6 +110,15 @@ var named = []schedule{
 
 // slips are mistakes in package mutex that no simulated schedule shows.
 var slips = []schedule{
+	{"parks are repeated among the renewals", "test/interrupt", "TestParksDelayNoRenewal/quorum", "beside 2000 parks", []edit{
+		{keeperGo, "k.s.repairs.Start(", "k.s.renewals.Start("},
+	}},
+	{"a renewal without an answer is taken not to have arrived", "mutex", "TestRenewalWithoutAnswerDoesNotOutlastMinHold", "not free", []edit{
+		{keeperGo, "	if !backend.Unsent(err) {\n		e.longest", "	if err == nil {\n		e.longest"},
+	}},
+	{"an attempt overtakes the release of AsyncUnlock", "mutex", "TestAsyncUnlockRefusesNoCallOfItsSession/mutex", "try 2", []edit{
+		{"mutex/async.go", "k := a.find(key); k != nil", "k := a.find(key); false"},
+	}},
 	{"an import counts validity from the reply", "mutex", "TestImportCountsValidityFromItsRequest", "valid for", []edit{
 		{importGo, "			return c.acceptGrant(", "			got.Start = time.Now()\n			return c.acceptGrant("},
 	}},
