@@ -100,7 +100,7 @@ const maxOvertaken = 3
 
 // Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
 // seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
-// three times.
+// three times. A key has room for 48 readers, or fewer if the store is too slow for their renewals.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -110,16 +110,19 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	if got, done, err := c.grantUnread(ctx, me, want); done {
 		return got, err
 	}
-	lastToken, overtaken := backend.MaxToken, 0
+	c.joiner = joinerOf(want, me)
+	began, lastToken, overtaken := time.Now(), backend.MaxToken, 0
 	err = c.update(ctx, func(s *state) (err error) {
 		b.guesser.saw(want.Key, s)
-		if s.Owner == me {
+		if s.Owner == me || s.reads(me) {
 			overtaken = 0
 		} else if s.version != "" && s.Token > lastToken {
 			overtaken++
 		}
 		lastToken = s.Token
-		if overtaken < maxOvertaken && c.admit(ctx, s, me, want.TTL, ticketOf(want).number, false) {
+		// Those who overtake a reader may be readers too, so it goes on for a while.
+		goesOn := overtaken < maxOvertaken || want.Reader && time.Since(began) < maxPause
+		if goesOn && c.admit(ctx, s, me, want.TTL, ticketOf(want).number, false) {
 			got, err = s.grant(me, want)
 			return err
 		}
@@ -141,10 +144,15 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	me, c := digest(held.Owner), b.call("renew", held.Key)
 	c.urgent = true
 	return c.update(ctx, func(s *state) error {
-		if !s.heldBy(me) {
-			return s.lost(held.TTL)
+		switch {
+		case s.reads(me):
+			s.setTerm(me, s.begin(held.TTL))
+		case s.heldBy(me):
+			s.Term = s.begin(held.TTL)
+		default:
+			return s.lost(me, held.TTL)
 		}
-		s.Token, s.Term = max(s.Token, held.Token), s.begin(held.TTL)
+		s.Token = max(s.Token, held.Token)
 		return nil
 	})
 }
@@ -165,7 +173,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 
 	// A release begins no term, so it needs no fresh reading of the store's clock. An estimate
 	// will do for the next waiter's turn and for the sweep, on which exclusion does not depend.
-	if s, ok := b.seen.lastWritten(held.Key); ok && s.heldBy(me) {
+	if s, ok := b.seen.lastWritten(held.Key); ok && (s.heldBy(me) || len(s.readers) == 1 && s.reads(me)) {
 		if !s.latest.IsZero() {
 			s.latest = s.latest.Add(time.Since(s.asked))
 		}
@@ -186,8 +194,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			// way of a holder or a waiter whose turn it is, so then read says whether there is one.
 			last, s.dirty = s, s.dirty || !s.held() && !s.reserved()
 			s.keep(held.TTL)
-			wasHeld, taken := s.heldBy(me), s.held()
-			if s.Owner == me && !s.isRetired(me) {
+			wasHeld, taken := s.heldBy(me) || s.reads(me), s.held() && !(held.Reader && s.shared())
+			if s.Owner == me && !s.isRetired(me) || s.dropReader(me) {
 				free(s)
 			}
 			if wasHeld {
@@ -218,7 +226,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 			s.Token = max(s.Token, from.Token)
 			s.retire()
 		case !s.heldBy(taker):
-			return s.lost(to.TTL)
+			return s.lost(taker, to.TTL)
 		}
 		got, err = s.grant(taker, to)
 		return err
@@ -238,7 +246,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	c.urgent = true
 	return c.update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
-			return s.lost(held.TTL)
+			return s.lost(me, held.TTL)
 		}
 		s.Token, s.Park = max(s.Token, held.Token), s.extend(s.Park, s.left.park, d)
 		s.describe(held.Token, by)
@@ -246,13 +254,16 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	})
 }
 
-// Describe implements [backend.Describer].
+// Describe implements [backend.Describer]. It stores nothing for a reader.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := cmp.Or(held.Validate(), validateHolder(by)); err != nil {
 		return err
 	}
 	me := digest(held.Owner)
 	return b.call("describe", held.Key).update(ctx, func(s *state) error {
+		if s.reads(me) {
+			return nil
+		}
 		if !s.heldBy(me) {
 			return backend.ErrLost
 		}

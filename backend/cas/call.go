@@ -24,6 +24,9 @@ type call struct {
 	looked  bool  // it has read the line without a mark
 	line    *call // see lineCall
 
+	joiner     *joiner // nil unless a reader asks for the key
+	groupRaces races
+
 	refused  string // the version of the last Swap that ended in a conflict
 	refusals int    // the number of such Swaps with that version
 }
@@ -38,7 +41,7 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 		return c.fail(ctx, err)
 	}
 	for conflicts := 0; ; conflicts++ {
-		s, err := c.read(ctx)
+		s, err := c.readAtGate(ctx)
 		if err != nil {
 			return c.fail(ctx, err)
 		}
@@ -71,8 +74,11 @@ var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write 
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
 	if !errors.Is(err, ErrConflict) {
-		c.refusals = 0
+		c.refusals, c.groupRaces = 0, races{}
 		return err
+	}
+	if s.ofGroup {
+		c.loseToGroup(ctx)
 	}
 	if s.version != c.refused {
 		c.refused, c.refusals = s.version, 0
@@ -135,7 +141,8 @@ func (b *Backend) stateOf(key string, e Entry) (_ *state, err error) {
 	if e.Foreign != nil {
 		s.adopt(*e.Foreign)
 	}
-	s.left, s.outdated = b.seen.observe(key, &s.record, e.Earliest), b.late.outdated(s)
+	b.seen.observe(key, s)
+	s.outdated, s.ofGroup = b.late.outdated(s), s.shared()
 	return s, nil
 }
 

@@ -29,6 +29,9 @@ func ticketOf(l backend.Lease) ticket {
 	if t := parseTicket(l.Ticket); t.id != "" {
 		return t
 	}
+	if l.Reader {
+		return ticket{id: readerSign + digest(l.Owner)[1:idLength]}
+	}
 	return ticket{id: digest(l.Owner)[:idLength]}
 }
 

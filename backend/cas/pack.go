@@ -14,9 +14,12 @@ import (
 //	queue    the mark, whose text is the name under which its waiter is woken
 //	retired  one note: the next number of a lock, the places of a line, or the state of a gate
 //
+// The readers of a group travel in the label of its description, which lasts exactly as long as the
+// lease does, and is never shown.
+//
 // Only this file knows these texts. Anything in them that can't be read counts as absent.
 
-// unpack moves the note out of Retired, and gives the mark its short name.
+// unpack moves the note out of Retired, and gives the mark its short name. It reads the group.
 func (s *state) unpack() {
 	if i := slices.IndexFunc(s.Retired, hasTilde); i >= 0 {
 		s.note = s.Retired[i]
@@ -29,6 +32,32 @@ func (s *state) unpack() {
 		_, number, _ := strings.Cut(s.Queue[i], "~")
 		s.Queue[i], s.next = mark, max(s.next, fromHex(number))
 	}
+	if strings.HasPrefix(s.Owner, groupPrefix) && s.Holder != nil {
+		s.readers = unpackReaders(s.Holder.By.Label)
+	}
+}
+
+func packReaders(all []reader) string {
+	var text []byte
+	for _, r := range all {
+		text = fmt.Appendf(text, " %s %s %x %x", r.owner, r.term.Stamp, r.term.Length, r.term.Ends)
+	}
+	return string(text[1:])
+}
+
+// unpackReaders returns all readers or none, since a writer must wait for each of them.
+func unpackReaders(text string) (all []reader) {
+	for f := range slices.Chunk(strings.Fields(text), 4) {
+		if len(f) < 4 {
+			return nil
+		}
+		term := period{Stamp: f[1], Length: fromHex(f[2]), Ends: fromHex(f[3])}
+		if !term.valid() {
+			return nil
+		}
+		all = append(all, reader{owner: f[0], term: term})
+	}
+	return all
 }
 
 // packed returns the record of key as it is stored.
@@ -79,6 +108,11 @@ func (s *state) setGate(g gate) {
 }
 
 func (t ticket) String() string { return fmt.Sprintf("%s %x", t.id, t.number) }
+
+// readerSign begins the id of a reader's ticket. No digest has it.
+const readerSign = "+"
+
+func (t ticket) isReader() bool { return strings.HasPrefix(t.id, readerSign) }
 
 // parseTicket returns the zero ticket for a text that String has not made.
 func parseTicket(text string) (t ticket) {

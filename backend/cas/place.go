@@ -30,9 +30,8 @@ type member struct {
 	fullAt int64 // state.next at that time
 	left   bool  // it has removed its place
 
-	failures  int // requests for the line that have failed in a row
-	losses    int // attempts in a row in which others wrote the line or filled it first
-	firstLoss time.Time
+	failures int // requests for the line that have failed in a row
+	races        // in which others wrote the line or filled it first
 }
 
 // keepPlace takes or renews a place if that is due, and reports whether it has.
@@ -84,6 +83,9 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	m.number, m.failures, m.losses = l.places[i].number, 0, 0
+	if m.joiner != nil { // it has to see its place, and needs no gate to get to it
+		m.joiner.hasRead, m.joiner.passed = false, true
+	}
 	ahead := lasting(l.places[:i], l.now)
 	if m.ahead, m.first = len(ahead), m.number; m.ahead > 0 {
 		m.first = ahead[0].number
@@ -141,10 +143,16 @@ func (m *member) retryLater(err error, roundTrip time.Duration) {
 	m.failures++
 }
 
-func (m *member) lose() {
-	if m.losses++; m.losses == 1 {
-		m.firstLoss = time.Now()
+// races counts the attempts to write a record that were lost in a row.
+type races struct {
+	losses    int
+	firstLoss time.Time
+}
+
+func (r *races) lose() {
+	if r.losses++; r.losses == 1 {
+		r.firstLoss = time.Now()
 	}
 }
 
-func (m *member) stuck() bool { return m.losses > 1 && time.Since(m.firstLoss) > stuckAfter }
+func (r *races) stuck() bool { return r.losses > 1 && time.Since(r.firstLoss) > stuckAfter }

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -66,15 +67,15 @@ type description struct {
 	Shown period         `json:"shown"`
 }
 
-// Turn returns the waiter for which a record reserves its free key, or "" if there is none. A
-// waiter is a short text that is unique among all keys. A [Watcher] uses Turn to wake only that
-// waiter.
+// Turn returns the waiter for which a record reserves its free key, or "" if there is none. While
+// readers hold the key, it returns the waiter that may be the next to join them. A waiter is a short
+// text that is unique among all keys. A [Watcher] uses Turn to wake only that waiter.
 func Turn(data []byte) string {
-	if !bytes.Contains(data, []byte(`"turn"`)) { // the usual case, without parsing
+	if !bytes.Contains(data, []byte(`"queue"`)) { // the usual case, without parsing
 		return ""
 	}
 	r, err := parse(data)
-	if err != nil || !r.Turn.isSet() {
+	if err != nil || len(r.Queue) == 0 || !r.Turn.isSet() && !(strings.HasPrefix(r.Owner, groupPrefix) && hasTilde(r.Queue[0])) {
 		return ""
 	}
 	return r.Queue[0]

@@ -42,7 +42,7 @@ func TestSimulation(t *testing.T) {
 		total.add(w.tally)
 	}
 	t.Logf("%+v", total)
-	if n >= 12 && min(total.holds, total.lost, total.late, total.repeated, total.swept, total.deleted, total.transfers, total.kills, total.gaveUp) == 0 {
+	if n >= 12 && min(total.holds, total.lost, total.late, total.repeated, total.swept, total.deleted, total.transfers, total.kills, total.gaveUp, total.shared) == 0 {
 		t.Errorf("something never happened: %+v", total)
 	}
 }
@@ -81,11 +81,11 @@ const (
 	simRetain  = time.Minute
 )
 
-type tally struct{ holds, lost, late, repeated, swept, deleted, transfers, kills, gaveUp int }
+type tally struct{ holds, lost, late, repeated, swept, deleted, transfers, kills, gaveUp, shared int }
 
 func (t *tally) add(o tally) {
 	*t = tally{t.holds + o.holds, t.lost + o.lost, t.late + o.late, t.repeated + o.repeated,
-		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills, t.gaveUp + o.gaveUp}
+		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills, t.gaveUp + o.gaveUp, t.shared + o.shared}
 }
 
 // world is one run.
@@ -107,8 +107,8 @@ type world struct {
 // held is a hold as its program saw it.
 type held struct {
 	key                  string
-	token                backend.Token
-	asked, granted, over time.Time // over is when the program stopped relying on it
+	token                backend.Token // zero for a reader
+	asked, granted, over time.Time     // over is when the program stopped relying on it
 }
 
 func (w *world) note(f func()) {
@@ -307,7 +307,7 @@ func (w *world) process(ctx context.Context, round int) {
 
 func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 	asked, lock := time.Now(), s.Mutex(key).Hold
-	switch w.pick(12) {
+	switch w.pick(17) {
 	case 0:
 		if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {
 			_ = s.Revoke(ctx, key, seen.Token)
@@ -317,6 +317,12 @@ func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 		lock = s.Mutex(key).TryHold
 	case 4, 5, 6, 7:
 		lock = w.impatient(lock)
+	case 12, 13:
+		lock = s.RWMutex(key).RHold
+	case 14:
+		lock = s.RWMutex(key).TryRHold
+	case 15, 16:
+		lock = w.impatient(s.RWMutex(key).RHold)
 	}
 	h, err := lock(ctx)
 	if err != nil {
@@ -425,7 +431,12 @@ func (w *world) checkHolds() {
 			switch {
 			case a == b || a.key != b.key:
 			case !b.granted.Before(a.granted) && b.granted.Before(a.over):
-				w.breach("exclusion: %+v began during %+v", *b, *a)
+				if a.token == 0 && b.token == 0 {
+					w.shared++
+				} else {
+					w.breach("exclusion: %+v began during %+v", *b, *a)
+				}
+			case a.token == 0 || b.token == 0:
 			case a.token == b.token, a.granted.Before(b.asked) && a.token > b.token:
 				w.breach("tokens: %+v came after %+v", *b, *a)
 			}

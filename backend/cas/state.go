@@ -20,18 +20,21 @@ const mark = "~"
 //
 // A key is in one of three states:
 //
-//	held      Owner is set, and its term or its park lasts; it is revoked if Owner is in Retired
+//	held      Owner is set, and its term or its park lasts; it is revoked if Owner is in Retired,
+//	          and shared if Owner stands for readers (readers.go)
 //	reserved  Owner is empty, and the turn of Queue[0] lasts
 //	free      otherwise; the record may still name an owner or a turn that has run out
 type state struct {
 	record
-	next    int64  // the places of the line below this number were served or passed over
-	note    string // see pack.go
+	readers []reader // nil unless Owner stands for them
+	next    int64    // the places of the line below this number were served or passed over
+	note    string   // see pack.go
 	version string
 	data    []byte // as stored with that version
 	guessed bool   // it was not read, so the store has to check data, earliest and latest
 	dirty   bool   // the record has to be written
 	claims  bool   // the write takes the key or a place, so it has to be cancelled if it gets no answer
+	ofGroup bool   // readers held the key at the read
 	newTurn bool   // this call has begun the turn
 
 	asked            time.Time     // the local time before the read
@@ -104,26 +107,36 @@ func (s *state) lookIsDue(ttl time.Duration) bool {
 
 // grant makes me the owner, or starts its term anew.
 func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
-	if s.heldBy(me) && !s.outdated {
-		s.Term = s.extend(s.Term, s.left.term, want.TTL)
-	} else {
-		if s.Token >= backend.MaxToken {
-			return backend.Lease{}, &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
-		}
-		s.free()
-		// A late write can bring a deleted record back with an old counter. So each token is at
-		// least the clock, and not only the first.
-		s.Token = max(s.Token+1, s.clock)
-		s.Owner, s.First, s.Term, s.Turn = me, s.Token, s.begin(want.TTL), period{}
+	if want.Reader {
+		return s.share(me, want)
 	}
+	if !s.heldBy(me) || s.outdated {
+		if err := s.take(me); err != nil {
+			return backend.Lease{}, err
+		}
+	}
+	s.Term = s.extend(s.Term, s.left.term, want.TTL)
 	s.Token, s.claims = max(s.Token, want.Token), true
 	want.Token, want.First = s.Token, s.First
 	return want, nil
 }
 
+// take begins a new lease, whose term the caller sets.
+func (s *state) take(owner string) error {
+	if s.Token >= backend.MaxToken {
+		return &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
+	}
+	s.free()
+	// A late write can bring a deleted record back with an old counter. So each token is at
+	// least the clock, and not only the first.
+	s.Token = max(s.Token+1, s.clock)
+	s.Owner, s.First, s.Turn = owner, s.Token, period{}
+	return nil
+}
+
 // free removes the lease, and starts the turn of the first waiter.
 func (s *state) free() {
-	s.Owner, s.First, s.Holder, s.dirty = "", 0, nil, true
+	s.Owner, s.First, s.Holder, s.readers, s.dirty = "", 0, nil, nil, true
 	s.Term, s.Park, s.Turn = period{}, period{}, period{}
 	s.left.term, s.left.park, s.left.turn = 0, 0, 0
 	if s.newTurn = len(s.Queue) > 0; s.newTurn {
@@ -159,10 +172,14 @@ func (s *state) pop() {
 	}
 }
 
-// retire refuses all further calls of the owner.
+// retire refuses all further calls of the owner, and of the last readers that it stands for.
 func (s *state) retire() {
-	s.Retired = append(slices.Clip(s.Retired[max(0, len(s.Retired)+1-maxRetired):]), s.Owner)
-	s.dirty = true
+	all := slices.Clip(s.Retired)
+	for _, r := range s.readers {
+		all = append(all, r.owner)
+	}
+	all = append(all, s.Owner)
+	s.Retired, s.dirty = all[max(0, len(all)-maxRetired):], true
 }
 
 // keep marks the record as used for ttl from now, in case it is written. An unanswered Swap that
@@ -176,7 +193,9 @@ func (s *state) keep(ttl time.Duration) {
 // lost is the answer to an owner that does not hold the key. An earlier Swap of that owner may
 // still be on its way. If the key is held, the version has changed since, and that Swap will fail.
 // If it is not, only a write makes sure of that.
-func (s *state) lost(ttl time.Duration) error {
+// A reader whose term has ended beside others is removed, for the same reason.
+func (s *state) lost(me string, ttl time.Duration) error {
+	s.dropReader(me)
 	s.keep(ttl)
 	s.dirty = s.dirty || !s.held()
 	return backend.ErrLost
@@ -192,7 +211,7 @@ func (s *state) inspection() backend.Inspection {
 	}
 	seen := backend.Inspection{
 		Held: true, Revoked: s.isRetired(s.Owner), Parked: s.left.park > 0,
-		Token: s.holdToken(), Left: max(s.left.term, s.left.park), Waiting: len(s.Queue),
+		Token: s.holdToken(), Left: max(s.left.term, s.left.park), Waiting: len(s.Queue), Readers: len(s.readersBut("")),
 	}
 	if s.Holder != nil && !seen.Revoked && (seen.Parked || s.left.shown > 0) {
 		seen.Holder = new(s.Holder.By)

@@ -27,7 +27,8 @@ type tracker struct {
 type tracked struct {
 	used                           time.Time
 	term, park, shown, turn, sweep sighting
-	written                        *state // nil unless the last write left a lease
+	readers                        map[string]sighting // by stamp
+	written                        *state              // nil unless the last write left a lease
 	claims                         []claim
 }
 
@@ -66,32 +67,45 @@ func exactly(d time.Duration) time.Duration { return d }
 // lessDrift allows for a local clock that runs fast. For a term, the holder does that.
 func lessDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
 
-// observe returns what is left of the periods of r, which the store has just returned.
-func (t *tracker) observe(key string, r *record, earliest time.Time) remaining {
+// observe sets what is left of the periods of s, which the store has just returned.
+func (t *tracker) observe(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.observeLocked(key, r, earliest)
+	t.observeLocked(key, s)
 }
 
-func (t *tracker) observeLocked(key string, r *record, earliest time.Time) remaining {
+func (t *tracker) observeLocked(key string, s *state) {
+	r, earliest := &s.record, s.earliest
 	if !r.Term.isSet() && !r.Turn.isSet() && !r.Sweep.isSet() {
 		if k := t.keys[key]; k == nil || len(k.claims) == 0 {
 			delete(t.keys, key)
-			return remaining{}
+			s.left = remaining{}
+			return
 		}
 	}
 	now := time.Now()
 	k := t.use(key, now)
-	left := remaining{
+	s.left = remaining{
 		term:  k.term.left(r.Term, exactly, now, earliest),
 		park:  k.park.left(r.Park, lessDrift, now, earliest),
 		turn:  k.turn.left(r.Turn, exactly, now, earliest),
 		sweep: k.sweep.left(r.Sweep, exactly, now, earliest),
 	}
 	if r.Holder != nil {
-		left.shown = k.shown.left(r.Holder.Shown, exactly, now, earliest)
+		s.left.shown = k.shown.left(r.Holder.Shown, exactly, now, earliest)
 	}
-	return left
+	known := k.readers
+	if k.readers = nil; len(s.readers) == 0 {
+		return
+	}
+	// The group's term and the longest of its readers' are both upper bounds, so the shorter counts.
+	cover := s.left.term
+	k.readers, s.readers, s.left.term = make(map[string]sighting, len(s.readers)), slices.Clone(s.readers), 0
+	for i, r := range s.readers {
+		g := known[r.term.Stamp]
+		left := min(g.left(r.term, exactly, now, earliest), cover)
+		k.readers[r.term.Stamp], s.readers[i].left, s.left.term = g, left, max(s.left.term, left)
+	}
 }
 
 func (t *tracker) use(key string, now time.Time) *tracked {
@@ -135,7 +149,7 @@ func (t *tracker) wrote(key string, s *state) {
 	if k := t.keys[key]; k != nil {
 		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool { return !c.failed.After(s.asked) })
 	}
-	s.left = t.observeLocked(key, &s.record, s.earliest)
+	t.observeLocked(key, s)
 	if k := t.keys[key]; k != nil {
 		k.written = nil
 		if s.held() {

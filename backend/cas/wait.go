@@ -18,12 +18,14 @@ const maxPause = turnLength / 2
 // lease or a turn has run out, a caller that waits starts the turn of the next waiter, and one that
 // only tries goes first: otherwise dead waiters could keep a cron job from running.
 //
-// A refusal that changes nothing never depends on the line. So no Swap that was based on the same
-// version can grant the key after it.
+// A writer's refusal that changes nothing never depends on the line. So no Swap that was based on the
+// same version can grant the key after it. A reader's does, and relies on read to cancel that Swap.
 func (c *call) admit(ctx context.Context, s *state, me string, ttl time.Duration, number int64, waits bool) bool {
 	switch {
 	case s.isRetired(me):
 		return false
+	case s.shared() && c.joiner != nil:
+		return s.reads(me) || c.join(ctx, s)
 	case s.held():
 		return s.Owner == me
 	case s.isFirst(number):
@@ -79,6 +81,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)}, want: want, me: digest(want.Owner), began: time.Now()}
+	w.joiner = joinerOf(want, w.me)
 	b.waiters.Add(1)
 	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
@@ -99,7 +102,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 // step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
-	s, err := w.read(ctx)
+	s, err := w.readAtGate(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +117,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended, w.lostRace = true, false
-	if last == nil || last.First != s.First || last.Turn != s.Turn {
+	if last == nil || last.First != s.First || last.Turn != s.Turn || s.shared() && last.next != s.next {
 		w.since = time.Now()
 	}
 	unchanged := last != nil && last.version == s.version
@@ -154,10 +157,13 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 
 // announce writes what admit has changed, and the mark if it is missing. The mark is the only write
 // of waiters to a held key, and succeeds once in a hold for all of them. A waiter that is refused the
-// line sets it too, for Inspect.
+// line sets it too, for Inspect. Such a writer also does so to stop new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s
 	placed, refused := w.first > 0 && w.number >= max(s.next, 1), w.failures > 0 && s.next == 0
+	if s.shared() {
+		refused = w.failures > 0 && !w.want.Reader
+	}
 	if !s.marked() && (placed || refused) {
 		changed.setMark(max(s.next, w.first))
 	}

@@ -1,0 +1,298 @@
+package cas_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+func reading(owner string, ttl time.Duration) backend.Lease {
+	l := lease("k", owner, ttl)
+	l.Reader = true
+	return l
+}
+
+func read(t *testing.T, c *client, owner string, ttl time.Duration) backend.Lease {
+	t.Helper()
+	got := acquire(t, c, reading(owner, ttl))
+	if !got.Shared {
+		t.Fatalf("the lease of %s is not shared", owner)
+	}
+	return got
+}
+
+func readerRefused(t *testing.T, c *client) {
+	t.Helper()
+	_, err := c.Acquire(t.Context(), reading("refused", time.Minute))
+	is(t, "Acquire of a reader", err, backend.ErrHeld)
+}
+
+func hasReaders(t *testing.T, c *client, want int) backend.Inspection {
+	t.Helper()
+	seen, err := c.Inspect(t.Context(), "k")
+	if err != nil || seen.Readers != want || seen.Held != (want > 0) || seen.Holder != nil {
+		t.Fatalf("Inspect: %+v, %v; want %d readers", seen, err, want)
+	}
+	return seen
+}
+
+func eachClock(t *testing.T, f func(*testing.T, *server)) {
+	for _, tick := range []time.Duration{exact, time.Second, 0} {
+		bubble(t, fmt.Sprint("tick=", tick), func(t *testing.T) { f(t, newServer(tick)) })
+	}
+}
+
+func TestEachReaderHasItsOwnTerm(t *testing.T) {
+	eachClock(t, func(t *testing.T, s *server) {
+		c, writer := checked(t, s), checked(t, s)
+		dead, live := read(t, checked(t, s), "dead", 10*time.Second), read(t, c, "live", 3*time.Second)
+		for range 12 {
+			refused(t, writer, "k")
+			is(t, "Renew", c.Renew(t.Context(), live), nil)
+			time.Sleep(time.Second)
+		}
+		hasReaders(t, c, 1)
+		is(t, "Renew of the dead reader", c.Renew(t.Context(), dead), backend.ErrLost)
+
+		// A short term does not cut a long one, and a long one that has left keeps nobody waiting.
+		long := read(t, c, "long", time.Hour)
+		is(t, "Renew", c.Renew(t.Context(), live), nil)
+		if term, err := cas.TermOf([]byte(s.data("k"))); err != nil || term.Length < time.Hour {
+			t.Errorf("other protocols see the term %+v (%v), want an hour", term, err)
+		}
+		is(t, "Release", c.Release(t.Context(), long), nil)
+		refused(t, writer, "k")
+		time.Sleep(3*time.Second - ms)
+		refused(t, writer, "k")
+		time.Sleep(2 * ms)
+		if got := acquire(t, writer, lease("k", "writer", time.Second)); got.Token <= live.Token {
+			t.Errorf("the writer has the token %d after the readers' %d", got.Token, live.Token)
+		}
+		if data := s.data("k"); strings.Contains(data, "holder") {
+			t.Errorf("the readers have left something behind: %s", data)
+		}
+	})
+}
+
+func TestRequestsOfReaders(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		c := checked(t, newServer(exact))
+		cycle := func() { is(t, "Release", c.Release(t.Context(), read(t, c, "a", time.Minute)), nil) }
+		free := c.count(cycle)
+		read(t, c, "b", time.Minute)
+		if shared := c.count(cycle); free != 3 || shared != 6 {
+			t.Errorf("a cycle takes %d requests on a free key and %d beside a reader, want 3 and 6", free, shared)
+		}
+	})
+}
+
+func TestLateWriteBringsNoReaderBack(t *testing.T) {
+	join := func(ctx context.Context, c *client, l backend.Lease) error { _, err := c.Acquire(ctx, l); return err }
+	renew := func(ctx context.Context, c *client, l backend.Lease) error { return c.Renew(ctx, l) }
+	release := func(ctx context.Context, c *client, l backend.Lease) error { return c.Release(ctx, l) }
+	for name, test := range map[string]struct {
+		reads      bool
+		late, then func(context.Context, *client, backend.Lease) error
+		want       error
+	}{
+		"Acquire, Release": {false, join, release, nil},
+		"Acquire, refusal": {false, join, join, backend.ErrHeld},
+		"Renew, Renew":     {true, renew, renew, backend.ErrLost},
+		"Renew, Release":   {true, renew, release, nil},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			s := newServer(exact)
+			c, l := checked(t, s), reading("late", time.Second)
+			read(t, c, "other", time.Hour)
+			if test.reads {
+				read(t, c, l.Owner, l.TTL)
+			}
+			// A writer has a place, but has not been able to set the mark.
+			l.TTL = time.Hour
+			deliver := c.delay("k", "swap")
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			is(t, "the delayed call", test.late(ctx, c, l), context.DeadlineExceeded)
+			far := checked(t, s)
+			far.delay("k", "swap")
+			die(t, far, "writer")
+
+			is(t, "the next call", test.then(t.Context(), c, l), test.want)
+			if !deliver() {
+				t.Fatal("no write was delayed")
+			}
+			hasReaders(t, checked(t, s), 1)
+		})
+	}
+}
+
+func TestRoomForReaders(t *testing.T) {
+	bubble(t, "48, and the next one waits", func(t *testing.T) {
+		s := newServer(exact)
+		c := checked(t, s)
+		first := read(t, c, "first", time.Hour)
+		for i := range 47 {
+			read(t, c, fmt.Sprint(i), time.Hour)
+		}
+		readerRefused(t, c)
+		slow := checked(t, s)
+		slow.setRoute(distant(10 * ms))
+		w := waitFor(t.Context(), slow, reading("waiter", time.Hour))
+		time.Sleep(time.Second)
+		is(t, "Release", c.Release(t.Context(), first), nil)
+		readerRefused(t, c)
+		served(t, w, 100*ms)
+
+		seen := hasReaders(t, c, 48)
+		_, err := c.Revoke(t.Context(), "k", seen.Token)
+		is(t, "Revoke", err, nil)
+		for _, owner := range []string{"0", "waiter"} {
+			is(t, "Renew", c.Renew(t.Context(), reading(owner, time.Hour)), backend.ErrLost)
+		}
+		refused(t, c, "k")
+	})
+	eachCrowd(t, "as many as a slow store keeps alive", func(t *testing.T, c *crowd) {
+		for range 48 {
+			m := c.session(c.client(100 * ms)).RWMutex("k")
+			c.running.Go(func() {
+				if h, err := m.RHold(c.ctx); err == nil {
+					c.holds.Add(1)
+					select {
+					case <-h.Lost():
+						t.Error("a reader has lost its lease")
+					case <-c.ctx.Done():
+					}
+				}
+			})
+		}
+		time.Sleep(time.Minute)
+		if n := c.holds.Load(); n < 12 || n > 21 {
+			t.Errorf("%d read, want about 17", n)
+		}
+	})
+}
+
+func TestReadersAndWritersTakeTurns(t *testing.T) {
+	inScene(t, "those before the next writer enter together", func(s scene) {
+		reader := func(owner string) <-chan outcome { return waitFor(s.Context(), s.client(), reading(owner, time.Hour)) }
+		run := []<-chan outcome{reader("a"), reader("b"), reader("c")}
+		writer, last := s.waiter("writer"), reader("last")
+		s.release()
+		var held []backend.Lease
+		for _, w := range run {
+			held = append(held, served(s.T, w, 10*ms))
+		}
+		readerRefused(s.T, s.client())
+		time.Sleep(time.Minute)
+		hasReaders(s.T, s.client(), 3)
+		for _, l := range held {
+			s.unlock(l)
+		}
+		s.unlock(served(s.T, writer, 10*ms))
+		served(s.T, last, 10*ms)
+	})
+	inScene(t, "a dead reader delays the next by a turn", func(s scene) {
+		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
+		ctx, kill := context.WithCancel(s.Context())
+		dead := waitFor(ctx, s.client(), reading("dead", time.Hour))
+		kill()
+		<-dead
+		next := waitFor(s.Context(), s.client(), reading("next", time.Hour))
+		s.release()
+		served(s.T, first, 10*ms)
+		served(s.T, next, 4*time.Second)
+	})
+	bubble(t, "a writer that gives up stops nobody", func(t *testing.T) {
+		c := checked(t, newServer(exact))
+		read(t, c, "a", time.Hour)
+		die(t, c, "writer")
+		readerRefused(t, c)
+		is(t, "Release", c.Release(t.Context(), lease("k", "writer", time.Minute)), nil)
+		read(t, c, "b", time.Hour)
+	})
+	bubble(t, "without a line, the mark stops readers", func(t *testing.T) {
+		s := newServer(exact)
+		reader, writer := checked(t, s), checked(t, s)
+		for _, c := range []*client{reader, writer} {
+			c.setRoute(func(_ context.Context, r request) error {
+				if r.key != "k" {
+					return errReset
+				}
+				r.apply()
+				return nil
+			})
+		}
+		a, b := read(t, reader, "a", time.Hour), read(t, reader, "b", time.Hour)
+		w := wait(t.Context(), writer, "writer")
+		time.Sleep(time.Second)
+		readerRefused(t, reader)
+		is(t, "Release", reader.Release(t.Context(), a), nil)
+		is(t, "Release", reader.Release(t.Context(), b), nil)
+		served(t, w, time.Second)
+	})
+}
+
+// Near readers change the record many times within each round trip of a far process.
+func TestFarProcessBesideBusyReaders(t *testing.T) {
+	eachCrowd(t, "", func(t *testing.T, c *crowd) {
+		var rw sync.RWMutex // is never contended if the lock works
+		for range 3 {
+			m := c.session(c.client(10 * ms)).RWMutex("k")
+			c.running.Go(func() {
+				for c.ctx.Err() == nil {
+					_ = m.RDo(c.ctx, func(context.Context) error {
+						if !rw.TryRLock() {
+							t.Error("a reader has entered beside the writer")
+							return nil
+						}
+						defer rw.RUnlock()
+						c.holds.Add(1)
+						time.Sleep(100 * ms)
+						return nil
+					})
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		far := c.session(c.client(200 * ms)).RWMutex("k")
+		ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
+		defer cancel()
+		is(t, "the far reader", far.RDo(ctx, func(ctx context.Context) error {
+			if holds, _ := c.during(25 * time.Second); holds < 50 {
+				t.Errorf("the near readers had only %d holds meanwhile", holds)
+			}
+			return context.Cause(ctx)
+		}), nil)
+		is(t, "the far writer", far.Do(ctx, func(context.Context) error {
+			if !rw.TryLock() {
+				t.Error("the writer has entered beside a reader")
+				return nil
+			}
+			defer rw.Unlock()
+			time.Sleep(time.Second)
+			return nil
+		}), nil)
+	})
+}
+
+func TestUnknownGroupIsAHeldLock(t *testing.T) {
+	for name, edit := range map[string][2]string{"later version": {"readers1.", "readers2."}, "damaged list": {`"label":"`, `"label":"? `}} {
+		bubble(t, name, func(t *testing.T) {
+			s := newServer(exact)
+			read(t, checked(t, s), "a", time.Minute)
+			data := strings.Replace(s.data("k"), edit[0], edit[1], 1)
+			s.with(func() { s.put("k", []byte(data)) })
+			c := checked(t, s)
+			readerRefused(t, c)
+			refused(t, c, "k")
+			time.Sleep(time.Minute + ms)
+			read(t, c, "b", time.Minute)
+		})
+	}
+}
