@@ -34,8 +34,8 @@ type Inspection struct {
 	Leftovers int
 
 	// Readers is the number of shared leases that hold the key. Left is then the longest of their
-	// terms, Holder is nil or one of them, and Revoke with Token ends them all, also those that have
-	// joined them since.
+	// terms, and Holder is nil or one of them. Revoke with Token ends them all, also those that have
+	// joined since, at least while the oldest of them still reads.
 	Readers int
 }
 

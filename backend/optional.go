@@ -49,6 +49,8 @@ type Parker interface {
 	// is definite. After any other error the key may be parked; the caller repeats the call, goes
 	// on renewing, or releases.
 	//
+	// A caller need not release a park: it ends by itself, so the client should keep nothing for it.
+	//
 	// A backend that can't park returns an error that is errors.ErrUnsupported, and changes nothing.
 	Park(ctx context.Context, held Lease, d time.Duration, by Holder) error
 }

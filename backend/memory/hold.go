@@ -34,7 +34,7 @@ type hold struct {
 	fires    time.Duration // when the timer fires at the latest; zero if it is not set
 	queue    list.List     // of *waiter
 
-	readers map[string]reader // by owner; empty unless the owner is nobody
+	readers map[string]reader // by owner; they stay after a Revoke, for Inspect
 }
 
 // end returns when the key becomes free, unless it is renewed.
@@ -101,7 +101,7 @@ func (b *Backend) try(s *shard, want backend.Lease) (backend.Lease, error) {
 		b.extend(h, want, now)
 		want.Token, want.First = h.token, min(last+1, h.token)
 	default:
-		return backend.Lease{Key: h.key, TTL: h.end() - now, Token: h.token}, backend.ErrHeld
+		return backend.Lease{Key: h.key, TTL: h.end() - now, Token: h.token, Shared: h.owner == nobody}, backend.ErrHeld
 	}
 	return want, nil
 }

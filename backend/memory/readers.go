@@ -21,7 +21,7 @@ type reader struct {
 // reads reports whether owner is a reader whose term lasts.
 func (h *hold) reads(owner string, now time.Duration) bool {
 	r, ok := h.readers[owner]
-	return ok && now < r.until
+	return ok && now < r.until && !h.revoked
 }
 
 // share adds want to the readers of h, or starts its term anew, and returns the grant.

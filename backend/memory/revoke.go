@@ -34,7 +34,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			b.refuse(s, attempt{key, owner}, forGood, now)
 		}
 		h.owner, h.token, h.by, h.revoked = crand.Text(), token, nil, true
-		h.park, h.readers = 0, nil
+		h.park = 0
 		b.fireBy(s, h)
 	}
 	return left, nil
