@@ -39,6 +39,7 @@ func merge(a, b backend.Inspection) backend.Inspection {
 	}
 	a.Endless = a.Endless || b.Endless
 	a.Leftovers += b.Leftovers
+	a.Readers = max(a.Readers, b.Readers)
 	if a.Waiting < 0 || b.Waiting < 0 {
 		a.Waiting = -1
 	} else {
@@ -84,8 +85,13 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 // Revoke implements [backend.Revoker]. It takes the key from the hold in each store that has it.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	var left [2]time.Duration
+	seen, _ := b.inspect(ctx, key)
 	errs := b.both(func(i int, s side) (err error) {
-		left[i], err = s.Revoke(ctx, key, token)
+		own := token
+		if other := seen[1-i]; seen[i].Readers > 0 && other.Token == token && (other.Readers > 0 || other.Revoked) {
+			own = seen[i].Token // the stores don't agree on the tokens of readers
+		}
+		left[i], err = s.Revoke(ctx, key, own)
 		return err
 	})
 	for i, err := range errs {

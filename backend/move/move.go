@@ -116,9 +116,11 @@ func (sent) SentAgain() bool { return true }
 const maxRaises = 4
 
 // agree raises the smaller token of two grants to the larger, so that each store knows it when it is
-// used alone. It returns the lease that both have granted.
+// used alone. The token of a shared lease stays as it is. It returns the lease that both have granted.
 func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
-	for raises := 0; got[0].Token != got[1].Token && min(got[0].Token, got[1].Token) != 0; raises++ {
+	want.Shared = got[0].Shared && got[1].Shared
+	fences := !got[0].Shared && !got[1].Shared
+	for raises := 0; fences && got[0].Token != got[1].Token && min(got[0].Token, got[1].Token) != 0; raises++ {
 		if raises == maxRaises {
 			return backend.Lease{}, backend.WrapError(ctx, "acquire", want.Key, "", errors.New("the two stores don't agree on a token"))
 		}

@@ -18,8 +18,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	s := b.sides[0]
-	if seen, err := s.Inspect(ctx, want.Key); err == nil && !busy(seen) {
-		if seen, _ = b.sides[1].Inspect(ctx, want.Key); busy(seen) {
+	if seen, err := s.Inspect(ctx, want.Key); err == nil && !busy(seen, want) {
+		if seen, _ = b.sides[1].Inspect(ctx, want.Key); busy(seen, want) {
 			s = b.sides[1]
 		}
 	}
@@ -32,7 +32,10 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	return backend.Lease{Key: got.Key, Ticket: string(s.mark) + got.Ticket}, err
 }
 
-func busy(seen backend.Inspection) bool { return seen.Held || seen.Waiting > 0 }
+// busy reports whether want would have to wait for a key in this state.
+func busy(seen backend.Inspection, want backend.Lease) bool {
+	return seen.Waiting > 0 || seen.Held && !(want.Reader && seen.Readers > 0)
+}
 
 func (s side) issued(ticket string) bool { return ticket != "" && ticket[0] == s.mark }
 
