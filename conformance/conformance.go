@@ -242,6 +242,7 @@ const (
 	parking
 	listing
 	batching
+	sharing
 	counting // it uses CutOff if the harness has that
 	storing  // the backend is one of package cas; the next ones are of its store
 	basic    // all later cases rely on the rule
@@ -275,7 +276,7 @@ func checks() []check {
 		termChecks, // first: if no term ends, the other cases that need that are skipped
 		exclusionChecks, keyChecks, acquireChecks, renewChecks, releaseChecks,
 		tokenChecks, raiseChecks, inputChecks, errorChecks, cancelChecks, waitChecks, queueChecks, historyChecks,
-		inspectChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks,
+		inspectChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks,
 		lostChecks, unavailableChecks, lateChecks, overtakenChecks, requestChecks, slowChecks, cutChecks, endingChecks, outageChecks,
 	)
 }
@@ -346,6 +347,8 @@ func (n needs) missing(t *trial) (why string, applies bool) {
 		return "the backend has no Lister", false
 	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
 		return "the backend has no Batcher", false
+	case n&sharing != 0 && !t.shares():
+		return "the backend grants no shared leases", false
 	case n&expiry != 0 && t.h.NoExpiry:
 		return "the harness says that the backend has NoExpiry", true
 	case n&expiry != 0 && t.h.endless.Load():

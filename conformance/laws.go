@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// law is one of the fifteen that distmutex is built on. Each case is a part of
+// law is one of those that distmutex is built on. Each case is a part of
 // one of them.
 type law struct {
 	name, text string
@@ -32,6 +32,7 @@ var laws = [...]law{
 	{"waking", "Every waiter gets its turn, and a wake-up is only a hint.", ""},
 	{"endings", "What a client starts ends with the client.", ""},
 	{"input", "Good input is taken as it is, and bad input refused before anything is sent.", ""},
+	{"sharing", "Readers hold a key together, each for its own term, and keep no writer out for ever.", ""},
 }
 
 // outcome is what became of a case.

@@ -16,10 +16,19 @@ const waitLimit = 10 * time.Second
 // lock takes the key as package mutex does. It alternates Wait and Acquire, uses a new owner after
 // each refusal, and keeps its place in the queue.
 func (t *trial) lock(ctx context.Context, b backend.Backend, ttl time.Duration, floor backend.Token) (backend.Lease, error) {
+	return t.lockAs(ctx, b, func() backend.Lease {
+		want := t.lease(ttl)
+		want.Token = floor
+		return want
+	})
+}
+
+// lockAs is lock with the leases that attempt makes.
+func (t *trial) lockAs(ctx context.Context, b backend.Backend, attempt func() backend.Lease) (backend.Lease, error) {
 	var ticket string
 	for {
-		want := t.lease(ttl)
-		want.Ticket, want.Token = ticket, floor
+		want := attempt()
+		want.Ticket = ticket
 		got, err := t.waiter(b).Wait(ctx, want)
 		granted := err == nil && got.TTL > 0
 		if err == nil && !granted {
@@ -79,10 +88,21 @@ func (t *trial) locked(b backend.Backend, ttl time.Duration, floor backend.Token
 // queue starts a waiter, and gives it time to join the queue. The waiter sends the lease that it
 // gets, or closes the channel.
 func (t *trial) queue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
+	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
+}
+
+// queueReader is queue for a reader.
+func (t *trial) queueReader(b backend.Backend) <-chan backend.Lease {
+	return t.inBackground(func() (backend.Lease, error) {
+		return t.lockAs(t.ctx, b, func() backend.Lease { return t.reader(long) })
+	})
+}
+
+func (t *trial) inBackground(lock func() (backend.Lease, error)) <-chan backend.Lease {
 	got := make(chan backend.Lease, 1)
 	t.waiters.Go(func() {
 		defer close(got)
-		if l, err := t.lock(t.ctx, b, ttl, floor); err == nil {
+		if l, err := lock(); err == nil {
 			got <- l
 		}
 	})

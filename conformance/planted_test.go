@@ -29,12 +29,15 @@ func (p planted) harness() conformance.Harness {
 	if p.defect != nil {
 		return simulated(*p.defect)
 	}
+	if p.id == "share/lost" {
+		return losingGrants(p.plant)
+	}
 	return harness(p.plant)
 }
 
 func faults() []planted {
 	return slices.Concat(holdFaults, termFaults, endFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
-		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults)
+		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults)
 }
 
 func harness(fault func(*faulty)) conformance.Harness {
@@ -72,6 +75,9 @@ func TestPlantedFaults(t *testing.T) {
 func sound(id string) conformance.Harness {
 	if id == "slow/park" { // the simulated store can't park
 		return twoSteps(flaw{})
+	}
+	if id == "share/lost" { // nor share
+		return losingGrants(nil)
 	}
 	return simulated(defect{})
 }
@@ -145,7 +151,7 @@ func TestIDsAndRulesAreWellFormed(t *testing.T) {
 		if strings.Count(id, "/") != 1 || strings.Trim(id, "abcdefghijklmnopqrstuvwxyz-/") != "" {
 			t.Errorf("id %q, want group/name in kebab-case", id)
 		}
-		if law := conformance.Law(id); law < 1 || law > 15 {
+		if law := conformance.Law(id); law < 1 || law > 16 {
 			t.Errorf("law of %s: %d", id, law)
 		}
 		if rule := conformance.Rule(id); !strings.HasSuffix(rule, ".") || strings.Count(rule, ".") != 1 {

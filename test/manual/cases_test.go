@@ -65,7 +65,7 @@ func TestLawsAreThoseOfTheSuite(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^\t\{"([a-z ]+)", "`).FindAllStringSubmatch(string(source), -1) {
 		suite = append(suite, m[1])
 	}
-	if laws := designLaws(t); len(laws) != 15 || !slices.Equal(laws, suite) {
+	if laws := designLaws(t); len(laws) != 16 || !slices.Equal(laws, suite) {
 		t.Errorf("the laws of doc/dev/design.md are %q, those of the suite %q", laws, suite)
 	}
 }
@@ -206,7 +206,7 @@ func designLaws(t *testing.T) (names []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(text), "## The fifteen laws\n")
+	_, section, _ := strings.Cut(string(text), "## The laws\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	for i, m := range regexp.MustCompile(`(?m)^(\d+)\. \*\*([A-Za-z ]+)\.\*\* \S`).FindAllStringSubmatch(section, -1) {
 		if m[1] != strconv.Itoa(i+1) {
