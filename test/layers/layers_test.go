@@ -24,36 +24,37 @@ type layer struct {
 // here.
 var layers = map[string]layer{
 	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
-	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep"}},
-	"backend/etcd":         {ours: []string{"backend"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
+	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair"}},
+	"backend/etcd":         {ours: []string{"backend", "internal/repair"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend"}},
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep"}},
-	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight"}, libs: []string{"golang.org/x/sync"}},
+	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair"}, libs: []string{"golang.org/x/sync"}},
 	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask", "internal/repair"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
 	// Adapters satisfy the interfaces of frameworks without importing them.
-	"adapters/certmagiclock":  {ours: []string{"mutex", "adapters/internal/watch"}},
-	"adapters/cronlock":       {ours: []string{"mutex", "adapters/internal/watch"}},
-	"adapters/gocronlock":     {ours: []string{"mutex", "adapters/internal/watch"}},
-	"adapters/gooselock":      {ours: []string{"mutex"}},
-	"adapters/migratelock":    {ours: []string{"mutex", "adapters/internal/watch"}},
-	"adapters/tusdlock":       {ours: []string{"backend", "mutex", "adapters/internal/watch"}},
-	"adapters/internal/watch": {ours: []string{"backend", "mutex"}},
+	"adapters/certmagiclock":    {ours: []string{"mutex", "adapters/internal/watch", "adapters/internal/options"}},
+	"adapters/cronlock":         {ours: []string{"mutex", "adapters/internal/watch"}},
+	"adapters/gocronlock":       {ours: []string{"mutex", "adapters/internal/watch", "adapters/internal/options"}},
+	"adapters/gooselock":        {ours: []string{"mutex"}},
+	"adapters/migratelock":      {ours: []string{"mutex", "adapters/internal/watch"}},
+	"adapters/tusdlock":         {ours: []string{"backend", "mutex", "adapters/internal/watch", "adapters/internal/options"}},
+	"adapters/internal/options": {ours: []string{"mutex"}},
+	"adapters/internal/watch":   {ours: []string{"backend", "mutex"}},
 
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// These parts of the Redis backend don't import each other.
-	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/redis/internal/guard":  {ours: []string{"backend", "backend/quorum"}, libs: []string{"github.com/redis/go-redis/v9", "golang.org/x/sync"}},
 	"backend/redis/internal/wake":   {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 }
