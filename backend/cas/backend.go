@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // Options configure a Backend. Nil and zero values mean the defaults. The clients of one store may
@@ -237,6 +238,9 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 	return got, nil
 }
 
+// coarseClock is the width of a clock's bounds from which a park ends noticeably late by itself.
+const coarseClock = 100 * time.Millisecond
+
 // Park implements [backend.Parker].
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
@@ -244,14 +248,24 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	}
 	me, c := digest(held.Owner), b.call("park", held.Key)
 	c.urgent = true
-	return c.update(ctx, func(s *state) error {
+	var endsLate bool
+	err := c.update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
 			return s.lost(me, held.TTL)
 		}
 		s.Token, s.Park = max(s.Token, held.Token), s.extend(s.Park, s.left.park, d)
 		s.describe(held.Token, by)
+		endsLate = s.latest.IsZero() || s.latest.Sub(s.earliest) > coarseClock
 		return nil
 	})
+	switch {
+	case err != nil:
+	case endsLate: // the session then remembers the park, and releases it on time
+		repair.Ask(ctx, d)
+	default: // a program may park millions of keys
+		b.seen.forget(held.Key)
+	}
+	return err
 }
 
 // Describe implements [backend.Describer]. It stores nothing for a reader.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/repair"
 )
 
 const exact = time.Microsecond
@@ -223,6 +224,20 @@ func TestDeadWaitersCostATryOneTurn(t *testing.T) {
 		time.Sleep(2*time.Second + time.Millisecond)
 		acquire(t, checked(t, c.server), lease("k", "cron", time.Second))
 	})
+}
+
+func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
+	for tick, late := range map[time.Duration]bool{exact: false, time.Second: true, 0: true} {
+		bubble(t, tick.String(), func(t *testing.T) {
+			c := checked(t, newServer(tick))
+			var r repair.Request
+			before := c.Tracked()
+			is(t, "Park", c.Park(r.Context(t.Context()), acquire(t, c, lease("k", "a", time.Second)), time.Hour, backend.Holder{}), nil)
+			if asked, kept := r.After() == time.Hour, c.Tracked() > before; asked != late || kept != late {
+				t.Errorf("the session was asked to remember it: %v, the backend does: %v; want %v", asked, kept, late)
+			}
+		})
+	}
 }
 
 func TestDescriptionExpiresUnlessParked(t *testing.T) {
