@@ -20,6 +20,9 @@ import (
 // queue in the lock's own record.
 const firstWithAllStores = "dd2b8bc"
 
+// firstWithLine is the first released commit whose waiters on cas have a record of their own.
+const firstWithLine = "2a37ad9"
+
 func init() {
 	situations = append(situations, &situation{"beside released clients", 0, testBesideReleased})
 }
@@ -126,7 +129,18 @@ func testBesideReleased(t *testing.T, s *site) {
 func TestReleasedCasInVirtualTime(t *testing.T) {
 	long(t)
 	t.Parallel()
-	sources, err := filepath.Glob(filepath.Join(releasedCheckout(t), "backend/cas/*.go"))
+	t.Run(firstWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
+	t.Run(firstWithLine, func(t *testing.T) {
+		dir, err := exec.Command("../../scripts/released.sh", firstWithLine).Output()
+		if err != nil {
+			t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
+		}
+		testReleasedCas(t, strings.TrimSpace(string(dir)))
+	})
+}
+
+func testReleasedCas(t *testing.T, checkout string) {
+	sources, err := filepath.Glob(filepath.Join(checkout, "backend/cas/*.go"))
 	must(t, err)
 	root, err := filepath.Abs("../..")
 	must(t, err)

@@ -4,6 +4,7 @@ package mixed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -120,14 +121,62 @@ func session(t *testing.T, b backend.Backend) *mutex.Session {
 }
 
 func TestMixedFleet(t *testing.T) {
-	for _, fleet := range []struct{ released, current int }{{1, 1}, {1, 8}, {8, 1}, {8, 8}} {
+	for _, fleet := range []struct{ released, current, readers int }{{1, 1, 0}, {1, 8, 0}, {8, 1, 0}, {8, 8, 0}, {1, 8, 8}, {4, 8, 6}} {
 		t.Run(fmt.Sprintf("%+v", fleet), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testFleet(t, fleet.released, fleet.current) })
+			synctest.Test(t, func(t *testing.T) { testFleet(t, fleet.released, fleet.current, fleet.readers) })
 		})
 	}
 }
 
-func testFleet(t *testing.T, nReleased, nCurrent int) {
+// Released clients take a group of readers for one holder, whose term covers all of theirs.
+func TestReleasedClientBesideReaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, ctx := &table{rows: map[string]cas.Entry{}}, t.Context()
+		old, err := released.New(releasedLink{link{db, ms}}, nil)
+		must(t, err)
+		defer old.Close(ctx)
+		current, err := cas.New(link{db, ms}, nil)
+		must(t, err)
+		is := func(what string, got, want error) {
+			t.Helper()
+			if !errors.Is(got, want) {
+				t.Fatalf("%s: got %v, want %v", what, got, want)
+			}
+		}
+		read := func(owner string, ttl time.Duration) (backend.Lease, error) {
+			return current.Acquire(ctx, backend.Lease{Key: "k", Owner: owner, TTL: ttl, Reader: true})
+		}
+		long, err := read("long", time.Minute)
+		must(t, err)
+		_, err = read("short", time.Second)
+		must(t, err)
+		time.Sleep(10 * time.Second)
+
+		writer := backend.Lease{Key: "k", Owner: "writer", TTL: time.Minute}
+		_, err = old.Acquire(ctx, writer)
+		is("released Acquire", err, backend.ErrHeld)
+		if all, err := old.List(ctx, ""); err != nil || len(all) != 1 || all[0].Token != long.Token || all[0].Holder != nil {
+			t.Fatalf("released List: %+v, %v", all, err)
+		}
+		granted := make(chan error, 1)
+		go func() { _, err := old.Wait(ctx, writer); granted <- err }()
+		time.Sleep(5 * time.Second)
+		_, err = read("new", time.Second)
+		is("a reader behind a released waiter", err, backend.ErrHeld)
+		must(t, current.Renew(ctx, long))
+
+		_, err = old.Revoke(ctx, "k", long.Token)
+		must(t, err)
+		is("Renew after a released Revoke", current.Renew(ctx, long), backend.ErrLost)
+		if time.Sleep(59 * time.Second); len(granted) > 0 {
+			t.Fatal("the released waiter has entered within a reader's term")
+		}
+		must(t, <-granted)
+	})
+}
+
+// The last nReaders of today's clients read.
+func testFleet(t *testing.T, nReleased, nCurrent, nReaders int) {
 	db := &table{rows: map[string]cas.Entry{}}
 	openReleased := func() *released.Backend {
 		b, err := released.New(releasedLink{link{db, 10 * ms}}, &released.Options{Report: func(err error) { t.Errorf("released sweep: %v", err) }})
@@ -146,18 +195,29 @@ func testFleet(t *testing.T, nReleased, nCurrent int) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	var inside, token atomic.Int64
+	var inside, reading, token atomic.Int64
 	var running sync.WaitGroup
 	holds := make([]int, len(sessions))
 	for i, s := range sessions {
 		running.Go(func() {
+			for i >= len(sessions)-nReaders && ctx.Err() == nil {
+				_ = s.RWMutex("k").RDo(ctx, func(context.Context) error {
+					if reading.Add(1); inside.Load() > 0 {
+						t.Error("a reader has entered beside a writer")
+					}
+					holds[i]++
+					time.Sleep(200 * ms)
+					reading.Add(-1)
+					return nil
+				})
+			}
 			for {
 				h, err := s.Mutex("k").Hold(ctx)
 				if err != nil {
 					return
 				}
-				if last := token.Swap(int64(h.Token())); inside.Add(1) > 1 || last >= int64(h.Token()) {
-					t.Errorf("%d hold the key, the last with the token %d after %d", inside.Load(), h.Token(), last)
+				if last := token.Swap(int64(h.Token())); inside.Add(1)+reading.Load() > 1 || last >= int64(h.Token()) {
+					t.Errorf("%d hold the key, the last with the token %d after %d", inside.Load()+reading.Load(), h.Token(), last)
 				}
 				holds[i]++
 				time.Sleep(50 * ms)
