@@ -13,14 +13,15 @@ import (
 // this owner already holds the key.
 //
 // With ErrHeld, the returned lease describes the holder: TTL is the rest of its term (zero if it
-// never ends), and Token is the key's last token.
+// never ends), Token is the key's last token, and Shared says that readers hold the key.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
 	b.warnIfUnfit(ctx)
-	value := b.protocol.value(want) // protocol.go says which one a server has, and what it sends
-	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return b.protocol.acquire(ctx, want, value) })
+	p := b.protocolOf(want) // protocol.go says which one a server has, and what it sends
+	value := p.value(want)
+	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return p.acquire(ctx, want, value) })
 	return b.acquireResult(ctx, want, value, r, err)
 }
 
@@ -33,14 +34,14 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		return backend.Lease{}, failed
 	case r.uncounted != nil:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.uncounted)
-	case r.outcome == succeeded && r.token < want.Token:
+	case r.outcome == succeeded && r.token < want.Token && !r.shared:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
 	case r.outcome == succeeded:
-		want.Token, want.First = r.token, r.first
+		want.Token, want.First, want.Shared = r.token, r.first, r.shared
 		return want, nil
 	}
 	b.undoStrayAcquire(want)
-	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token}
+	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token, Shared: r.shared}
 	return seen, b.wrap(ctx, "acquire", want.Key, b.heldError(ctx, want.Key, r))
 }
 

@@ -113,6 +113,9 @@ var stampSeed = maphash.MakeSeed()
 // quorum appends to an owner, so one holder has the same stamp on all nodes.
 func stampOf(value string) backend.Stamp {
 	owner := strings.TrimPrefix(value, unawaited)
+	if strings.HasPrefix(owner, placeholder) {
+		owner, _, _ = strings.Cut(owner, " ") // what follows the token of the readers changes
+	}
 	if shared, ok := strings.CutSuffix(strings.TrimRight(owner, "0123456789"), "/"); ok {
 		owner = shared
 	}

@@ -19,8 +19,10 @@ func (b *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
-	if strings.HasPrefix(l.Owner, unawaited) {
-		return &backend.InvalidError{Field: "Owner", Reason: fmt.Sprintf("begins with %q, which is reserved", unawaited)}
+	for _, reserved := range [...]string{unawaited, placeholder, invitation} {
+		if strings.HasPrefix(l.Owner, reserved) {
+			return &backend.InvalidError{Field: "Owner", Reason: fmt.Sprintf("begins with %q, which is reserved", reserved)}
+		}
 	}
 	if l.TTL > b.server.maxTTL {
 		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than the MaxTTL of %v (a lock is renewed while it is held, so a long job needs no long TTL)", l.TTL, b.server.maxTTL)}

@@ -40,6 +40,8 @@ var (
 	TurnKey     = turnKey
 	ParkKey     = parkKey
 	HolderKey   = holderKey
+	ReadersKey  = readersKey
+	GapKey      = gapKey
 	SourceKey   = sourceKey // where Tokens counts
 	Slot        = slot
 )
@@ -94,6 +96,7 @@ func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
 		parkScript, describeScript, inspectScript, revokeScript, transferScript,
+		readScript, leaveScript, reopenScript, renewReaderScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)
 	}

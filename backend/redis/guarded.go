@@ -16,19 +16,33 @@ func guardedTexts(runID string) (one, many string) {
 	return head + guardedScript.text, head + guardedManyText
 }
 
-// acquireGuarded runs the acquire script on a server that may have lost locks. The reply says
+// guardedCall is a request for the script of a guarded node.
+type guardedCall struct {
+	forms     forms    // of the replies
+	unguarded script   // for a server that can't be guarded
+	keys      []string // of that script
+	args      []any
+	moreKeys  []string // follow the keys on a guarded node
+	moreArgs  []any    // follow the arguments, the marker and the flag
+}
+
+func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, args []any, entry string) (reply, error) {
+	keys := []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
+	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, keys[:4], args, keys[4:], []any{entry}})
+}
+
+// runGuarded makes an attempt on a server that may have lost locks. The reply says
 // whether the server is quarantined. After a restart the server does not know the script's hash,
 // and after any other loss of data the script does not find its marker. The guard then identifies
 // the server again.
-func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, args []any, entry string) (reply, error) {
-	keys := []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
+func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *secret, c guardedCall) (reply, error) {
 	for range 4 { // again after each change of the server, but not for ever
 		p, err := s.process(ctx)
 		switch {
 		case err != nil:
 			return reply{}, err
 		case p.Unguarded():
-			return s.runScript(ctx, acquireScript, keys[:4], value, args...)
+			return s.runScript(ctx, c.unguarded, c.keys, value, c.args...)
 		}
 		// A quarantined server grants nothing new. Otherwise a retry after the quarantine
 		// could win with a token that was issued during it.
@@ -37,7 +51,7 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 			flag = "1"
 		}
 		sent := time.Now()
-		r, err := s.runOn(ctx, p, keys, value, append(args, p.Marker, flag, entry))
+		r, err := s.runOn(ctx, p, c.forms, append(c.keys, c.moreKeys...), value, append(append(c.args, p.Marker, flag), c.moreArgs...))
 		switch {
 		case err != nil:
 			s.guard.Failed()
@@ -64,7 +78,7 @@ func (s scripted) process(ctx context.Context) (*guard.Process, error) {
 }
 
 // runOn runs the acquire script of one server process. No other process knows that script.
-func (s scripted) runOn(ctx context.Context, p *guard.Process, keys []string, value *secret, args []any) (reply, error) {
+func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []string, value *secret, args []any) (reply, error) {
 	values, err := s.sendScript(ctx, "evalsha", p.Script, keys, value, args)
 	switch {
 	case isNoScript(err):
@@ -75,5 +89,5 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, keys []string, va
 	case err != nil:
 		return reply{}, err
 	}
-	return guardedScript.forms.parse(values)
+	return f.parse(values)
 }

@@ -32,14 +32,22 @@ type handoff struct {
 // wait joins the queue and waits for a grant, which arrives as a message. The grant's term counts
 // from a time that is certainly before the grant. If the message is lost or late, the next request
 // finds the grant on the server.
-func (l *handoff) wait(ctx context.Context, want backend.Lease) (seen backend.Lease, err error) {
+func (l *handoff) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return l.waitInLine(ctx, want, want.Owner, func(entry string, joinedAt int64) (reply, error) {
+		return l.join(ctx, want, entry, joinedAt)
+	})
+}
+
+// waitInLine waits with an entry by which a release passes the lock to heir. It calls join for each
+// request. A reader is only notified by a message, and gets its grant from the next request.
+func (l *handoff) waitInLine(ctx context.Context, want backend.Lease, heir string, join func(entry string, joinedAt int64) (reply, error)) (seen backend.Lease, err error) {
 	id, inbox := newWaiterID(), l.subscribers.all.Inbox
 	w, err := l.subscribers.all.Listen(ctx, id, inbox)
 	if err != nil {
 		return seen, err
 	}
 	defer w.Leave()
-	entry := fmt.Sprintf("%s %s %d %d %s", id, inbox, want.TTL.Milliseconds(), int64(want.Token), want.Owner)
+	entry := fmt.Sprintf("%s %s %d %d %s", id, inbox, want.TTL.Milliseconds(), int64(want.Token), heir)
 	joined := false
 	defer func() {
 		if err != nil && joined { // the Release that follows removes the entry
@@ -50,10 +58,10 @@ func (l *handoff) wait(ctx context.Context, want backend.Lease) (seen backend.Le
 	first, joinedAt := time.Now(), int64(0)
 	ask := func() (reply, error) {
 		if !w.Live() {
-			return l.join(ctx, want, "", joinedAt) // the message of a grant would not arrive
+			return join("", joinedAt) // the message of a grant would not arrive
 		}
 		joined = true
-		return l.join(ctx, want, entry, joinedAt)
+		return join(entry, joinedAt)
 	}
 	for {
 		sent := time.Now()
@@ -68,7 +76,7 @@ func (l *handoff) wait(ctx context.Context, want backend.Lease) (seen backend.Le
 			return seen, backend.ErrHeld
 		case r.outcome == succeeded:
 			l.entries.remove(want)
-			want.Token, want.Start = r.token, sent
+			want.Token, want.Start, want.Shared = r.token, sent, r.shared
 			return want, nil
 		}
 		joinedAt, seen.Key = r.joinedAt, want.Key
@@ -76,7 +84,7 @@ func (l *handoff) wait(ctx context.Context, want backend.Lease) (seen backend.Le
 		if err != nil {
 			return seen, r.explainEndless(ctx, err)
 		}
-		if got, ok := parseGrant(told).lease(want, sent, r.time); ok {
+		if got, ok := parseGrant(told).lease(want, sent, r.time); ok && !want.Reader {
 			if got.Start.Before(first) {
 				got.Start = first // the grant can't be older than the first request
 			}
@@ -167,12 +175,17 @@ func (l *handoff) release(ctx context.Context, held backend.Lease, value *secret
 		value.answered()
 		r, err = l.releaseByScript(ctx, held, value, tombstone)
 	}
+	l.released(held, err)
+	return r, err
+}
+
+// released forgets the entry of a lease, unless its release has failed with err.
+func (l *handoff) released(held backend.Lease, err error) {
 	if err == nil {
 		l.entries.remove(held)
 	} else {
 		l.entries.keep(held)
 	}
-	return r, err
 }
 
 // releaseUnclaimed releases a lock that was passed to a waiter that had left but could not be

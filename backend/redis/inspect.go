@@ -35,8 +35,8 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, nil
 }
 
-// Describe stores a description of a lease's holder in a key beside the lock. With Options.Plain it
-// returns errors.ErrUnsupported.
+// Describe stores a description of a lease's holder in a key beside the lock. Of several readers, it
+// keeps that of the last. With Options.Plain it returns errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := b.validate(held); err != nil {
 		return err
@@ -52,8 +52,13 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		return b.wrap(ctx, "describe", held.Key, err)
 	}
 	defer b.server.Done()
-	r, err := b.server.runScript(ctx, describeScript, []string{held.Key, holderKey(held.Key)}, b.protocol.value(held),
-		int64(held.Token), text, backend.DescribedFor.Milliseconds())
+	var r reply
+	if held.Reader {
+		r, err = b.readers().describe(ctx, held, text)
+	} else {
+		r, err = b.server.runScript(ctx, describeScript, []string{held.Key, holderKey(held.Key)}, b.protocol.value(held),
+			int64(held.Token), text, backend.DescribedFor.Milliseconds())
+	}
 	if err == nil && r.outcome != succeeded {
 		err = backend.ErrLost
 	}
@@ -98,14 +103,14 @@ func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, err
 
 // inspectWith inspects a lock and its queue of waiters, if it has one.
 func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string) (backend.Inspection, error) {
-	keys := append([]string{key, counterKey(key), holderKey(key), parkKey(key)}, waiters...)
+	keys := append([]string{key, counterKey(key), holderKey(key), parkKey(key), readersKey(key)}, waiters...)
 	r, err := s.runScript(ctx, inspectScript, keys, &secret{}, counterLife.Milliseconds())
 	if err != nil || r.outcome == lockFree {
 		return backend.Inspection{Waiting: int(r.position)}, err
 	}
 	seen := backend.Inspection{
 		Held: true, Revoked: r.outcome == lockRevoked, Parked: r.outcome == lockParked, Token: r.token,
-		Left: max(r.left, 0), Endless: r.left < 0, Waiting: int(r.position),
+		Left: max(r.left, 0), Endless: r.left < 0, Waiting: int(r.position), Readers: int(r.readers),
 	}
 	var by backend.Holder
 	if r.text != "" && json.Unmarshal([]byte(r.text), &by) == nil { // a later release may store another format

@@ -40,6 +40,8 @@ func queueKey(key string) string      { return sideKey("queue", key) }
 func turnKey(key string) string       { return sideKey("turn", key) }
 func holderKey(key string) string     { return sideKey("holder", key) }
 func parkKey(key string) string       { return sideKey("park", key) }
+func readersKey(key string) string    { return sideKey("holders", key) }
+func gapKey(key string) string        { return sideKey("gap", key) }
 func wakeChannel(key string) string   { return sideKey("wake", key) }
 
 // inboxPrefix begins the name of the channel for messages to a single process.

@@ -23,9 +23,10 @@ const (
 	listInspectors = 64   // keys that List inspects at a time
 )
 
-// List returns the locks that begin with prefix and are parked or described. Package mutex
-// describes a hold when it is a second old. List omits the locks of plain mode and of other Redlock
-// clients, and may miss a lock whose slot moves to another server of a cluster during the call.
+// List returns the locks that begin with prefix and are parked, described or held by readers.
+// Package mutex describes a hold when it is a second old. List omits the locks of plain mode and of
+// other Redlock clients, and may miss a lock whose slot moves to another server of a cluster during
+// the call.
 //
 // List walks through the whole database with SCAN, on each primary of a cluster and each shard
 // of a Ring, so its cost grows with the number of all keys. The user needs the right +scan. With
@@ -58,15 +59,19 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held }), nil
 }
 
-// describedKeys returns the sorted keys with this prefix that have a description. A description
-// outlives its hold, so some of them may be free.
+// describedKeys returns the sorted keys with this prefix that have a description or a set of
+// readers. Both outlive the hold, so some of them may be free.
 func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, error) {
 	var mu sync.Mutex
 	found := make(map[string]struct{}) // SCAN may return a key twice
 	err := b.server.EachPrimary(ctx, func(ctx context.Context, server goredis.Cmdable) error {
-		names := server.Scan(ctx, 0, sidePrefix("holder")+"*", scanCount).Iterator()
+		names := server.Scan(ctx, 0, strings.TrimSuffix(sidePrefix("holder"), "\x00")+"*", scanCount).Iterator()
 		for names.Next(ctx) {
-			if key, ok := lockOf("holder", names.Val()); ok && strings.HasPrefix(key, prefix) {
+			key, ok := lockOf("holder", names.Val())
+			if !ok {
+				key, ok = lockOf("holders", names.Val())
+			}
+			if ok && strings.HasPrefix(key, prefix) {
 				mu.Lock()
 				found[key] = struct{}{}
 				mu.Unlock()

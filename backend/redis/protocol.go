@@ -16,12 +16,15 @@ import (
 //	scripted  all others: a release wakes all waiters, and the fastest gets the lock
 //	plain     Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
 //
+// Beside each of the first three, the protocol readers serves the leases with Reader (readers.go).
+//
 // They send these scripts of the folder lua, each in one request:
 //
-//	          acquire  renew  wait     release
-//	handoff   acquire  renew  join     pass
-//	queue     acquire  renew  enqueue  reserve
-//	scripted  acquire  renew  wait     release
+//	          acquire  renew         wait     release
+//	handoff   acquire  renew         join     pass
+//	queue     acquire  renew         enqueue  reserve
+//	scripted  acquire  renew         wait     release
+//	readers   read     renew_reader  read     leave
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them

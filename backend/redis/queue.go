@@ -27,8 +27,11 @@ type queue struct{ scripted }
 // entry is the text of a lease in the queue: its ticket, and the channel on which this
 // process is notified when its turn has come. Empty: the lease is not in the queue.
 func (q queue) entry(l backend.Lease) string {
-	if l.Ticket == "" {
+	switch {
+	case l.Ticket == "":
 		return ""
+	case l.Reader:
+		return l.Ticket + " reader " + q.subscribers.all.Inbox
 	}
 	return l.Ticket + " " + q.subscribers.all.Inbox
 }
@@ -62,14 +65,15 @@ func (q queue) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 	if want.Ticket == "" {
 		return q.scripted.wait(ctx, want)
 	}
-	got, err := q.waitForTurn(ctx, want)
+	got, err := q.waitForTurn(ctx, want, func() (reply, error) { return q.enqueue(ctx, want) })
 	if client.IsReply(err) {
 		return q.scripted.wait(ctx, want) // the server refuses the queue: wait for a hint
 	}
 	return got, err
 }
 
-func (q queue) waitForTurn(ctx context.Context, want backend.Lease) (seen backend.Lease, err error) {
+// waitForTurn waits in the queue, and calls enqueue for each request.
+func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func() (reply, error)) (seen backend.Lease, err error) {
 	w, err := q.subscribers.all.Listen(ctx, want.Ticket, q.subscribers.all.Inbox, wakeChannel(want.Key))
 	if err != nil {
 		return seen, err
@@ -77,7 +81,7 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease) (seen backen
 	defer w.Leave()
 	for {
 		sent := time.Now()
-		r, err := q.enqueue(ctx, want)
+		r, err := enqueue()
 		switch {
 		case err != nil:
 			return seen, err

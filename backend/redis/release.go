@@ -64,11 +64,15 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	if held.Token == 0 || owners.state(held).strayAcquire {
 		tombstone = owners.lateWindow(held)
 	}
-	value := b.protocol.value(held)
-	r, err := b.protocol.release(ctx, held, value, tombstone)
+	p := b.protocolOf(held)
+	value := p.value(held)
+	r, err := p.release(ctx, held, value, tombstone)
 	switch {
 	case err == nil:
 		owners.drop(held)
+		if r.shared && held.Token == 0 { // a writer that may have waited for these readers
+			b.readers().reopen(ctx, held.Key)
+		}
 	case value.mayArrive(err):
 		owners.update(held, func(s *ownerState) { s.strayRelease = true })
 	}

@@ -15,7 +15,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
 	}
-	r, err := b.server.owners.do(ctx, held, func() (reply, error) { return b.protocol.renew(ctx, held) })
+	r, err := b.server.owners.do(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
 	switch {
 	case err != nil:
 		return b.wrap(ctx, "renew", held.Key, err)

@@ -37,6 +37,9 @@ type reply struct {
 	joinedAt int64         // when the caller joined the queue, in microseconds of the server's clock
 	text     string        // the holder's description
 
+	readers int64 // how many hold the lock
+	shared  bool  // readers hold the lock; after a grant, the caller is one of them
+
 	uncounted error // why the node is quarantined, if it is
 }
 
@@ -51,6 +54,7 @@ const (
 	positionField
 	joinedAtField
 	textField
+	readersField
 )
 
 // forms maps each status that a script can return to the form of its reply. Any other reply says
@@ -61,9 +65,16 @@ type forms map[int64]form
 type form struct {
 	outcome outcome
 	fields  []field
+	shared  bool
 }
 
-func means(o outcome, fields ...field) form { return form{o, fields} }
+func means(o outcome, fields ...field) form { return form{outcome: o, fields: fields} }
+
+// byReaders returns the same form for a lock that readers hold.
+func (f form) byReaders() form {
+	f.shared = true
+	return f
+}
 
 // with returns a copy of f that has one more status.
 func (f forms) with(status int64, more form) forms {
@@ -87,7 +98,7 @@ func (f forms) parse(values []any) (reply, error) {
 	if !ok || !known || len(form.fields) != len(values)-1 {
 		return reply{}, fmt.Errorf("%w: %d values after status %d", errReply, len(values)-1, status)
 	}
-	r := reply{outcome: form.outcome}
+	r := reply{outcome: form.outcome, shared: form.shared}
 	for i, field := range form.fields {
 		if err := r.set(field, values[1+i]); err != nil {
 			return reply{}, err
@@ -101,15 +112,18 @@ func (f forms) parse(values []any) (reply, error) {
 
 // set parses the value of one field. Tokens come as text, which Lua does not round.
 func (r *reply) set(kind field, v any) error {
-	if kind == leftField || kind == positionField {
+	if kind == leftField || kind == positionField || kind == readersField {
 		n, ok := v.(int64)
 		if !ok {
 			return fmt.Errorf("%w: %T in place of a number", errReply, v)
 		}
-		if kind == leftField {
+		switch kind {
+		case leftField:
 			r.left = time.Duration(min(max(n, -1), forever.Milliseconds())) * time.Millisecond
-		} else {
+		case positionField:
 			r.position = max(n, -1)
+		default:
+			r.readers = max(n, 0)
 		}
 		return nil
 	}

@@ -25,7 +25,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, b.wrap(ctx, "revoke", key, err)
 	}
 	defer b.server.Done()
-	keys := []string{key, counterKey(key), holderKey(key), tombstonesKey(key), parkKey(key)}
+	keys := []string{key, counterKey(key), holderKey(key), tombstonesKey(key), parkKey(key), readersKey(key)}
 	r, err := b.server.runScript(ctx, revokeScript, keys, &secret{}, counterLife.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
 	switch {
 	case err != nil:

@@ -14,16 +14,17 @@ var (
 		1:  means(succeeded, tokenField, timeField, firstField),
 		0:  means(lockTaken, tokenField, leftField, timeField),
 		-1: means(ownerReleased, tokenField, timeField),
+		-3: means(lockTaken, tokenField, leftField, timeField).byReaders(),
 	})
 	renewScript   = newScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
-	releaseScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), doneIfOwned)
+	releaseScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
 	waitScript    = newScript(lua("lib/holder", "wait"), forms{
 		1: means(succeeded),
 		0: means(lockTaken, leftField),
 	})
 
 	// The queue of a single server.
-	passScript = newScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), doneIfOwned)
+	passScript = newScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
 	joinScript = newScript(lua("lib/holder", "lib/park", "lib/line", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
@@ -32,12 +33,30 @@ var (
 
 	// A node of a guarded quorum, and its queue. Each server process gets an acquire script with
 	// a hash of its own: see guardedTexts.
-	guardedScript = newScript(lua("lib/guard", "lib/park", "lib/turn", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
-	reserveScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), doneIfOwned)
+	// That script is also the readers', who send one more key.
+	guardedScript = newScript(lua("lib/guard", "lib/turn")+
+		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/line", "lib/admission", "read")+"end\n"+
+		lua("lib/park", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
+	reserveScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
 	enqueueScript = newScript(lua("lib/holder", "lib/turn", "enqueue"), forms{
 		1: means(succeeded),
 		0: means(lockTaken, leftField, positionField),
 	})
+
+	// Readers: see readers.go.
+	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
+	readScript = newScript(admission+lua("read"), forms{
+		2:  means(succeeded),
+		1:  means(succeeded, tokenField, timeField).byReaders(),
+		0:  means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField),
+		-1: means(ownerReleased, tokenField, timeField),
+		-2: means(serverChanged),
+		-3: means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField).byReaders(),
+	})
+	leaveScript          = newScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
+	reopenScript         = newScript(admission+lua("reopen"), forms{1: means(succeeded)})
+	renewReaderScript    = newScript(lua("lib/holder", "lib/readers", "renew_reader"), doneIfOwned)
+	describeReaderScript = newScript(lua("lib/holder", "lib/readers", "describe_reader"), doneIfOwned)
 
 	// Many locks at once: see many.go. The forms are those of one lock's answer.
 	acquireManyScript = newScript(lua("lib/many", "acquire_many"), acquireScript.forms)
@@ -48,13 +67,14 @@ var (
 	// The optional verbs.
 	parkScript     = newScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
 	describeScript = newScript(lua("lib/holder", "describe"), doneIfOwned)
-	inspectScript  = newScript(lua("lib/holder", "lib/description", "lib/park", "inspect"), forms{
+	inspectScript  = newScript(lua("lib/holder", "lib/readers", "lib/description", "lib/park", "inspect"), forms{
 		0:  means(lockFree, positionField),
 		-1: means(lockTaken, positionField, tokenField, leftField, textField),
-		-2: means(lockRevoked, positionField, tokenField, leftField, textField),
+		-2: means(lockRevoked, positionField, tokenField, leftField, textField, readersField),
 		-3: means(lockParked, positionField, tokenField, leftField, textField),
+		-4: means(lockTaken, positionField, tokenField, leftField, textField, readersField),
 	})
-	revokeScript = newScript(lua("lib/holder", "lib/tombstone", "lib/description", "lib/park", "revoke"), forms{
+	revokeScript = newScript(lua("lib/holder", "lib/tombstone", "lib/readers", "lib/description", "lib/park", "revoke"), forms{
 		0:  means(notOwned),
 		-1: means(lockRevoked, leftField),
 	})
@@ -66,6 +86,9 @@ var (
 
 // doneIfOwned are the replies of the scripts that act only on the caller's own lock.
 var doneIfOwned = forms{1: means(succeeded), 0: means(lockFree), -1: means(lockTaken)}
+
+// releaseForms are the replies of the scripts that release an exclusive lease.
+var releaseForms = doneIfOwned.with(-3, means(lockTaken).byReaders())
 
 // script is a script with the forms of its replies.
 type script struct {

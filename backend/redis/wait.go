@@ -23,7 +23,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	got, err := b.protocol.wait(ctx, want)
+	got, err := b.protocolOf(want).wait(ctx, want)
 	if err != nil {
 		failed := b.wrap(ctx, "wait", want.Key, err)
 		if errors.Is(err, errNoExpiry) { // wrap keeps only the end of ctx

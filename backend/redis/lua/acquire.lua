@@ -25,6 +25,7 @@
 --          {0, last, milliseconds, time}  another's, or reserved for another: the last
 --                                         token of the key, and the rest of the term
 --                                         (-1: it never ends)
+--          {-3, last, milliseconds, time} the same, while readers hold it
 --          {-1, last, time}               refused: this owner was released
 --                                         before; or only compared
 --          {-2}                           the marker is another, or the replication ID
@@ -56,7 +57,7 @@ if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer up to 2^53')
 end
 if holder and holder ~= ARGV[1] then
-  return {0, text, redis.call('PTTL', KEYS[1]), now}
+  return {string.find(holder, '\0readers\0', 1, true) and -3 or 0, text, redis.call('PTTL', KEYS[1]), now}
 end
 if redis.call('ZSCORE', KEYS[3], ARGV[1]) then
   return {-1, text, now}

@@ -73,6 +73,9 @@ if came == '0' or tonumber(came) > now then -- this server's clock was set back
   came = stamp
 end
 if ARGV[5] == '' then -- an entry from before stays, for when it can be notified again
+  if string.find(holder, '\0readers\0', 1, true) then
+    await(holder) -- which stops new readers
+  end
   return {0, left, -1, came, stamp}
 end
 await(holder)

@@ -11,7 +11,7 @@
 -- ARGV[7]  how long the line does, if an entry is put back
 -- ARGV[8]  how long the counter is kept if nobody gets the lock, as in lib/counter.lua
 --
--- Returns  {1} released, {0} the lock is free, {-1} it is another's
+-- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
 if ARGV[4] ~= '' then
   redis.call('ZREM', KEYS[4], ARGV[4])
@@ -24,6 +24,8 @@ if holder == ARGV[1] then
     redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
   end
   status = 1
+elseif holder and string.find(holder, '\0readers\0', 1, true) then
+  status = -3
 elseif holder then
   status = -1
 end

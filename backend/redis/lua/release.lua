@@ -8,7 +8,7 @@
 -- ARGV[3]  the channel on which waiters listen
 -- ARGV[4]  how long the counter is kept, as in lib/counter.lua
 --
--- Returns  {1} released, {0} the lock is free, {-1} it is another's
+-- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
 local holder = whose()
 local status = 0
@@ -17,6 +17,8 @@ if holder == ARGV[1] then
   shortenCounter(KEYS[3], ARGV[4])
   redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
   status = 1
+elseif holder and string.find(holder, '\0readers\0', 1, true) then
+  status = -3
 elseif holder then
   status = -1
 end

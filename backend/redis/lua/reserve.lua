@@ -13,7 +13,7 @@
 -- ARGV[5]  how long a turn lasts, in milliseconds
 -- ARGV[6]  how long the counter is kept, as in lib/counter.lua
 --
--- Returns  {1} released, {0} the lock is free, {-1} it is another's
+-- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
 local led = false
 if ARGV[4] ~= '' then
@@ -26,6 +26,8 @@ if holder == ARGV[1] then
   redis.call('DEL', KEYS[1])
   shortenCounter(KEYS[5], ARGV[6])
   free, status = true, 1
+elseif holder and string.find(holder, '\0readers\0', 1, true) then
+  status = -3
 elseif holder then
   status = -1
 end

@@ -1,11 +1,12 @@
 -- Takes a lock from its holder: it is nobody's for the rest of its term. It is appended to
--- lib/holder.lua, lib/tombstone.lua, lib/description.lua and lib/park.lua.
+-- lib/holder.lua, lib/tombstone.lua, lib/readers.lua, lib/description.lua and lib/park.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter
 -- KEYS[3]  the holder's description
 -- KEYS[4]  the tombstones
 -- KEYS[5]  the record of a park
+-- KEYS[6]  the set of the readers
 -- ARGV[1]  unused
 -- ARGV[2]  how long a counter outlives the term of its lock, in milliseconds
 -- ARGV[3]  the token of the hold
@@ -26,6 +27,17 @@ if not value then
 end
 local left = redis.call('PTTL', KEYS[1])
 if left < 0 then
+  return {-1, left}
+end
+local group = groupOf(value, KEYS[6])
+if group then
+  if group.token ~= ARGV[3] then
+    return {0}
+  end
+  redis.call('SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')
+  for _, id in ipairs(redis.call('ZRANGE', group.set, 0, -1)) do -- the set stays, for inspect.lua
+    addTombstone(KEYS[4], id, ARGV[4])
+  end
   return {-1, left}
 end
 local hash, token, ends = readPark(KEYS[5])

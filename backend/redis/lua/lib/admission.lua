@@ -1,0 +1,108 @@
+-- Shared by the scripts that decide who is next while readers take part. It is appended to
+-- lib/readers.lua, lib/line.lua and lib/turn.lua.
+--
+-- Readers wait in the same line or queue as writers. In the line, the owner in a reader's entry is
+-- an invitation with its ID. A writer of any release passes the lock to that owner as to any other,
+-- and the next reader's script turns it into a group. In the queue, the word "reader" follows the
+-- ticket.
+--
+-- KEYS     as in lib/line.lua
+-- KEYS[5]  the set of the readers
+-- KEYS[6]  the gap: while it has the value of the counter, readers leave a free lock to writers
+-- KEYS[7]  the queue
+-- KEYS[8]  the turn
+-- ARGV[1]  the reader's ID
+-- ARGV[2]  the caller's entry in the line; empty: none
+-- ARGV[3]  its entry in the queue; empty: none
+-- ARGV[4]  1 if the caller's protocol keeps no order
+-- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
+-- ARGV[6]  how long a turn lasts, in milliseconds
+-- ARGV[7]  how long the line and the queue outlive this call, in milliseconds
+-- ARGV[8]  how long the counter outlives the lock, in milliseconds
+
+local line, queue = KEYS[4], KEYS[7]
+local invitation = '\0reader\0'
+
+-- Without an order, a group that is half a period old admits nobody in the last part of each period
+-- of the server's clock. If its readers all leave by then, a gap follows. Times are in milliseconds.
+local period, drain, gap = 20000, 2000, 500
+
+-- invited returns the ID in an invitation, or nil for any other value.
+local function invited(value)
+  return value and string.sub(value, 1, #invitation) == invitation and string.sub(value, #invitation + 1) or nil
+end
+
+-- first returns the first entry of the line or the queue, and when its waiter came.
+local function first(waiters)
+  local head = redis.call('ZRANGE', waiters, 0, 0, 'WITHSCORES')
+  return head[1], tonumber(head[2] or 0)
+end
+
+-- readerIn returns nil for a writer's entry, and for a reader's entry in the line its ID.
+local function readerIn(waiters, entry)
+  if waiters == line then
+    return invited(string.match(entry, '^%d+ %S+ %d+ %d+ (.+)$'))
+  end
+  return string.match(entry, '^%S+ (reader) ')
+end
+
+-- nudge makes a waiter ask again, and returns false if its process is not subscribed.
+local function nudge(waiters, entry)
+  if waiters == queue then
+    return tell(entry, readerIn(queue, entry) and '' or '?') ~= 0
+  end
+  local address, inbox = string.match(entry, '^(%d+) (%S+)')
+  return address ~= nil and redis.pcall('PUBLISH', inbox, address) ~= 0
+end
+
+-- passOn is pass of lib/line.lua.
+local function passOn()
+  return pass(ARGV[5] + 0, decimal(ARGV[5] + ARGV[8]), ARGV[7])
+end
+
+-- summon takes the readers that are ahead of the first writer out of the line and the queue, and
+-- notifies them. Those of the line get a short term, so the group lasts until they have asked. The
+-- queue grants nothing, so its readers get in by the group's cut. With silent, no writer has polled
+-- for too long: all lose their entries, and one that is alive gets its old place when it asks again.
+local function summon(group, silent)
+  for _, waiters in ipairs({line, queue}) do
+    local entry, came = first(waiters)
+    while entry do
+      local reader, heard = readerIn(waiters, entry), nudge(waiters, entry)
+      group.changed = true
+      if heard and not reader and not silent then
+        group.cut, group.awaited = came - 1, ms() + silence
+        break
+      end
+      redis.call('ZREM', waiters, entry)
+      if reader then
+        group.cut = math.max(group.cut, came)
+      end
+      if reader and heard and waiters == line then
+        admit(group, reader, ARGV[5])
+      end
+      entry, came = first(waiters)
+    end
+  end
+end
+
+-- closedFor returns for how many milliseconds a group admits no new reader, or nil if it is open.
+local function closedFor(group)
+  local rest = period - ms() % period
+  if group.awaited > ms() then
+    return group.awaited - ms()
+  elseif ARGV[4] == '1' and rest <= drain and ms() - group.since >= period / 2 then
+    return rest
+  end
+end
+
+-- withdraw removes the caller's entries.
+local function withdraw()
+  if ARGV[2] ~= '' then
+    redis.call('ZREM', line, ARGV[2])
+  end
+  if ARGV[3] ~= '' then
+    redis.call('ZREM', queue, ARGV[3])
+  end
+end
+

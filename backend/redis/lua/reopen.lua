@@ -1,0 +1,18 @@
+-- Admits readers again after a writer has stopped waiting for them, up to the next writer. It is
+-- appended to lib/admission.lua.
+--
+-- KEYS     as in lib/admission.lua
+-- ARGV     as in lib/admission.lua, without an ID or entries
+-- ARGV[9]  the channel of the waiters that are in neither the line nor the queue
+--
+-- Returns  {1}
+
+local group = groupOf(redis.call('GET', KEYS[1]), KEYS[5])
+if group then
+  -- Without an order, other writers show only by their next poll, which the message brings about.
+  group.awaited = ARGV[4] == '1' and math.min(group.awaited, ms() + gap / 2) or 0
+  summon(group)
+  store(group, ARGV[8], 0)
+  redis.pcall('PUBLISH', ARGV[9], '')
+end
+return {1}

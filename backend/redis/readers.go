@@ -1,0 +1,177 @@
+package redis
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+// The values that a lock has for the sake of readers begin with these: see lua/lib/readers.lua and
+// lua/lib/admission.lua.
+const (
+	placeholder = "\x00readers\x00"
+	invitation  = "\x00reader\x00"
+)
+
+// readers is the protocol of leases with Reader, on any server that runs scripts. Readers have
+// scripts of their own, and wait where the writers of their Backend do.
+type readers struct {
+	scripted
+	line  *handoff // nil unless waiters are in the line of one server
+	queue *queue   // nil unless they are in the queue of a quorum
+}
+
+// protocolOf returns the protocol that serves a lease.
+func (b *Backend) protocolOf(l backend.Lease) protocol {
+	if l.Reader && b.server.hasScripts {
+		return b.readers()
+	}
+	return b.protocol
+}
+
+// readers returns the protocol of readers. The server must run scripts.
+func (b *Backend) readers() readers {
+	p := readers{scripted: scripted{b.server, b.guard}}
+	switch writers := b.protocol.(type) {
+	case *handoff:
+		p.line = writers
+	case queue:
+		p.queue = &writers
+	}
+	return p
+}
+
+// readerID stands for a reader's owner on the server. It is a hash, since a description outlives
+// the lease that it names.
+func readerID(owner string) string {
+	sum := sha256.Sum256([]byte(owner))
+	return hex.EncodeToString(sum[:20])
+}
+
+func (p readers) value(l backend.Lease) *secret { return &secret{owner: readerID(l.Owner)} }
+
+// admissionKeys are the KEYS of lua/lib/admission.lua.
+func admissionKeys(key string) []string {
+	return append(lineKeys(key), readersKey(key), gapKey(key), queueKey(key), turnKey(key))
+}
+
+// admissionArgs returns the ARGV of lua/lib/admission.lua after the ID, and then those of one script.
+func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []any {
+	inQueue, unordered := "", "0"
+	switch {
+	case p.queue != nil:
+		inQueue = p.queue.entry(l)
+	case p.line == nil:
+		unordered = "1"
+	}
+	return append([]any{
+		&secret{owner: inLine}, inQueue, unordered,
+		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds(),
+	}, more...)
+}
+
+// readArgs returns the ARGV of lua/read.lua after the ID. came is when the caller began to wait.
+func (p readers) readArgs(verb string, want backend.Lease, inLine string, came int64) []any {
+	twins := quorum.Twins(want.Owner)
+	if verb == "acquire" && want.Token > 0 && want.Ticket == "" && (p.guard != nil || len(twins) > 0) {
+		verb = "repair" // only a quorum may pass the waiters with a floor
+	}
+	ids := make([]string, len(twins))
+	for i, twin := range twins {
+		ids[i] = readerID(twin)
+	}
+	return p.admissionArgs(want, inLine, verb, want.TTL.Milliseconds(), want.Started().Start.UnixMicro(),
+		p.clockReach().Microseconds(), int64(want.Token), came, &secret{owner: strings.Join(ids, " ")})
+}
+
+// cameAt returns the time with which a ticket begins, or zero.
+func cameAt(ticket string) int64 {
+	digits := ticket[:len(ticket)-len(strings.TrimLeft(ticket, "0123456789"))]
+	micros, err := strconv.ParseUint(digits, 10, 53)
+	if err != nil {
+		return 0
+	}
+	return int64(micros)
+}
+
+func (p readers) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+	keys, args := admissionKeys(want.Key), p.readArgs("acquire", want, "", cameAt(want.Ticket))
+	if p.guard != nil {
+		return p.runGuarded(ctx, want, value, guardedCall{readScript.forms, readScript, keys, args, []string{guard.MarkerKey}, nil})
+	}
+	return p.runScript(ctx, readScript, keys, value, args...)
+}
+
+// poll runs lua/read.lua for a waiter.
+func (p readers) poll(ctx context.Context, verb string, want backend.Lease, inLine string, came int64) (reply, error) {
+	value := p.value(want)
+	return p.owners.doGrant(ctx, want, value, func() (reply, error) {
+		return p.runScript(ctx, readScript, admissionKeys(want.Key), value, p.readArgs(verb, want, inLine, came)...)
+	})
+}
+
+func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if p.line != nil {
+		return p.line.waitInLine(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
+			r, err := p.poll(ctx, "acquire", want, entry, joinedAt)
+			if entry == "" {
+				r.position = -1 // it is not in the line, and polls often
+			}
+			return r, err
+		})
+	}
+	came := cameAt(want.Ticket)
+	look := func() (reply, error) {
+		r, err := p.poll(ctx, "wait", want, "", came)
+		if r.outcome == ownerReleased {
+			r.outcome = succeeded // its Acquire is refused at once
+		}
+		came = max(came, r.joinedAt)
+		return r, err
+	}
+	if p.queue != nil && want.Ticket != "" {
+		return p.queue.waitForTurn(ctx, want, look)
+	}
+	hint, err := p.waitForHint(ctx, want, look)
+	if err == nil && came > 0 && want.Ticket == "" && p.queue == nil {
+		hint.Ticket = strconv.FormatInt(came, 10) // so that it enters with the first readers after a writer
+	}
+	return hint, err
+}
+
+func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
+	return p.runScript(ctx, renewReaderScript, []string{held.Key, counterKey(held.Key), readersKey(held.Key)}, p.value(held),
+		held.TTL.Milliseconds(), int64(held.Token), counterLife.Milliseconds())
+}
+
+func (p readers) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+	leave := func(inLine string) (reply, error) {
+		return p.runScript(ctx, leaveScript, admissionKeys(held.Key), value,
+			p.admissionArgs(held, inLine, wakeChannel(held.Key), tombstone.Milliseconds(), p.keepCounter.Milliseconds())...)
+	}
+	if p.line == nil {
+		return leave("")
+	}
+	r, err := leave(p.line.entries.of(held))
+	p.line.released(held, err)
+	return r, err
+}
+
+// reopen tells the readers of a key that a writer has stopped waiting. If that fails, they notice
+// after some seconds that its polls have ended.
+func (p readers) reopen(ctx context.Context, key string) {
+	_, _ = p.runScript(ctx, reopenScript, admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{}, "", wakeChannel(key))...)
+}
+
+// describe stores a description of one reader.
+func (p readers) describe(ctx context.Context, held backend.Lease, text string) (reply, error) {
+	return p.runScript(ctx, describeReaderScript, []string{held.Key, holderKey(held.Key), readersKey(held.Key)}, p.value(held),
+		text, backend.DescribedFor.Milliseconds())
+}

@@ -1,0 +1,478 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// readerScenarios has what only Redis does for readers; the conformance suite has the contract.
+var readerScenarios = map[string]struct {
+	run   func(*library)
+	kinds []string
+}{
+	"share":       {readersShare, waitingKinds},
+	"terms":       {readersHaveOwnTerms, []string{"line"}},
+	"late":        {lateReaderIsRefused, []string{"line"}},
+	"deleted":     {readersOutliveTheirKeys, []string{"line"}},
+	"operator":    {operatorSeesReaders, []string{"line"}},
+	"full":        {readersOnAFullServer, []string{"line"}},
+	"thousand":    {thousandReaders, []string{"line"}},
+	"writer":      {writerStopsReaders, waitingKinds},
+	"gave-up":     {writerGivesUp, waitingKinds},
+	"silent":      {writerFallsSilent, waitingKinds},
+	"set-back":    {clockIsSetBack, []string{"unordered"}},
+	"together":    {readersEnterTogether, waitingKinds},
+	"order":       {readersKeepTheOrder, []string{"line", "queue"}},
+	"reader-left": {waitingReaderLeaves, []string{"line", "queue"}},
+	"expired":     {writerIsNextAfterATerm, []string{"line", "queue"}},
+	"outsider":    {writerWithoutAnEntry, []string{"line", "queue"}},
+	"gap":         {readersLeaveAGap, []string{"unordered"}},
+	"no-gap":      {orderedReadersLeaveNoGap, []string{"line", "queue"}},
+}
+
+func TestReaders(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		s := redistest.StartClocked(t, f, 1)[0]
+		for name := range readerScenarios {
+			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, s.Client) })
+		}
+	})
+}
+
+func runReaderScenario(t *testing.T, s *redistest.Server, name string, connect func() *goredis.Client) {
+	for _, kind := range readerScenarios[name].kinds {
+		t.Run(kind, func(t *testing.T) { readerScenarios[name].run(newLibrary(t, s, kind, connect)) })
+	}
+}
+
+func readersShare(l *library) {
+	ahead := l.writer()
+	ahead.Token = backend.MaxToken / 2 // so only the counter keeps tokens in order
+	before := l.acquire(ahead)
+	l.check(!l.refused("a reader beside a writer", l.reader(readTerm)).Shared, "a writer's lock is called shared")
+	l.release(before)
+	a, b := l.read(), l.read()
+	l.check(a.Token > before.Token && b.Token == a.Token, "readers have tokens %d and %d after %d", a.Token, b.Token, before.Token)
+	l.check(l.refused("a writer beside readers", l.writer()).Shared, "the refusal does not say that readers hold the key")
+	l.release(a, a)
+	l.want("renewal after the release", l.renew(a), backend.ErrLost)
+	l.refused("a writer beside the last reader", l.writer())
+
+	l.raw.Del(l.t.Context(), redis.CounterKey(l.key))
+	b.Token += 1000 // as another node of a quorum may have granted
+	l.want("renewal", l.renew(b), nil)
+	l.release(b)
+	after := l.acquire(l.writer())
+	l.check(after.Token > b.Token, "a writer has token %d after a reader's %d", after.Token, b.Token)
+	l.want("release of a reader while a writer holds", l.b.Release(l.t.Context(), b), backend.ErrLost)
+	l.want("the writer's renewal", l.renew(after), nil)
+}
+
+func readersHaveOwnTerms(l *library) {
+	l.setClockTo(0)
+	long, dead, live := l.read(), l.acquire(l.reader(time.Minute)), l.acquire(l.reader(5*time.Minute))
+	brief := long
+	brief.TTL = time.Second
+	l.acquire(brief)
+	l.want("renewal", l.renew(brief), nil)
+	l.check(l.left() > 50*time.Minute, "a shorter term has cut the lock to %v", l.left())
+	l.release(long)
+	l.check(l.left() > 4*time.Minute && l.left() <= 5*time.Minute, "the lock lasts %v after the longest reader has left, want 5m", l.left())
+
+	l.server.MoveClock(2 * time.Minute)
+	l.check(l.inspect().Readers == 1, "%d readers are counted, want the one that is alive", l.inspect().Readers)
+	l.want("renewal after the term, while another reads", l.renew(dead), backend.ErrLost)
+	l.want("renewal", l.renew(live), nil)
+	l.check(l.left() > 4*time.Minute, "the lock lasts %v after a renewal for 5m", l.left())
+	l.release(live)
+	l.release(l.acquire(l.writer()))
+
+	l.acquire(l.reader(time.Minute))
+	l.server.MoveClock(2 * time.Minute)
+	l.check(l.raw.Exists(l.t.Context(), l.key, redis.ReadersKey(l.key)).Val() == 0, "keys stay after the last term")
+}
+
+func lateReaderIsRefused(l *library) {
+	late := l.reader(readTerm)
+	l.release(late)
+	_, err := l.client().Acquire(l.t.Context(), late)
+	l.want("an Acquire that arrives after its Release", err, backend.ErrHeld)
+	l.check(!l.inspect().Held, "it has left a lock")
+}
+
+// The placeholder or the set is deleted by hand, or evicted.
+func readersOutliveTheirKeys(l *library) {
+	ctx, old := l.t.Context(), l.read()
+	l.raw.Del(ctx, l.key)
+	l.want("renewal without the placeholder", l.renew(old), backend.ErrLost)
+	writer := l.acquire(l.writer())
+	l.want("renewal beside a writer", l.renew(old), backend.ErrLost)
+	l.want("release beside a writer", l.b.Release(ctx, old), backend.ErrLost)
+	l.release(writer)
+	next := l.read()
+	l.want("renewal among later readers", l.renew(old), backend.ErrLost)
+	l.release(next)
+	l.check(!l.inspect().Held, "a reader of the deleted lock keeps the next one")
+
+	old = l.read()
+	l.raw.Del(ctx, redis.ReadersKey(l.key))
+	l.refused("a reader, whose release would free the lock under the forgotten one", l.reader(readTerm))
+	l.want("renewal without the set", l.renew(old), backend.ErrLost)
+	_ = l.b.Release(ctx, old)
+	l.refused("a writer, while forgotten readers may rely on the lock", l.writer())
+}
+
+func operatorSeesReaders(l *library) {
+	ctx := l.t.Context()
+	stamp := func() backend.Stamp {
+		stamps, err := l.b.Probe(ctx, []string{l.key})
+		l.want("probe", err, nil)
+		return stamps[0]
+	}
+	a := l.read()
+	first := stamp()
+	b, c := l.acquire(l.reader(time.Minute)), l.read()
+	l.enter(l.writer())
+	l.want("renewal", l.renew(a), nil)
+	l.check(first != 0 && stamp() == first, "the stamp is %d, and was %d for the same readers", stamp(), first)
+	all, err := l.b.List(ctx, l.key)
+	l.check(err == nil && len(all) == 1 && all[0].Readers == 3 && all[0].Token == a.Token && all[0].Waiting == 1, "List: %+v, %v", all, err)
+
+	l.want("describe", l.b.Describe(ctx, c, backend.Holder{Label: "c"}), nil)
+	l.check(l.inspect().Holder != nil && l.inspect().Holder.Label == "c", "the holder is %+v, want c", l.inspect().Holder)
+	l.release(c)
+	l.check(l.inspect().Holder == nil, "a reader that has left is shown")
+	l.want("describe after the release", l.b.Describe(ctx, c, backend.Holder{}), backend.ErrLost)
+
+	_, err = l.b.Revoke(ctx, l.key, a.Token+1)
+	l.want("revoke with another token", err, backend.ErrLost)
+	for range 2 {
+		left, err := l.b.Revoke(ctx, l.key, a.Token)
+		l.check(err == nil && left > 50*time.Minute, "revoke: %v, %v; want the longest term", left, err)
+	}
+	seen := l.inspect()
+	l.check(seen.Revoked && seen.Readers == 2 && seen.Token == a.Token, "after Revoke: %+v", seen)
+	l.want("renewal after Revoke", l.renew(b), backend.ErrLost)
+	l.want("release after Revoke", l.b.Release(ctx, a), backend.ErrLost)
+	l.refused("a reader during the revoked term", l.reader(readTerm))
+	l.raw.Del(ctx, l.key, redis.LineKey(l.key))
+	l.refused("a revoked reader", b)
+}
+
+func readersOnAFullServer(l *library) {
+	ctx, a, b := l.t.Context(), l.read(), l.read()
+	l.raw.ConfigSet(ctx, "maxmemory", "1")
+	defer l.raw.ConfigSet(ctx, "maxmemory", "0")
+	_, err := l.b.Acquire(ctx, l.reader(readTerm))
+	l.want("a further reader", err, backend.ErrFull)
+	l.want("renewal", l.renew(a), nil)
+	l.release(a, b)
+	_, err = l.b.Acquire(ctx, l.reader(readTerm))
+	l.want("the first reader", err, backend.ErrFull)
+	l.check(!l.inspect().Held, "the lock is held after all have left")
+}
+
+// A cycle sends the same commands beside one reader and beside a thousand.
+func thousandReaders(l *library) {
+	cost := func() (commands int) {
+		before := stats(l.t, l.raw)
+		held := l.read()
+		l.want("renewal", l.renew(held), nil)
+		l.inspect()
+		l.release(held)
+		for name, n := range stats(l.t, l.raw) {
+			if slices.Contains([]string{"get", "set", "del", "pttl", "pexpire", "time", "publish"}, name) || name[0] == 'z' {
+				commands += n - before[name]
+			}
+		}
+		return commands
+	}
+	l.read()
+	few := cost()
+	var all sync.WaitGroup
+	for range 1000 {
+		all.Go(func() { _, _ = l.b.Acquire(l.t.Context(), l.reader(readTerm)) })
+	}
+	all.Wait()
+	l.check(l.inspect().Readers == 1001, "%d readers, want 1001", l.inspect().Readers)
+	many := cost()
+	l.check(few > 0 && many == few, "%d commands beside 1,001 readers, and %d beside one", many, few)
+}
+
+func writerStopsReaders(l *library) {
+	a, b := l.read(), l.read()
+	w := l.enter(l.writer())
+	l.refused("a new reader while a writer waits", l.reader(readTerm))
+	floored := l.reader(readTerm)
+	floored.Token = 1
+	l.refused("a new reader with a floor", floored)
+	l.acquire(a) // a repeated call
+	l.want("renewal while a writer waits", l.renew(b), nil)
+	l.release(a)
+	l.check(!w.done(), "the writer has entered beside a reader")
+	l.release(b)
+	l.check(w.gets("the writer").Token > a.Token, "the writer's token is not above the readers'")
+}
+
+func writerGivesUp(l *library) {
+	l.read()
+	w := l.enter(l.writer())
+	r := l.enter(l.reader(readTerm))
+	w.giveUp()
+	r.gets("the reader behind a writer that has given up")
+	l.check(promptly(unpolled, l.admits, l.raw), "new readers are refused after the writer has given up")
+}
+
+func writerFallsSilent(l *library) {
+	l.setClockTo(0)
+	l.read()
+	w := l.enter(l.writer())
+	for range 2 { // for as long as it polls
+		l.refused("a new reader while a writer waits", l.reader(readTerm))
+		l.server.MoveClock(gapPeriod)
+		l.soon("the writer polls", l.awaited)
+	}
+	w.hang()
+	l.refused("a new reader just after the writer's poll", l.reader(readTerm))
+	l.server.MoveClock(writerSilence)
+	l.check(l.admits(), "a writer that has stopped polling keeps readers out")
+	l.check(l.inspect().Waiting <= 0, "its entry stays")
+}
+
+func clockIsSetBack(l *library) {
+	l.setClockTo(0)
+	held := l.read()
+	l.enter(l.writer()).hang()
+	l.want("renewal", l.renew(held), nil)
+	l.server.MoveClock(-24 * time.Hour)
+	defer l.server.MoveClock(24 * time.Hour)
+	l.refused("a new reader just after the writer's poll", l.reader(readTerm))
+	l.server.MoveClock(writerSilence)
+	l.check(l.admits(), "a writer counts as waiting for as long as the clock was set back")
+	l.want("renewal", l.renew(held), nil)
+}
+
+func readersEnterTogether(l *library) {
+	writer := l.acquire(l.writer())
+	var all []*caller
+	for range 3 {
+		all = append(all, l.enter(l.reader(readTerm)))
+	}
+	l.release(writer)
+	for _, r := range all {
+		r.gets("a reader after the writer")
+	}
+	l.check(l.inspect().Readers == 3 && l.left() > time.Minute, "after the writer: %+v", l.inspect())
+}
+
+func readersKeepTheOrder(l *library) {
+	writer := l.acquire(l.writer())
+	r1, r2, w, r3 := l.enter(l.reader(readTerm)), l.enter(l.reader(readTerm)), l.enter(l.writer()), l.enter(l.reader(readTerm))
+	l.release(writer)
+	a, b := r1.gets("the first reader"), r2.gets("the second reader")
+	l.refused("a new reader while a writer waits", l.reader(readTerm))
+	l.check(!r3.done() && !w.done(), "somebody has passed the waiting writer, or it has joined the readers")
+	l.release(a, b)
+	writer = w.gets("the writer")
+	l.check(!r3.done(), "a reader has entered beside the writer")
+	l.release(writer)
+	l.release(r3.gets("the reader behind the writer"))
+	l.check(!l.inspect().Held, "the lock is held after all have left")
+}
+
+// A reader gives up before the lock is passed to it, and another one after.
+func waitingReaderLeaves(l *library) {
+	writer := l.acquire(l.writer())
+	early, late, w := l.enter(l.reader(readTerm)), l.enter(l.reader(readTerm)), l.enter(l.writer())
+	early.giveUp()
+	l.check(l.inspect().Waiting == 2, "%d wait after one of three has left", l.inspect().Waiting)
+	late.hang()
+	l.release(writer)
+	late.giveUp()
+	w.gets("the writer behind readers that have left")
+}
+
+// No release chooses the next holder, and a reader is the first to ask.
+func writerIsNextAfterATerm(l *library) {
+	l.read()
+	w := l.enter(l.writer())
+	l.raw.Del(l.t.Context(), l.key)
+	l.refused("a new reader while a writer waits", l.reader(readTerm))
+	w.gets("the writer")
+}
+
+// A writer with Options.Unordered shares the server with clients that keep an order.
+func writerWithoutAnEntry(l *library) {
+	held := l.read()
+	outside := *l
+	outside.kind = "unordered"
+	outside.enter(l.writer()).hang()
+	r := l.enter(l.reader(readTerm))
+	sent := time.Now()
+	l.release(held)
+	_, err := l.b.Acquire(l.t.Context(), l.reader(readTerm))
+	l.check(errors.Is(err, backend.ErrHeld) || time.Since(sent) > 400*time.Millisecond, "readers leave no gap for the writer: %v", err)
+	l.soon("the reader enters after the gap", r.done)
+}
+
+func readersLeaveAGap(l *library) {
+	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
+	closing := func() time.Time {
+		for range 5 {
+			l.server.MoveClock(gapPeriod)
+			l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
+			if asked := time.Now(); !l.admits() {
+				return asked
+			}
+		}
+		l.fatalf("readers never stop for writers that only poll")
+		return time.Time{}
+	}
+	l.setClockTo(gapPeriod - gapDrain)
+	long := l.read()
+	l.check(l.admits(), "a new group refuses readers")
+	closing()
+	l.setClockTo(time.Second)
+	l.check(l.admits(), "one long reader shuts out all others")
+
+	began := closing()
+	l.release(long)
+	l.check(!l.admits() || time.Since(began) > 400*time.Millisecond, "there is no gap after the last reader")
+	l.release(l.acquire(l.writer()))
+	l.check(l.admits(), "the gap goes on after a writer has used it")
+}
+
+func orderedReadersLeaveNoGap(l *library) {
+	l.setClockTo(0)
+	l.read()
+	l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
+	l.check(l.admits(), "a reader is refused although no writer waits")
+}
+
+// Readers need the rights of a waiter in line. Without them they get an error and leave nothing.
+func TestRightsOfReaders(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		as := func(rights ...[]string) func() *goredis.Client {
+			login := user(t, []*redistest.Server{s}, append(slices.Concat(rights...), "~*", "&*")...)
+			return func() *goredis.Client { return worst(t, s.Addr, login) }
+		}
+		for _, name := range []string{"share", "writer", "order"} {
+			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, lineRights, wakeRights)) })
+		}
+		l := newLibrary(t, s, "unordered", as(scriptRights))
+		if _, err := l.b.Acquire(t.Context(), l.reader(readTerm)); err == nil || backend.IsDefinite(err) || l.inspect().Held {
+			t.Errorf("without +zrange: got %v and %+v, want the server's error and a free key", err, l.inspect())
+		}
+		mustAcquire(t, silent(t, s.Client(), redis.Options{MaxTTL: readTerm}), l.reader(readTerm))
+		if seen := l.inspect(); !seen.Held || seen.Readers != 1 {
+			t.Errorf("Inspect without +zrange: got %+v, want a reader", seen)
+		}
+	})
+}
+
+// The keys of a group are in the slot of its lock, whatever that is called.
+func TestReadersInACluster(t *testing.T) {
+	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		b := overCluster(t, c)
+		keys := []string{"k", "k{tag}", "k}", "k{}"}
+		for _, key := range keys {
+			want := lease(key, queueTerm)
+			want.Reader = true
+			first := mustAcquire(t, b, want)
+			want.Owner = "second"
+			mustRelease(t, b, mustAcquire(t, b, want))
+			if err := errors.Join(b.Renew(t.Context(), first), b.Describe(t.Context(), first, backend.Holder{})); err != nil {
+				t.Error(err)
+			}
+		}
+		all, err := b.List(t.Context(), "k")
+		if err != nil || len(all) != len(keys) {
+			t.Fatalf("List: %+v, %v", all, err)
+		}
+		for _, one := range all {
+			if _, err := b.Revoke(t.Context(), one.Key, one.Token); err != nil || one.Readers != 1 {
+				t.Errorf("%q has %d readers; Revoke: %v", one.Key, one.Readers, err)
+			}
+		}
+	})
+}
+
+func TestPlainGrantsReadersExclusively(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		b, want := silent(t, s.Client(), redis.Options{Plain: true}), lease("k", queueTerm)
+		want.Reader = true
+		got, err := b.Acquire(t.Context(), want)
+		if err != nil || got.Shared || ownerOf(s.Look(), "k") != want.Owner {
+			t.Fatalf("shared %v, %v; want an ordinary lock", got.Shared, err)
+		}
+		mustRelease(t, b, got)
+	})
+}
+
+// Readers and writers of several processes contend, and some give up.
+func TestReadersAndWritersInAStorm(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		for _, kind := range waitingKinds {
+			t.Run(kind, func(t *testing.T) { stormOfReaders(newLibrary(t, s, kind, s.Client)) })
+		}
+	})
+}
+
+func stormOfReaders(l *library) {
+	const writing = 1000
+	var inside, lastWrite atomic.Int64
+	var all sync.WaitGroup
+	for i := range 8 {
+		b, reader, weight := l.client(), i > 1, int64(1)
+		if !reader {
+			weight = writing
+		}
+		all.Go(func() {
+			for round := range effort.Rounds(60) {
+				want, patience := l.reader(readTerm), time.Minute
+				if want.Reader = reader; l.kind == "queue" {
+					want.Ticket = ticketAt(time.Now())
+				}
+				if round%5 == 4 {
+					patience = time.Millisecond
+				}
+				ctx, cancel := context.WithTimeout(l.t.Context(), patience)
+				got, err := waitAndAcquire(ctx, b, want)
+				cancel()
+				if err == nil {
+					n := inside.Add(weight)
+					if overlaps := n >= writing && n != weight || int64(got.Token) <= lastWrite.Load(); overlaps && time.Now().Before(got.Until()) {
+						l.t.Errorf("%d inside (a writer counts %d), with token %d after a writer's %d", n, writing, got.Token, lastWrite.Load())
+					}
+					if !reader {
+						lastWrite.Store(int64(got.Token))
+					}
+					time.Sleep(time.Millisecond)
+					inside.Add(-weight)
+				} else if patience == time.Minute {
+					l.t.Errorf("reader %v: %v", reader, err)
+					return
+				}
+				if err := b.Release(l.t.Context(), got); err != nil && time.Now().Before(got.Until()) {
+					l.t.Errorf("release: %v", err)
+				}
+			}
+		})
+	}
+	all.Wait()
+	l.soon("the lock is free, and nobody waits", func() bool { return !l.inspect().Held && l.inspect().Waiting <= 0 })
+}
