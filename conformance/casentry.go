@@ -7,9 +7,6 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// entrySwapping is the need for an EntrySwapper. It takes the highest bit, which no other need has.
-const entrySwapping needs = 1 << 62
-
 var entryChecks = []check{
 	ofStore("entry-writes", 15, "SwapEntry writes any record at any key, if Get could have returned the Entry.", entrySwapping|storeClock, entryWrites),
 	ofStore("entry-refuses", 1, "SwapEntry returns ErrConflict if the record has another version or other data, or the store's clock is out of bounds.", entrySwapping|storeClock, entryRefuses),

@@ -229,7 +229,7 @@ type check struct {
 }
 
 // needs is what a case asks of the backend.
-type needs int
+type needs uint64
 
 const (
 	fencing needs = 1 << iota
@@ -253,6 +253,7 @@ const (
 	enumerating // scanning or paging
 	deleting    // singly or in batches
 	batchDeleting
+	entrySwapping
 	losing
 	losingAny
 	holding

@@ -102,7 +102,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"sound": {true, []string{
 			"conformance of *memory.Backend: the contract is kept, as far as it was checked",
 			"HELD IN PART     1 exclusion        No two holds of one key overlap",
-			"not checked in 4 of 17 cases: no Faults.Slow; no Faults.Crash; no Faults.MoveClock",
+			"not checked in 4 of 18 cases: no Faults.Slow; no Faults.Crash; no Faults.MoveClock",
 			"HELD            13 waking",
 			"ELSEWHERE        6 loss in time",
 			"package mutex keeps it, over any backend",
@@ -114,7 +114,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"faults      LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, CutOff, Pause, Crash, Forget, MoveClock",
 			"NOT APPLICABLE  11 sick minority",
 			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 45 not applicable; ",
+			"0 broken, 0 not checked, 57 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
@@ -139,7 +139,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"BROKEN          10 no orphans",
 			"    release/never-granted: A lease",
 		}},
-		"endless":    {false, []string{"term/ends: A lease", "not checked in 8 of 17 cases: leases do not end with their terms; no Faults.Crash"}},
+		"endless":    {false, []string{"term/ends: A lease", "not checked in 8 of 18 cases: leases do not end with their terms; no Faults.Crash"}},
 		"frank":      {true, []string{"the harness says that the backend has NoExpiry", " 0 broken, "}},
 		"skips some": {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
 		"skips all":  {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
@@ -211,7 +211,7 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 	for _, l := range r.Laws {
 		cases += len(l.Cases)
 	}
-	if r.Backend != "*conformance_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 15 || cases != len(conformance.IDs()) {
+	if r.Backend != "*conformance_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 16 || cases != len(conformance.IDs()) {
 		t.Errorf("got %s", text)
 	}
 	if l := r.Laws[9]; l.Law != 10 || l.Result != "broken" {
