@@ -99,12 +99,14 @@ func testContention(t *testing.T, s scene, program string) {
 	bothGetTurns := func(released, todays int64) {
 		t.Helper()
 		released += releasedTurns.Load()
-		eventually(t, "both sides get turns", func() error {
-			if r, n := releasedTurns.Load(), todaysTurns.Load(); r < released || n < todays {
-				return fmt.Errorf("%d turns of released clients, and %d of today's", r, n)
-			}
-			return nil
-		})
+		for turn := range max(released, todays) + 1 { // each turn has the whole patience, since machines differ
+			eventually(t, "both sides get turns", func() error {
+				if r, n := releasedTurns.Load(), todaysTurns.Load(); r < min(turn, released) || n < min(turn, todays) {
+					return fmt.Errorf("%d turns of released clients, and %d of today's", r, n)
+				}
+				return nil
+			})
+		}
 	}
 	bothGetTurns(5, 0) // with tokens that are revisions
 
