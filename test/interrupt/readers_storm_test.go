@@ -1,0 +1,236 @@
+package interrupt
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// A carrier takes one request of a process to its store, and returns the error that the process sees.
+type carrier func(ctx context.Context, request func() error) error
+
+// stormStores return a function that connects one more process.
+var stormStores = map[string]func() func(carrier) backend.Backend{
+	"memory":            func() func(carrier) backend.Backend { return stormNode(memory.New(nil)) },
+	"exclusive":         func() func(carrier) backend.Backend { return stormNode(exclusive{memory.New(nil)}) },
+	"cas":               func() func(carrier) backend.Backend { return stormTable(true) },
+	"cas-without-clock": func() func(carrier) backend.Backend { return stormTable(false) },
+	"quorum": func() func(carrier) backend.Backend {
+		a, b, c := stormNode(memory.New(nil)), stormNode(memory.New(nil)), stormNode(memory.New(nil))
+		return func(carry carrier) backend.Backend {
+			return must(quorum.New([]backend.Backend{a(carry), b(carry), c(carry)}, nil))
+		}
+	},
+}
+
+func stormNode(node backend.Backend) func(carrier) backend.Backend {
+	return func(carry carrier) backend.Backend {
+		return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (r backend.Reply, _ error) {
+			var answer error
+			if err := carry(ctx, func() error { r, answer = c.Next(ctx); return nil }); err != nil {
+				return backend.Reply{}, err
+			}
+			return r, answer
+		}})(node)
+	}
+}
+
+// exclusive knows no readers, and no Wait.
+type exclusive struct{ backend.Backend }
+
+func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	want.Reader = false
+	return e.Backend.Acquire(ctx, want)
+}
+
+func stormTable(clock bool) func(carrier) backend.Backend {
+	table := &jobTable{rows: map[string]cas.Entry{}}
+	return func(carry carrier) backend.Backend { return must(cas.New(farTable{table, carry, clock}, nil)) }
+}
+
+type farTable struct {
+	table *jobTable
+	carry carrier
+	clock bool
+}
+
+func (f farTable) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+	err = f.carry(ctx, func() (err error) { e, err = f.table.Get(ctx, key); return err })
+	if !f.clock {
+		e.Earliest, e.Latest = time.Time{}, time.Time{}
+	}
+	return e, err
+}
+
+func (f farTable) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
+	err = f.carry(ctx, func() (err error) { next, err = f.table.Swap(ctx, key, version, data); return err })
+	return next, err
+}
+
+// storm is the weather and the referee of one run.
+type storm struct {
+	t    *testing.T
+	calm atomic.Bool
+	down atomic.Bool // the store restarts
+
+	mu       sync.Mutex
+	inside   map[*mutex.Hold]bool // whether it writes
+	token    backend.Token
+	together bool
+}
+
+const stormTTL = 2 * time.Second
+
+// carrier loses requests and replies, and pauses its process for longer than a term.
+func (s *storm) carrier(dead *atomic.Bool) carrier {
+	var resumes atomic.Int64
+	return func(ctx context.Context, request func() error) error {
+		roll := rand.IntN(400)
+		if s.calm.Load() {
+			roll = 400
+		}
+		err := errNoAnswer
+		sleep(ctx, time.Until(time.Unix(0, resumes.Load())))
+		if ctx.Err() == nil && roll >= 4 && !dead.Load() && !s.down.Load() {
+			time.Sleep(latency)
+			if answer := request(); roll >= 12 && !dead.Load() {
+				err = answer
+			}
+		}
+		if roll == 12 {
+			resumes.Store(time.Now().Add(stormTTL * 3 / 2).UnixNano())
+		}
+		if err == errNoAnswer {
+			sleep(ctx, readTimeout/5)
+		}
+		if sleep(ctx, time.Until(time.Unix(0, resumes.Load()))+latency) {
+			return err
+		}
+		return ctx.Err()
+	}
+}
+
+// enter checks a hold against all others that their holders may still rely on.
+func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if h.Err() != nil {
+		return func() {}
+	}
+	for other, otherWrites := range s.inside {
+		if other.Err() != nil {
+			continue
+		}
+		if s.together = true; writes || otherWrites {
+			s.t.Errorf("a hold that writes (%v) has begun beside one that writes (%v)", writes, otherWrites)
+		}
+	}
+	if writes {
+		if h.Token() <= s.token {
+			s.t.Errorf("a writer has the token %d after %d", h.Token(), s.token)
+		}
+		s.token = h.Token()
+	}
+	s.inside[h] = writes
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.inside, h)
+	}
+}
+
+// process has two readers, and a writer if it writes. It ends with ctx, or once the storm is over and each of them has had
+// three more turns.
+func (s *storm) process(ctx context.Context, connect func(carrier) backend.Backend, writes bool) {
+	var dead atomic.Bool
+	defer context.AfterFunc(ctx, func() { dead.Store(true) })()
+	b := connect(s.carrier(&dead))
+	locks := must(mutex.NewSession(b, &mutex.Options{TTL: stormTTL, Patience: time.Hour, Report: func(string, error) {}}))
+	var callers sync.WaitGroup
+	for _, writes := range []bool{false, false, writes} {
+		do := locks.RWMutex(key).RDo
+		if writes {
+			do = locks.RWMutex(key).Do
+		}
+		callers.Go(func() {
+			for turns := 0; turns < 3 && ctx.Err() == nil; sleep(ctx, rand.N(stormTTL/2)) {
+				calm := s.calm.Load()
+				err := do(ctx, func(ctx context.Context) error {
+					defer s.enter(mutex.FromContext(ctx), writes)()
+					work := rand.N(100 * time.Millisecond)
+					if rand.IntN(20) == 0 {
+						work = stormTTL * 3 / 2
+					}
+					sleep(ctx, work)
+					return nil
+				})
+				if calm && err == nil {
+					turns++
+				}
+			}
+		})
+	}
+	callers.Wait()
+	_ = locks.Close(context.Background())
+	_ = backend.Close(context.Background(), b)
+}
+
+// Processes read and write while messages are lost, processes pause and are killed, and the store restarts with its data.
+// No writer ever overlaps another hold, and afterwards all get their turns.
+func TestReadersAndWritersInAStorm(t *testing.T) {
+	runs := 1
+	if effort.IsLong() {
+		runs = 40
+	}
+	for name, newStore := range stormStores {
+		for run := range runs {
+			t.Run(fmt.Sprint(name, "/", run), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { runStorm(t, newStore()) })
+			})
+		}
+	}
+}
+
+func runStorm(t *testing.T, connect func(carrier) backend.Backend) {
+	s := &storm{t: t, inside: map[*mutex.Hold]bool{}}
+	ctx, cancel := context.WithTimeout(t.Context(), forever)
+	defer cancel()
+	var processes sync.WaitGroup
+	var kill [4]context.CancelFunc
+	start := func(i int) {
+		ctx, cancel := context.WithCancel(ctx)
+		kill[i] = cancel
+		processes.Go(func() { s.process(ctx, connect, i%2 == 0) })
+	}
+	for i := range kill {
+		start(i)
+	}
+	for round := range 6 {
+		time.Sleep(rand.N(5 * stormTTL))
+		kill[round%len(kill)]()
+		start(round % len(kill))
+		s.down.Store(round%2 == 0)
+		time.Sleep(rand.N(2 * stormTTL))
+		s.down.Store(false)
+	}
+	s.calm.Store(true)
+	if processes.Wait(); ctx.Err() != nil {
+		t.Errorf("%v were not enough for all callers to get three turns after the storm", forever)
+	}
+	if !s.together {
+		t.Error("no two readers were ever inside together")
+	}
+	time.Sleep(time.Minute) // for the last requests
+}
