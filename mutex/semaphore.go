@@ -32,7 +32,8 @@ type Semaphore struct {
 //
 // All processes have to use the same n. Otherwise as many get in as the largest n allows, and a
 // caller that takes all of a smaller n is not alone. A process that notices another n tells
-// Options.Report. It notices those that have been using the semaphore for a second or more.
+// Options.Report. It notices those that have been using the semaphore for a second or more. If some
+// callers take all slots, give them a larger n before the others, and a smaller n after the others.
 //
 // The slots are the locks key#0, key#1 and so on. Callers that have to wait queue for key#door,
 // and key#n1 and key#n2 say which n are in use.

@@ -7,7 +7,9 @@
 // waits for the rest. That server notices the new request, and releases the lock.
 //
 // tusd logs neither why a lock failed nor that it was lost. So a [Locker] tells
-// mutex.Options.Report when that begins and when it is over, under the key prefix+"*".
+// mutex.Options.Report when that begins and when it is over, under the key prefix+"*". tusd has one
+// error for every interrupted request, so after a loss it tells the client that another request
+// interrupted it.
 package tusdlock
 
 import (

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
@@ -21,6 +22,35 @@ func serve(ctx context.Context, l net.Listener, handler http.Handler, s *mutex.S
 	defer cancel()
 	err := server.Shutdown(left)           // requests end, and unlock
 	return errors.Join(err, s.Close(left)) // releases what is still held, so that nobody waits for the end of its term
+}
+
+func TestAWaitingLockerPanicsAtClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := memory.New(nil)
+		holder, _ := mutex.NewSession(b, nil)
+		defer holder.Close(t.Context())
+		if err := holder.Mutex("cache").Lock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		s, _ := mutex.NewSession(b, nil)
+		locks := []func(){mutex.Locker(t.Context(), s.Mutex("cache")).Lock, mutex.RWLocker(t.Context(), s.RWMutex("cache")).RLock}
+		panics := make(chan any)
+		for _, lock := range locks {
+			go func() {
+				defer func() { panics <- recover() }()
+				lock()
+			}()
+		}
+		synctest.Wait()
+		if err := s.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
+		for range locks {
+			if err, _ := (<-panics).(error); !errors.Is(err, mutex.ErrClosed) {
+				t.Errorf("the panic is %v, want ErrClosed", err)
+			}
+		}
+	})
 }
 
 func TestShutdown(t *testing.T) {
