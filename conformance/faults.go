@@ -18,6 +18,16 @@ import (
 // report names the others. Cases that use faults run one at a time. The client b is a value that
 // New or Peer returned.
 //
+// The network's faults find these mistakes:
+//
+//	LoseReply   a repeated verb has another effect or answer than one verb
+//	Hold        a call outlasts its context; a late Renew or Release hits the next holder
+//	Delay       a write arrives after its owner's Release, and locks the key again
+//	Slow        a slow reply shortens a lease; with Hold, a cas store reads the client's clock
+//	Disconnect  an error lacks ErrUnavailable, so Lock gives up at once
+//	CutOff      a row stays locked when a client dies in the middle of a verb
+//	Pause       silence is taken for an answer
+//
 // From outside, a fault that the backend tolerates looks like one that does nothing. So a fault
 // must fail t if it can't do what it says.
 type Faults struct {

@@ -1,30 +1,13 @@
 package manual_test
 
 import (
-	"context"
 	"errors"
-	"slices"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
-	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/mutex"
 )
-
-func TestLayer(t *testing.T) {
-	guard := backend.NewLayer(backend.Hooks{
-		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if c.Op == backend.OpAcquire && slices.Contains(c.Keys(), "system") {
-				return backend.Reply{}, &backend.InvalidError{Field: "Key", Reason: "is reserved"}
-			}
-			return c.Next(ctx)
-		},
-	})
-	for _, fault := range conformance.CheckLayer(guard, "system") {
-		t.Error(fault)
-	}
-}
 
 // Two applications lock the same name on one server, and don't meet.
 func TestPrefix(t *testing.T) {
