@@ -70,6 +70,9 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	if b.grantedBefore = again && before.granted; b.grantedBefore && (before.shared || before.token >= want.Token) {
 		b.choice, b.token, b.shared = fixed, before.token, before.shared // a repeated call has the same answer
 	}
+	if want.Reader { // to a node, its floor would be the sign of a repair, which passes the waiters
+		b.floor, b.want.Token = want.Token, 0
+	}
 	first, later := q.allNodes(), []int(nil)
 	switch {
 	case again || shared != nil: // any node may have granted a repeated call

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -31,14 +32,18 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 	looks := newSurvey[backend.Inspection](q, "revoke", key)
-	namesReaders := sync.OnceValue(func() bool { return showsReaders(context.WithoutCancel(ctx), looks, token) })
+	namesReaders := sync.OnceValues(func() (bool, error) { return showsReaders(context.WithoutCancel(ctx), looks, token) })
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
-			before, _ := n.stack.Inspect(ctx, key) // without it, a leftover is still removed
-			looks.cast(n.index, before, nil)
+			before, err := n.inspect(ctx, key) // without it, a leftover is still removed
+			looks.cast(n.index, before, err)
 			own := token
-			if before.Readers > 0 && before.Token != token && namesReaders() {
-				own = before.Token
+			if before.Readers > 0 && before.Token != token {
+				if named, err := namesReaders(); err != nil {
+					return revocation{}, err
+				} else if named {
+					own = before.Token
+				}
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
 			return revocation{left, before.Parked}, err
@@ -61,13 +66,19 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	return 0, s.failure()
 }
 
+// errOtherReaders is a node's vote if its readers may or may not be those that the token names.
+var errOtherReaders = errors.New("its readers have another token, and a node that may have this one is missing: inspect the key again")
+
 // showsReaders reports whether a node has readers with the token. It waits for a majority, and briefly
-// for the others.
-func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) bool {
+// for the others. It fails if it has found none, and not all nodes have answered.
+func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) (bool, error) {
 	found := func() bool {
 		return looks.countFunc(func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }) > 0
 	}
 	_ = looks.collect(ctx, func() bool { return found() || looks.agreed() }) // ctx does not end
 	looks.collectRest(ctx, looks.q.silenceLimit(), found)
-	return found()
+	if !found() && looks.count(isOK) < len(looks.replies) {
+		return false, errOtherReaders
+	}
+	return found(), nil
 }

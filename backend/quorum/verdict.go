@@ -122,6 +122,7 @@ type standing struct {
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
 	choice        choice
 	token         backend.Token // the token that a majority must reach
+	floor         backend.Token // a reader's, which the nodes get only in a raise
 	shared        bool          // the lease is a shared one
 }
 
@@ -236,7 +237,7 @@ func (s *standing) nextToken() (top backend.Token) {
 			top = max(top, r.value.Token)
 		}
 	}
-	return top
+	return max(top, s.floor)
 }
 
 // lease returns the grant of want. It ends when fewer than a majority of the nodes that are at the

@@ -13,7 +13,7 @@ var parks = []fault{
 		{parkGo, "if nr.refill(", "if false && nr.refill("},
 	}},
 	{"a revocation reaches only a majority", sim.Quiet, 100, []edit{
-		{"backend/quorum/revoke.go", "			before, _ :=", "			if n.index >= q.majority {\n				return revocation{}, backend.ErrLost\n			}\n			before, _ :="},
+		{"backend/quorum/revoke.go", "			before, err :=", "			if n.index >= q.majority {\n				return revocation{}, backend.ErrLost\n			}\n			before, err :="},
 	}},
 	{"a leftover counts as a holder", sim.Truth, 100, []edit{
 		{"backend/quorum/leftover.go", "backend.ErrSplit; answers >= b.need {", "backend.ErrSplit; true {"},
