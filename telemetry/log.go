@@ -32,6 +32,7 @@ func LogNode(l *slog.Logger) func(backend.NodeState) {
 	return func(s backend.NodeState) {
 		to, node := orDefault(l), validText(s.Name)
 		switch {
+		case !s.Aside && s.Err != nil: // its quarantine is reported next
 		case !s.Aside:
 			to.Info("distmutex: node in use again", "node", node)
 		case s.Err == nil:

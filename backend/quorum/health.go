@@ -18,27 +18,45 @@ const maxFailures = 3
 // connections.
 type health struct {
 	name     string
-	interval time.Duration // the silence after which it is set aside, and the time between pings
+	interval time.Duration // the least silence after which it is set aside, and the time between pings
+	timeout  time.Duration // the most
 	onNode   func(backend.NodeState)
+	guarded  bool // the node is a Guard
 
-	mu            sync.Mutex
-	inFlight      int
-	failures      int       // since the last answer
-	silentSince   time.Time // the start of the current wait for any answer; zero if no request waits
-	answeredAt    time.Time // when the last answer came
-	slow          bool      // the last answer took longer than hedgeDelay
-	pinging       bool      // a ping is running
-	pingedAt      time.Time // when the last one was sent
-	lastErr       error     // the last failure
-	reportedAside bool      // OnNode was last told that the node is not used
+	mu          sync.Mutex
+	inFlight    int
+	failures    int           // since the last answer
+	silentSince time.Time     // the start of the current wait for any answer; zero if no request waits
+	answeredAt  time.Time     // when the last answer came
+	latency     time.Duration // what that answer took, or half of the previous value if that is more
+	slow        bool          // the last answer took longer than hedgeDelay
+	pinging     bool          // a ping is running
+	pingedAt    time.Time     // when the last one was sent
+	lastErr     error         // the last failure
 
-	quarantine       error // why the node is quarantined; nil if it is not
+	reportedAside      bool // OnNode was last told that the node is not used
+	reportedQuarantine bool // and has been told of a quarantine since it was last in use
+
+	quarantine error     // why the node is quarantined; nil if it is not
+	unchecked  bool      // a Guard has failed since that was known, so it may have restarted
+	checkedAt  time.Time // when the last recheck began
+
 	identityFailures int   // failures of Identity in a row
 	identityErr      error // the last such failure
 }
 
 func (h *health) asideLocked(now time.Time) bool {
-	return h.failures >= maxFailures || !h.silentSince.IsZero() && now.Sub(h.silentSince) > h.interval
+	return h.failures >= maxFailures || h.patienceLocked(now) < 0
+}
+
+// patienceLocked returns for how much longer the node may be silent. A far node gets time for a few of
+// its answers, since a request may need a connection and a script first.
+func (h *health) patienceLocked(now time.Time) time.Duration {
+	limit := min(max(h.interval, 4*h.latency), h.timeout)
+	if h.silentSince.IsZero() {
+		return limit
+	}
+	return limit - now.Sub(h.silentSince)
 }
 
 // countsLocked reports whether the node's answers to Acquire count.
@@ -49,17 +67,18 @@ func (h *health) usableLocked(now time.Time) bool { return h.countsLocked() && !
 // healthState is a snapshot of a node's health.
 type healthState struct {
 	aside      bool
-	usable     bool      // it is not set aside, and its answers count
-	answering  bool      // it is not set aside, and its last request did not fail
-	answeredAt time.Time // when the last answer came
-	lastErr    error     // the last failure since then
+	patience   time.Duration // the further silence after which it is set aside
+	usable     bool          // it is not set aside, and its answers count
+	answering  bool          // it is not set aside, and its last request did not fail
+	answeredAt time.Time     // when the last answer came
+	lastErr    error         // the last failure since then
 }
 
 func (h *health) at(now time.Time) healthState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	aside := h.asideLocked(now)
-	return healthState{aside, !aside && h.countsLocked(), !aside && h.failures == 0, h.answeredAt, h.lastErr}
+	return healthState{aside, h.patienceLocked(now), !aside && h.countsLocked(), !aside && h.failures == 0, h.answeredAt, h.lastErr}
 }
 
 // isPrompt reports whether the node answers within hedgeDelay, and otherwise whether it is time to
@@ -77,16 +96,23 @@ func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 	return false, due
 }
 
-// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use or come back.
+// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to be
+// quarantined, or has come back. It is not back while it may be quarantined: an operator would
+// restart the next one.
 func (h *health) unlockAndReport(out bool) {
-	changed := out != h.reportedAside
-	h.reportedAside = out
+	out = out || h.reportedAside && h.unchecked
 	state := backend.NodeState{Name: h.name, Aside: out, Err: h.lastErr}
+	quarantined := false
 	if out && state.Err == nil {
-		state.Err = cmp.Or(h.quarantine, h.identityErr)
+		state.Err, quarantined = cmp.Or(h.quarantine, h.identityErr), h.quarantine != nil
 	}
+	changed, again := out != h.reportedAside, h.reportedAside && quarantined && !h.reportedQuarantine
+	h.reportedAside, h.reportedQuarantine = out, out && (quarantined || h.reportedQuarantine)
 	h.mu.Unlock()
-	if changed && h.onNode != nil {
+	if again && h.onNode != nil { // observers add up the changes, so Aside has to alternate
+		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
+	}
+	if (changed || again) && h.onNode != nil {
 		h.onNode(state)
 	}
 }
@@ -142,6 +168,7 @@ func (h *health) noteAnswer(begun time.Time) {
 	h.mu.Lock()
 	h.inFlight--
 	h.failures, h.answeredAt, h.lastErr, h.slow = 0, now, nil, now.Sub(begun) > hedgeDelay
+	h.latency = max(now.Sub(begun), h.latency/2)
 	h.endSilenceLocked(now)
 	h.unlockAndReport(h.reportedAside && !h.countsLocked())
 }
@@ -152,7 +179,7 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.inFlight--
-	h.failures, h.lastErr = h.failures+1, err
+	h.failures, h.lastErr, h.unchecked = h.failures+1, err, h.guarded
 	if !timedOut {
 		h.endSilenceLocked(time.Now())
 	}
@@ -168,8 +195,19 @@ func (h *health) endSilenceLocked(now time.Time) {
 // setQuarantine records why the node is quarantined, or nil if it is not.
 func (h *health) setQuarantine(why error) {
 	h.mu.Lock()
-	h.quarantine = why
+	h.quarantine, h.unchecked = why, false
 	h.unlockAndReport(!h.usableLocked(time.Now()))
+}
+
+// startRecheck reports whether it is time to ask if the node is quarantined.
+func (h *health) startRecheck() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.reportedAside || !h.unchecked && h.quarantine == nil || time.Since(h.checkedAt) < h.timeout {
+		return false
+	}
+	h.checkedAt = time.Now()
+	return true
 }
 
 // noteIdentity records the outcome of Identity. Answers to other requests do not reset its

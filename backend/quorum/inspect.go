@@ -14,6 +14,9 @@ import (
 // its holder is a client that takes no tokens. If a majority has readers, Readers is the largest
 // number on one node, and Token is the smallest of the nodes' tokens.
 //
+// A quarantined node counts only if it has the key, since it may have lost it. If the answer depends
+// on such a node, Inspect fails as it does for one that is unavailable.
+//
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
 func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
@@ -41,7 +44,7 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 	defer q.inFlight.End()
 	s := newSurvey[backend.Inspection](q, "inspect", key)
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
-		return n.stack.Inspect(ctx, key)
+		return n.inspect(ctx, key)
 	})
 	err := s.collect(ctx, func() bool {
 		_, known := viewOf(s).decide()
@@ -51,6 +54,15 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 		s.collectRest(ctx, q.silenceLimit(), never)
 	}
 	return s, err
+}
+
+// inspect returns the state of a key on the node. That it is free there is an error in a quarantine.
+func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	seen, err := n.stack.Inspect(ctx, key)
+	if err == nil && !seen.Held {
+		err = n.vouch(ctx)
+	}
+	return seen, err
 }
 
 // view has the nodes' replies about one key.
@@ -167,20 +179,4 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 		seen.Holder = nil
 	}
 	return seen
-}
-
-// Describe succeeds when a majority of the nodes has stored who has the lease.
-func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
-		return err
-	}
-	defer q.inFlight.End()
-	s := newSurvey[struct{}](q, "describe", held.Key)
-	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
-		return struct{}{}, n.stack.Describe(ctx, n.withOwnerSuffix(held), by)
-	})
-	if err := s.collect(ctx, s.definite); err != nil || s.agreed() {
-		return err
-	}
-	return s.failure()
 }

@@ -17,9 +17,9 @@ const (
 	maxInspections = 32 // of one List at the same time
 )
 
-// List merges the lists of the nodes, of which a majority has to answer. It includes free keys
-// that have leftovers (see Inspect). A key that some nodes have, and whose state depends on nodes
-// that don't answer, is listed as those that have it describe it.
+// List merges the lists of the nodes, of which a majority has to answer without being quarantined.
+// It includes free keys that have leftovers (see Inspect). A key that some nodes have, and whose state
+// depends on nodes that don't answer, is listed as those that have it describe it.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	views, err := q.listNodes(ctx, prefix)
 	if err != nil {
@@ -58,7 +58,11 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	begun := time.Now()
 	s := newSurvey[[]backend.Listing](q, "list", prefix)
 	s.askInUse(scans, listTimeouts*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
-		return n.stack.List(ctx, prefix)
+		all, err := n.stack.List(ctx, prefix)
+		if err != nil {
+			return nil, err
+		}
+		return all, n.vouch(ctx) // for the keys that it has left out
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
 		return nil, err
@@ -69,9 +73,6 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // for their leftovers
 	views := make(map[string]view)
 	for _, r := range s.replies {
-		if !r.has(isOK) {
-			continue
-		}
 		for _, l := range r.value {
 			views[l.Key] = view{need: q.majority, nodes: append(views[l.Key].nodes, l.Inspection)}
 		}

@@ -21,6 +21,7 @@ type node struct {
 	backend backend.Backend
 	stack   *backend.Stack // for the optional calls: it checks those that may bypass a layer
 	waiter  backend.Waiter // nil if the node has none
+	guard   Guard          // nil if only the node's Acquire tells of a quarantine
 	clock   Clock          // nil if the node does not report its clock
 	queuer  Queuer         // nil if the node wakes all waiters
 
@@ -37,7 +38,8 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	if named, ok := backend.As[backend.Namer](b); ok {
 		n.name = named.Name()
 	}
-	n.health = health{name: n.name, interval: q.silenceLimit(), onNode: q.opts.OnNode}
+	n.guard, _ = backend.As[Guard](b)
+	n.health = health{name: n.name, interval: q.silenceLimit(), timeout: q.opts.NodeTimeout, onNode: q.opts.OnNode, guarded: n.guard != nil}
 	n.slots = make(chan struct{}, q.opts.MaxInFlight)
 	n.server.identifier, _ = backend.As[Identifier](b)
 	n.clock, _ = backend.As[Clock](b)
@@ -125,6 +127,9 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	if isAnswer(err) {
 		nr.health.noteAnswer(begun)
 		nr.pending.sendSoon()
+		if nr.guard != nil && nr.health.startRecheck() {
+			nr.q.spawn(nr.recheck)
+		}
 		return nr.wrap(err)
 	}
 	timedOut := bound.Err() != nil

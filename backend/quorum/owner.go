@@ -29,6 +29,8 @@ type ownerState struct {
 	shared  bool          // it was a shared one
 	ends    time.Time     // the end of that grant, or of one that the caller may have without knowing
 
+	description *description // the last that a majority has stored
+
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
 
 	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
@@ -42,6 +44,7 @@ type ownerOnNode struct {
 	requests   int           // that may have reached the node, other than releases
 	unanswered int           // how many of them were sent since its last answer
 	released   bool          // the owner was released on this node, while the hold goes on elsewhere
+	described  *description  // the last that the node has stored, unless it has lost the lease since
 	last       chan struct{} // closed when the last request is done; nil if it is
 }
 
@@ -155,6 +158,30 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 		return s.token
 	}
 	return 0
+}
+
+// noteDescription records that a majority has stored the description.
+func (c *call) noteDescription(d *description) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.description = d
+}
+
+// noteDescribed records which description a node has.
+func (c *call) noteDescribed(node int, d *description) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.nodes[node].described = d
+}
+
+// missingDescription returns the description that the node should get, or nil.
+func (c *call) missingDescription(node int) *description {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	if s := c.owner; !s.isReleased(node) && s.nodes[node].described != s.description {
+		return s.description
+	}
+	return nil
 }
 
 // notePark records that the lease is being parked. It reports whether that happened before, and

@@ -11,8 +11,8 @@ import (
 
 // Park parks the lease on all nodes that answer, and succeeds when a majority has done so. A node
 // that does not have the key is then given it and parked too, so a repeated Park repairs nodes that
-// restarted. Since the process may exit next, Park waits for the remaining nodes for up to an
-// eighth of NodeTimeout.
+// restarted. Since the process may exit next, Park waits for the remaining nodes, until they
+// are set aside (see Options.NodeTimeout).
 //
 // The key stays locked only while a majority keeps its data. After ErrLost, the quorum releases the
 // nodes that still have the lease. If a node can't park, the error is errors.ErrUnsupported.
@@ -85,15 +85,19 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	return err
 }
 
-// awaitRequests waits briefly until the nodes that are in use have answered all requests of the
-// owner. A node that misses a Park or its Release would otherwise be wrong for as long as the park.
+// awaitRequests waits until each node has answered all requests of the owner, or is set aside. A node
+// that misses a Park or its Release would otherwise be wrong for as long as the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
-	ctx, cancel := context.WithTimeout(ctx, q.silenceLimit())
-	defer cancel()
 	for i, n := range q.nodes {
-		if last := c.on(i).last; last != nil && !n.health.at(time.Now()).aside {
+		for last := c.on(i).last; last != nil; {
+			state := n.health.at(time.Now())
+			if state.aside || state.patience == 0 {
+				break
+			}
 			select {
 			case <-last:
+				last = nil
+			case <-time.After(state.patience):
 			case <-ctx.Done():
 				return
 			}

@@ -9,8 +9,8 @@ import (
 )
 
 // Probe asks the nodes, of which a majority has to answer. A key is free if it is free on a
-// majority, and otherwise has the stamp that most nodes report. If the first answers leave a key
-// undecided, Probe waits briefly for the remaining nodes. It declines if a node does.
+// majority that is not quarantined, and otherwise has the stamp that most nodes report. If the first
+// answers leave a key undecided, Probe waits briefly for the remaining nodes. It declines if a node does.
 func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
@@ -23,24 +23,30 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
 		stamps, err := n.stack.Probe(ctx, keys)
-		if err == nil && len(stamps) != len(keys) {
+		switch {
+		case err != nil:
+			return nil, err
+		case len(stamps) != len(keys):
 			return nil, countError(len(stamps), len(keys))
+		case slices.Contains(stamps, 0):
+			err = n.vouch(ctx) // beside that error, the other stamps still count
 		}
 		return stamps, err
 	})
 	declines := func(r reply[[]backend.Stamp]) bool { return errors.Is(r.err, errors.ErrUnsupported) }
-	if err := s.collect(ctx, func() bool { return s.agreed() || slices.ContainsFunc(s.replies, declines) }); err != nil {
+	isDecided := func() bool {
+		for i := range keys {
+			if _, decided := stampOf(&s.tally, i); !decided {
+				return false
+			}
+		}
+		return true
+	}
+	if err := s.collect(ctx, func() bool { return s.agreed() || isDecided() || slices.ContainsFunc(s.replies, declines) }); err != nil {
 		return nil, err
 	}
 	if s.agreed() {
-		s.collectRest(ctx, q.silenceLimit(), func() bool {
-			for i := range keys {
-				if _, decided := stampOf(&s.tally, i); !decided {
-					return false
-				}
-			}
-			return true
-		})
+		s.collectRest(ctx, q.silenceLimit(), isDecided)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, q.wrap("probe", keys[0], err)
@@ -48,12 +54,15 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if i := slices.IndexFunc(s.replies, declines); i >= 0 {
 		return nil, s.replies[i].err
 	}
-	if !s.agreed() {
+	if s.countFunc(func(r *reply[[]backend.Stamp]) bool { return r.value != nil }) < s.need {
 		return nil, s.failure()
 	}
 	stamps := make([]backend.Stamp, len(keys))
 	for i := range stamps {
-		stamps[i], _ = stampOf(&s.tally, i)
+		var decided bool
+		if stamps[i], decided = stampOf(&s.tally, i); stamps[i] == 0 && !decided {
+			return nil, s.failure()
+		}
 	}
 	return stamps, nil
 }
@@ -63,14 +72,16 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 // change with the order of the replies.
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
-		return s.countFunc(func(r *reply[[]backend.Stamp]) bool { return r.has(isOK) && r.value[key] == stamp })
+		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {
+			return r.value != nil && r.value[key] == stamp && (stamp != 0 || r.has(isOK))
+		})
 	}
 	if nodesWith(0) >= s.need {
 		return 0, true
 	}
 	most := 0
 	for _, r := range s.replies {
-		if !r.has(isOK) || r.value[key] == 0 || r.value[key] == stamp {
+		if r.value == nil || r.value[key] == 0 || r.value[key] == stamp {
 			continue
 		}
 		if n := nodesWith(r.value[key]); n > most {

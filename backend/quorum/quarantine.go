@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,6 +46,40 @@ func (e *UncountedError) ErrorType() string { return e.Reason }
 func isQuarantined(err error) bool {
 	_, ok := errors.AsType[*UncountedError](err)
 	return ok
+}
+
+// Guard is an optional interface of a node whose Acquire may return an UncountedError. With it, the
+// quorum learns of a quarantine without asking for a lease.
+type Guard interface {
+	// Quarantined returns an *UncountedError if the node may have lost a lease that is still valid.
+	// It writes nothing.
+	Quarantined(ctx context.Context) error
+}
+
+// vouch is called after the node has said that a key is free. It returns why that is no evidence, or
+// nil. That a key is held needs no such check, since a node can only lose leases.
+func (n *node) vouch(ctx context.Context) error {
+	if n.guard != nil {
+		if err := n.guard.Quarantined(ctx); err != nil {
+			return err
+		}
+	}
+	if n.clock != nil {
+		return n.q.checkSkew(n)
+	}
+	return nil
+}
+
+// recheck finds out whether a node that was out of use counts again. Only an Acquire would show that
+// otherwise, and a process that just renews makes none.
+func (n *node) recheck() {
+	ctx, nr := context.Background(), n.force("acquire", "")
+	if nr.verify(ctx) != nil {
+		return
+	}
+	if err := nr.run(ctx, n.guard.Quarantined); isAnswer(err) {
+		_ = n.checkCounts(err)
+	}
 }
 
 // Clock is an optional interface of a node. The quorum quarantines a node whose server's clock is

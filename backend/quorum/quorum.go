@@ -33,7 +33,8 @@ import (
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
 type Options struct {
 	// NodeTimeout limits one request to one node. It does not delay the caller while a majority
-	// answers. A node that is silent for an eighth of it is set aside. The default is 1 s.
+	// answers. A node is set aside when it is silent for an eighth of it, and for four times as long
+	// as its answers take. The default is 1 s.
 	NodeTimeout time.Duration
 
 	// MaxInFlight limits the requests in flight to one node. A further request waits for
@@ -41,8 +42,11 @@ type Options struct {
 	// unless the node keeps answering and the call is still undecided. The default is 1024.
 	MaxInFlight int
 
-	// OnNode is called when a node is set aside or quarantined, and when it is in use again. It
-	// runs on many goroutines, and delays the request that caused it. It must not call the quorum.
+	// OnNode is called when a node is set aside or quarantined, and when it is in use again. Aside
+	// alternates. So if a node that is set aside turns out to be quarantined, there are two calls, both
+	// with that Err. The node is in use again only if Aside is false and Err is nil.
+	//
+	// It runs on many goroutines, and delays the request that caused it. It must not call the quorum.
 	OnNode func(backend.NodeState)
 }
 
@@ -195,7 +199,7 @@ func (q *Backend) tooFewUsable() bool {
 	return used < q.majority
 }
 
-// silenceLimit is the silence after which a node is set aside. Calls that should reach all nodes
+// silenceLimit is the silence after which a near node is set aside. Calls that should reach all nodes
 // wait that long for those that a decision did not need.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 

@@ -9,7 +9,7 @@ import (
 )
 
 // Renew succeeds when a majority has renewed the lease. A node that lost the key or never had it is
-// then given the key, while the hold is valid.
+// then given the key and its description, while the hold is valid.
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := q.begin(ctx, "renew", held.Key, held.Validate()); err != nil {
 		return err
@@ -22,8 +22,16 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 		if nr.round.failed() || !c.trySend(nr.index) {
 			return nr.wrap(backend.ErrLost)
 		}
-		return nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
-	}, func(nr nodeRequest) { nr.refill(ctx, held, held.Until(), c, nr.round) })
+		err := nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
+		if err == nil {
+			nr.catchUp(ctx, c)
+		}
+		return err
+	}, func(nr nodeRequest) {
+		if c.noteDescribed(nr.index, nil); nr.refill(ctx, held, held.Until(), c, nr.round) {
+			nr.catchUp(ctx, c)
+		}
+	})
 	if err == nil {
 		c.noteGrant(held)
 	}

@@ -3,7 +3,6 @@ package quorum
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -31,17 +30,23 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
-	looks := newSurvey[backend.Inspection](q, "revoke", key)
-	namesReaders := sync.OnceValues(func() (bool, error) { return showsReaders(context.WithoutCancel(ctx), looks, token) })
+	looks, compared := newSurvey[backend.Inspection](q, "revoke", key), make(chan struct{})
+	var namesReaders bool
+	var doubt error
+	q.spawn(func() {
+		defer close(compared)
+		namesReaders, doubt = showsReaders(context.WithoutCancel(ctx), looks, token)
+	})
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
 			before, err := n.inspect(ctx, key) // without it, a leftover is still removed
 			looks.cast(n.index, before, err)
 			own := token
 			if before.Readers > 0 && before.Token != token {
-				if named, err := namesReaders(); err != nil {
-					return revocation{}, err
-				} else if named {
+				if <-compared; doubt != nil {
+					return revocation{}, doubt
+				}
+				if namesReaders {
 					own = before.Token
 				}
 			}
@@ -76,7 +81,7 @@ func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token b
 		return looks.countFunc(func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }) > 0
 	}
 	_ = looks.collect(ctx, func() bool { return found() || looks.agreed() }) // ctx does not end
-	looks.collectRest(ctx, looks.q.silenceLimit(), found)
+	looks.collectFor(ctx, looks.q.silenceLimit(), found)
 	if !found() && looks.count(isOK) < len(looks.replies) {
 		return false, errOtherReaders
 	}

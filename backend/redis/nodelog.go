@@ -10,7 +10,8 @@ import (
 )
 
 // nodeLog logs when a server of a quorum is set aside and when it is in use again. A server
-// that changes often, as under load, gets one line a minute.
+// that changes often, as under load, gets two lines a minute. Only the good news is ever
+// delayed, since an operator who reads it restarts the next server.
 type nodeLog struct {
 	log  *slog.Logger
 	next func(backend.NodeState) // gets each change; nil: nobody does
@@ -26,10 +27,11 @@ type nodeLines struct {
 	lines   int         // in that minute
 	changes int         // since the last line
 	last    backend.NodeState
+	inUse   bool // the last line says so
 }
 
-// linesAtOnce allows one line for a server that is set aside and one for its return.
-const linesAtOnce = 2
+// linesAtOnce allows the lines of a restart: set aside, quarantined, and in use again.
+const linesAtOnce = 3
 
 func newNodeLog(log *slog.Logger, next func(backend.NodeState)) *nodeLog {
 	return &nodeLog{log: log, next: next, nodes: make(map[string]*nodeLines)}
@@ -37,7 +39,9 @@ func newNodeLog(log *slog.Logger, next func(backend.NodeState)) *nodeLog {
 
 // note is for quorum.Options.OnNode.
 func (l *nodeLog) note(s backend.NodeState) {
-	l.record(s)
+	if s.Aside || s.Err == nil { // else its quarantine is reported next
+		l.record(s)
+	}
 	if l.next != nil {
 		l.next(s)
 	}
@@ -53,7 +57,7 @@ func (l *nodeLog) record(s backend.NodeState) {
 	}
 	n.last = s
 	n.changes++
-	if n.lines < linesAtOnce {
+	if n.lines < linesAtOnce || s.Aside && n.inUse {
 		l.write(n)
 	}
 }
@@ -74,7 +78,7 @@ func (l *nodeLog) write(n *nodeLines) {
 	}
 	l.log.Log(context.Background(), level, text, args...)
 	n.lines++
-	n.changes = 0
+	n.changes, n.inUse = 0, !n.last.Aside
 	if n.minute == nil && !l.closed {
 		n.minute = time.AfterFunc(time.Minute, func() { l.endMinute(n) })
 	}
@@ -86,7 +90,7 @@ func (l *nodeLog) endMinute(n *nodeLines) {
 	defer l.mu.Unlock()
 	n.minute, n.lines = nil, 0
 	if n.changes > 0 && !l.closed {
-		n.lines = linesAtOnce - 1 // it keeps changing, so the next minute has this line alone
+		n.lines = linesAtOnce - 1 // it keeps changing, so further changes wait for the next minute
 		l.write(n)
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// A server that fails once is logged at once, and so is its return. One that flaps gets a
-// line a minute, which says how it is then.
-func TestServerThatFlapsIsOneLineAMinute(t *testing.T) {
+// A server that fails once is logged at once, and so is its return. One that flaps gets two
+// lines a minute, and is never said to be in use while it is not.
+func TestServerThatFlapsIsTwoLinesAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text logs
 		told := 0
@@ -30,10 +30,13 @@ func TestServerThatFlapsIsOneLineAMinute(t *testing.T) {
 		for range minutes * 60 {
 			time.Sleep(500 * time.Millisecond)
 			note(backend.NodeState{Name: "a", Aside: true})
+			if all := strings.Split(strings.TrimSpace(text.String()), "\n"); !strings.Contains(all[len(all)-1], "set aside") {
+				t.Fatalf("it is set aside, and the log ends with %s", all[len(all)-1])
+			}
 			time.Sleep(500 * time.Millisecond)
 			note(backend.NodeState{Name: "a"})
 		}
-		if got := lines() - 2; got < minutes-1 || got > minutes {
+		if got := lines() - 2; got < minutes-1 || got > 2*minutes+1 {
 			t.Errorf("%d lines in %d minutes: %s", got, minutes, text.String())
 		}
 		note(backend.NodeState{Name: "a", Aside: true})

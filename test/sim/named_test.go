@@ -85,7 +85,7 @@ var named = []schedule{
 		{retryGo, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
 	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
-		{acquireGo, "before.token >= want.Token {", "before.token < 0 {"},
+		{acquireGo, "before.token >= want.Token) {", "before.token < 0) {"},
 	}},
 	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", noTombstones},
 	{"the same, and no tombstone", here, "TestPlans/late_acquire", "quiet:", []edit{

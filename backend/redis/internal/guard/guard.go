@@ -127,15 +127,24 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 func (g *Guard) Uncounted(p *Process, now time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	recovering, ahead := g.intactSince.Add(Quarantine(g.clocks.longest())).Sub(now), g.skewedUntil.Sub(now)
+	switch err := g.quarantineLocked(g.intactSince, now); {
+	case err != nil:
+		return err
+	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
+		g.reportedID != "" && g.reportedID != p.runID: // it may be the server of another node too
+		return &quorum.UncountedError{Reason: quorum.Recovering}
+	}
+	return nil
+}
+
+// quarantineLocked returns the quarantine of a server that has kept all locks since then, or nil.
+func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
+	recovering, ahead := intactSince.Add(Quarantine(g.clocks.longest())).Sub(now), g.skewedUntil.Sub(now)
 	switch {
 	case ahead > 0 && ahead > recovering:
 		return &quorum.UncountedError{Reason: quorum.ClockAhead, Left: ahead}
 	case recovering > 0:
 		return &quorum.UncountedError{Reason: quorum.Recovering, Left: recovering}
-	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
-		g.reportedID != "" && g.reportedID != p.runID: // it may be the server of another node too
-		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
 	return nil
 }

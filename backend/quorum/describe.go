@@ -1,0 +1,56 @@
+package quorum
+
+import (
+	"context"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// description is what a holder has said of itself.
+type description struct {
+	held backend.Lease
+	by   backend.Holder
+}
+
+// Describe succeeds when a majority of the nodes has stored who has the lease. The others get that
+// with the next renewal, and so does a node that loses the lease and is given it again.
+func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
+		return err
+	}
+	defer q.inFlight.End()
+	c, d := q.order.begin(held.Key, held.Owner), &description{held, by}
+	defer c.end()
+	s := newSurvey[struct{}](q, "describe", held.Key)
+	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
+		return struct{}{}, n.describe(ctx, c, d)
+	})
+	if err := s.collect(ctx, s.definite); err != nil {
+		return err
+	}
+	if !s.agreed() {
+		return s.failure()
+	}
+	c.noteDescription(d)
+	return nil
+}
+
+func (n *node) describe(ctx context.Context, c *call, d *description) error {
+	err := n.stack.Describe(ctx, n.withOwnerSuffix(d.held), d.by)
+	if err == nil {
+		c.noteDescribed(n.index, d)
+	}
+	return err
+}
+
+// catchUp gives the holder's description to a node that has the lease without it. The node may have
+// granted another token, so Inspect could find neither the holder nor its token on a majority.
+func (n *node) catchUp(ctx context.Context, c *call) {
+	if d := c.missingDescription(n.index); d != nil {
+		n.q.spawn(func() {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.q.opts.NodeTimeout)
+			defer cancel()
+			_ = n.describe(ctx, c, d) // the next renewal tries again
+		})
+	}
+}

@@ -1,0 +1,36 @@
+package guard
+
+import (
+	"context"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// Peek returns a *quorum.UncountedError if the server may have lost a lock that is still valid. Unlike
+// Identify it writes nothing, and so begins no quarantine.
+func (g *Guard) Peek(ctx context.Context) error {
+	return g.onConn(ctx, func(conn *goredis.Tx) error {
+		s, err := g.snapshot(ctx, conn)
+		if err != nil || s.unguardable != "" {
+			return err
+		}
+		return g.quarantineOf(s, time.Now())
+	})
+}
+
+func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	m, intact := s.judge(g.known, g.MaxTTL)
+	g.clocks.raise(m.maxTTL)
+	since := g.intactSince
+	switch {
+	case s.marker.runID != s.runID && g.reportedID != s.runID && s.isOld(m.maxTTL):
+		// It restarted long ago, so what it lost has ended. The next Acquire begins a quarantine, but
+		// there may never be one.
+	case m.generation != g.known.generation && now.Add(-intact).After(since):
+		since = now.Add(-intact)
+	}
+	return g.quarantineLocked(since, now)
+}

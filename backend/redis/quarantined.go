@@ -1,0 +1,54 @@
+package redis
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+var _ quorum.Guard = (*Backend)(nil)
+
+// Quarantined is plumbing for package quorum. It returns a *quorum.UncountedError if the server of a
+// guarded node may have lost locks that are still valid. It writes nothing.
+func (b *Backend) Quarantined(ctx context.Context) error {
+	if b.guard == nil {
+		return nil
+	}
+	err := b.server.Begin()
+	if err == nil {
+		defer b.server.Done()
+		err = scripted{b.server, b.guard}.quarantined(ctx)
+	}
+	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") { // a user that only inspects may lack the rights
+		return nil
+	}
+	return b.mark(client.Cause(ctx, err))
+}
+
+// quarantined asks the script of the known process only to compare the marker, which costs the server
+// little. It takes a full look if that leaves a doubt.
+func (s scripted) quarantined(ctx context.Context) error {
+	if p := s.guard.Known(); p != nil {
+		if p.Unguarded() {
+			return nil
+		}
+		sent := time.Now()
+		keys, args := slices.Repeat([]string{guard.MarkerKey}, 7), []any{0, 0, 0, 0, 0, p.Marker, "1", ""}
+		switch r, err := s.runOn(ctx, p, guardedScript.forms, keys, &secret{}, args); {
+		case err != nil:
+			return err
+		case r.outcome == serverChanged:
+			s.guard.Changed(p)
+		case s.guard.Answered(p, r.time, sent, time.Now()) == nil:
+			return nil
+		}
+	}
+	_, err := client.Await(ctx, s.Client, func(ctx context.Context) (none struct{}, err error) { return none, s.guard.Peek(ctx) })
+	return err
+}
