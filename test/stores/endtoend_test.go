@@ -158,6 +158,7 @@ type status struct {
 	Held, Parked bool
 	Token        int64
 	Waiting      int
+	Readers      int
 	Holder       struct{ Label string }
 }
 

@@ -54,18 +54,20 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
+// released returns a function that starts the released dmutex on h.
+func (h host) released() func(args ...string) *process {
+	releasedCheckout(h.t)
+	program, err := buildReleased()
+	must(h.t, err)
+	return func(args ...string) *process { // the shell drops the path of today's program
+		return h.startUnder([]string{"sh", "-c", `shift; exec "$0" "$@"`, program}, args...)
+	}
+}
+
 // The released dmutex and today's exclude each other, see each other, and both get their turns.
 func testBesideReleased(t *testing.T, s *site) {
-	releasedCheckout(t)
-	program, err := buildReleased()
-	must(t, err)
 	h := newHost(t, s.url, s.env...)
-	versions := []func(...string) *process{
-		func(args ...string) *process { // the shell drops the path of today's program
-			return h.startUnder([]string{"sh", "-c", `shift; exec "$0" "$@"`, program}, args...)
-		},
-		h.start,
-	}
+	versions := []func(...string) *process{h.released(), h.start}
 	// prints waits until a command succeeds with this text. A loaded server may be late once.
 	prints := func(start func(...string) *process, text string, args ...string) (out string) {
 		t.Helper()
