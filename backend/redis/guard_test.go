@@ -105,7 +105,7 @@ func TestMaxTTLThatOnlyTheForgetfulNodeKnew(t *testing.T) {
 		began := time.Now()
 		_, at, _ := unaware.persist(t, "k", time.Second, time.Until(held.Until()))
 		if at.IsZero() || at.Sub(began) < guard.Quarantine(short.MaxTTL) {
-			t.Errorf("let in after %v: doc/guarantees.md says that it is after the client's own time", at.Sub(began))
+			t.Errorf("let in after %v: want a whole quarantine by the client's own clock", at.Sub(began))
 		}
 		if _, at, told := raised.persist(t, "k", time.Second, 2*time.Second); !at.IsZero() || told.left <= guard.Quarantine(short.MaxTTL) {
 			t.Errorf("with MaxTTL raised: let in at %v, told %+v", at, told)

@@ -107,7 +107,7 @@ type Options struct {
 	// Unguarded turns quarantine off, so two clients may hold a lock after a server has lost locks:
 	// because it restarted, was emptied or replaced, or its clock ran ahead. By default such a
 	// server is quarantined until those locks have expired, for MaxTTL plus a little more than 2 s
-	// (quorum.UncountedError). Quarantine needs Redis 7 or newer, or Valkey. doc/stores/redis.md
+	// (quorum.UncountedError). Quarantine needs Redis 7 or newer, or Valkey. doc/dev/limits.md
 	// lists the losses that it does not detect.
 	Unguarded bool
 

@@ -13,22 +13,38 @@ import (
 // message finds the beginning of each error and each line of the log.
 var message = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
 
-// needNoRow are the beginnings of messages that call for no action.
+// needNoRow are the beginnings of the messages that the page leaves out, by the reason.
 var needNoRow = []string{
 	// They only stand before another error.
-	"identify %s", "declare %s new", "mutex: ",
-	// No call returns them.
-	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "no token is left", "collecting starts again", "runtime.Goexit was called",
+	"identify %s", "declare %s new", "mutex: ", "no token was drawn", "another goroutine is waiting for the server",
+	"a Renew through all layers", "distmutex: lock not ", "distmutex: lock lost", "distmutex: a lock can't be acquired",
+	// No call of package mutex returns them.
+	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "collecting starts again",
 	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",
-	"another client has taken over the sweep",
-	// They say what to do, or what is wrong with a store of one's own.
-	"search_path names no schema", "a Swap with a wrong version must return", "the store returned a page whose Next",
+	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
+	// They say what to do.
+	"search_path names no schema", "the database is in memory", "notifications do not arrive", "the connection does not commit",
+	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
+	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
+	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
+	// They name a cause whose cure is plain.
+	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
+	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
+	// They say what is wrong with a URL.
+	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
+	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",
+	// They say that a call came after Close, or that the context of Close ended.
+	"session closed", "the backend is closed", "the quorum is closed", "the etcd client is closed",
+	"close session", "closing a quorum", "close %s: calls are still in progress",
+	// They say what is wrong with a backend, a store or a source of tokens of one's own.
+	"a Swap with a wrong version must return", "the store returned a ", "it does not keep tokens", "the number of its results is wrong",
+	"the two stores don't agree on a token", "the source gave", "the lease was not valid any more when its token",
 	// All is well.
-	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: hold ended", "distmutex: lock acquired",
-	"distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
+	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: a lock server is in use again",
+	"distmutex: hold ended", "distmutex: lock acquired", "distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
 }
 
-// doc/troubleshooting.md lists every message of the library in the code's own words, and no other.
+// Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason to have none.
 func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	page := pages(t)["doc/troubleshooting.md"]
 	var rows []string
@@ -45,13 +61,22 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	if len(rows) < 20 || len(messages) < 10 {
 		t.Errorf("%d rows and %d messages were found; were the page and the code read correctly?", len(rows), len(messages))
 	}
+	unused := slices.Clone(needNoRow)
 	for _, m := range messages {
 		text := m[1] + m[2]
 		// A row of one word, such as "closed", does not stand for every message that has it.
 		listed := func(row string) bool { return text == row || strings.Contains(row, " ") && strings.Contains(text, row) }
-		if !slices.ContainsFunc(rows, listed) && !slices.ContainsFunc(needNoRow, func(s string) bool { return strings.HasPrefix(text, s) }) {
-			t.Errorf("the page lacks a message: %s", text)
+		begins := func(s string) bool { return strings.HasPrefix(text, s) }
+		if slices.ContainsFunc(rows, listed) {
+			continue
 		}
+		if !slices.ContainsFunc(needNoRow, begins) {
+			t.Errorf("a message is neither on the page nor in needNoRow: %s", text)
+		}
+		unused = slices.DeleteFunc(unused, begins)
+	}
+	for _, s := range unused {
+		t.Errorf("needNoRow has an entry for a message that is gone, or has a row: %s", s)
 	}
 }
 

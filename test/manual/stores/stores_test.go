@@ -55,22 +55,6 @@ func withMySQL(ctx context.Context, dsn string, use func(backend.Backend) error)
 	return use(b)
 }
 
-func withSQLite(ctx context.Context, use func(backend.Backend) error) error {
-	// import _ "modernc.org/sqlite"
-	db, err := sql.Open("sqlite", "file:locks.db?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	db.SetMaxOpenConns(1)
-	b, err := sqldb.New(db, sqldb.SQLite, nil)
-	if err != nil {
-		return err
-	}
-	defer b.Close(ctx)
-	return use(b)
-}
-
 func fromPool(pool *pgxpool.Pool) (*cas.Backend, error) {
 	b, err := sqldb.New(stdlib.OpenDBFromPool(pool), sqldb.PostgreSQL, nil)
 	return b, err
@@ -232,8 +216,8 @@ func TestMySQL(t *testing.T) {
 func TestSQLite(t *testing.T) {
 	schema := block(t, "sql.md", "CREATE TABLE fences")
 	t.Chdir(t.TempDir())
-	must(t, withSQLite(t.Context(), func(b backend.Backend) error {
-		refusesALateWrite(t, sqltest.Open(t, "sqlite", "file:app.db"), schema, b)
-		return handOver(b)
-	}))
+	b, err := sqldb.New(sqltest.Open(t, "sqlite", "file:locks.db"), sqldb.SQLite, nil)
+	must(t, err)
+	refusesALateWrite(t, sqltest.Open(t, "sqlite", "file:app.db"), schema, b)
+	must(t, errors.Join(handOver(b), b.Close(t.Context())))
 }
