@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
@@ -101,4 +102,32 @@ func ExampleRWLocker() {
 	defer mu.RUnlock()
 	fmt.Println(settings["theme"])
 	// Output: dark
+}
+
+// A request is served from the cache unless that is being refilled.
+func ExampleRWMutex_TryRLock() {
+	ctx := context.Background()
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	cache := locks.RWMutex("cache")
+	if err := cache.TryRLock(ctx); err != nil {
+		fmt.Println("from the database:", err)
+		return
+	}
+	defer cache.RUnlock(ctx)
+	fmt.Println("from the cache")
+	// Output: from the cache
+}
+
+// Each reader may hold the lock for a minute.
+func ExampleRWMutex_With() {
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	index := locks.RWMutex("index").With(mutex.LockOptions{MaxHold: time.Minute})
+	err := index.RDo(context.Background(), func(ctx context.Context) error {
+		fmt.Println("token:", mutex.FromContext(ctx).Token())
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// token: 0
+	// <nil>
 }

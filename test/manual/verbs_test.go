@@ -1,6 +1,7 @@
 package manual_test
 
 import (
+	"cmp"
 	"go/ast"
 	"slices"
 	"strings"
@@ -11,10 +12,12 @@ import (
 // calls.
 var noVerbs = []string{"Error", "String", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches"}
 
-// sharedExamples names the one example of a constructor with several, or of a type whose methods all
-// pass a call on or read a field.
+// sharedExamples names the one example of a constructor with several, of a type whose methods all
+// pass a call on or read a field, or of a method that the example of another one shows or mirrors.
 var sharedExamples = map[string]string{
 	"Passthrough": "Passthrough", "Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
+	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
+	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With",
 }
 
 // Every exported function and method has an example, which go test runs where it
@@ -35,9 +38,7 @@ func TestEveryVerbHasAnExample(t *testing.T) {
 		for _, f := range parsed(t, folder, func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
 			for _, name := range functions(f) {
 				receiver, method, _ := strings.Cut(name, "_")
-				if example, ok := sharedExamples[receiver]; ok {
-					name = example
-				}
+				name = cmp.Or(sharedExamples[name], sharedExamples[receiver], name)
 				if ast.IsExported(name) && !slices.Contains(noVerbs, method) {
 					verbs++
 					if !examples[name] {
