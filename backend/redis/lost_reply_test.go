@@ -254,3 +254,38 @@ func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	<-lost
 	eventually(t, "the state is dropped", func() bool { return b.OwnerStates() == 0 })
 }
+
+// A release passes the lock to a waiter, and its reply is lost. The client's own retry then finds
+// another holder, which is no loss.
+func TestReleaseThatTheClientRepeatsSaysSo(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		b, other, ctx := newBackend(t, worst(t, p.Addr)), newBackend(t, direct), t.Context()
+		warm(t, b)
+		held, granted := mustAcquire(t, b, lease("k", queueTerm)), make(chan error, 1)
+		held.Start = time.Now() // as after a renewal, so the script is the only request
+		_ = b.Release(ctx, lease("loads the script", queueTerm))
+		next := lease("k", queueTerm)
+		go func() {
+			_, err := other.Wait(ctx, next)
+			granted <- err
+		}()
+		eventually(t, "the other one is in line", func() bool { return direct.ZCard(ctx, redis.LineKey("k")).Val() == 1 })
+		sentAgain := func(err error) bool {
+			repeated, ok := errors.AsType[backend.RepeatedError](err)
+			return ok && repeated.SentAgain()
+		}
+		lost := p.LoseReply(1, held.Owner)
+		err := b.Release(ctx, held)
+		<-lost
+		if err != nil && !sentAgain(err) { // nil: a stall has outlasted the waiter's first term
+			t.Errorf("got %v, which does not say that it was sent again", err)
+		}
+		if err := <-granted; err != nil {
+			t.Fatal(err)
+		}
+		mustAcquire(t, other, next)
+		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || sentAgain(err) {
+			t.Errorf("a release that is sent once: got %v, want a plain ErrLost", err)
+		}
+	})
+}

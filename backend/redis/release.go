@@ -6,11 +6,14 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Release gives up a lease. If ctx has ended, the release continues in the background, after any
 // requests that earlier calls left in progress. If an Acquire of this owner may still arrive, a
 // tombstone makes the server refuse it.
+//
+// If the client has sent the request again by itself, an ErrLost is a [backend.RepeatedError].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
@@ -22,6 +25,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return b.wrap(ctx, "release", held.Key, err)
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
+	case r.sentAgain: // the first request may have freed the key, or passed it to a waiter
+		return b.wrap(ctx, "release", held.Key, mask.Repeated(lostError(r.outcome)))
 	}
 	return b.wrap(ctx, "release", held.Key, lostError(r.outcome))
 }
@@ -70,6 +75,7 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	switch {
 	case err == nil:
 		owners.drop(held)
+		r.sentAgain = value.written.Load() > 1
 		if r.shared && held.Token == 0 { // a writer that may have waited for these readers
 			b.readers().reopen(ctx, held.Key)
 		}

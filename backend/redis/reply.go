@@ -41,6 +41,7 @@ type reply struct {
 	shared  bool  // readers hold the lock; after a grant, the caller is one of them
 
 	uncounted error // why the node is quarantined, if it is
+	sentAgain bool  // the client repeated a release, and this answers the last request
 }
 
 // field names a field of a reply.
