@@ -87,6 +87,32 @@ var mutants = map[string]mutant{
 	"reserved by whoever releases":       {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
 	"a turn that is kept after all":      {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
 	"a place that is kept, in the queue": {"reserve", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
+
+	"a reader beside a writer":              {"read", "if value and not group and not invited(value) then", "if false then", "readers-share"},
+	"readers with the token before":         {"read", "math.max(text + 1, hint, ARGV[13] + 0)", "math.max(text + 0, hint)", "readers-share"},
+	"a reader's token that is not asserted": {"lib/readers", "if last and last < least then", "if false then", "readers-share"},
+	"freed by the first reader that leaves": {"leave", "free = not store(group, ARGV[8], 0)", "free = true", "readers-share"},
+	"a reader's term that is shortened":     {"lib/readers", "math.max(ends + 0, ms() + term)", "ms() + term", "readers-terms"},
+	"a dead reader that is renewed":         {"lib/readers", "return ends and ends + 0 >= ms()", "return ends", "readers-terms"},
+	"a placeholder for the shortest term":   {"lib/readers", "group.set, -1, -1,", "group.set, 0, 0,", "readers-terms"},
+	"a reader's tombstone that is ignored":  {"read", "if redis.call('ZSCORE', KEYS[3], id) then", "if false then", "readers-late"},
+	"readers of a deleted lock that stay":   {"read", "redis.call('DEL', KEYS[5], KEYS[8])", "redis.call('DEL', KEYS[8])", "readers-deleted"},
+	"a placeholder that needs no set":       {"lib/readers", " or redis.call('PTTL', set) == -2", "", "readers-deleted"},
+	"readers revoked by any token":          {"revoke", "if group.token ~= ARGV[3] then", "if false then", "readers-operator"},
+	"readers revoked without tombstones":    {"revoke", "addTombstone(KEYS[4], id, ARGV[4])", "", "readers-operator"},
+	"described by a reader that has left":   {"describe_reader", "not (group and reads(group, ARGV[1]))", "not group", "readers-operator"},
+	"no renewal on a full server":           {"renew_reader", "prune(group) --", "--", "readers-full"},
+	"a waiting writer that is not noticed":  {"lib/readers", "if text == value or ", "if ", "readers-writer"},
+	"a writer that waits for ever":          {"lib/admission", "if group.awaited > ms() then", "if group.awaited > 0 then", "readers-silent"},
+	"a clock that is never set back":        {"lib/readers", " or group.awaited > ms() + silence then", " then", "readers-set-back"},
+	"readers that are not let in again":     {"reopen", "  summon(group)\n", "", "readers-gave-up"},
+	"readers that enter one by one":         {"read", "  summon(group)\n", "", "readers-together"},
+	"readers that pass a writer in line":    {"lib/admission", "if heard and not reader and not silent then", "if false then", "readers-order"},
+	"an invitation that is kept":            {"leave", "free = invited(value) == id", "", "readers-reader-left"},
+	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
+	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
+	"no gap":                                {"leave", "if closed then", "if false then", "readers-gap"},
+	"gaps where there is an order":          {"lib/admission", "ARGV[4] == '1' and rest", "rest", "readers-no-gap"},
 }
 
 // hidden are mistakes that a simulation does not show: its Lua rounds no number, and
@@ -195,7 +221,7 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 	for name, m := range mutants {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if mutantFlavour() == redistest.Miniredis && (m.by == "turns" || slices.Contains(hidden, name)) {
+			if mutantFlavour() == redistest.Miniredis && (m.by == "turns" || strings.HasPrefix(m.by, "readers-") || slices.Contains(hidden, name)) {
 				t.Skip("not checked: a simulation does not show it")
 			}
 			test, sign := "^TestMutant$/^"+strings.Replace(m.by, "/", "$/^", 1)+"$", "broken rule "+m.by+":"
@@ -230,6 +256,12 @@ func TestMutant(t *testing.T) {
 	t.Run("floor", func(t *testing.T) { honoursFloors(t, m.client(t, addr), m.client(t, addr)) })
 	t.Run("place", func(t *testing.T) { givesPlacesUp(t, m.client(t, addr), redistest.NewClient(t, addr)) })
 	t.Run("moved", func(t *testing.T) { refusesReleased(t, m.client(t, addr), m.client(t, addr)) })
+	for scenario := range readerScenarios {
+		t.Run("readers-"+scenario, func(t *testing.T) {
+			s := redistest.StartClocked(t, mutantFlavour(), 1)[0]
+			runReaderScenario(t, s, scenario, func() *goredis.Client { return m.sender(t, s.Addr) })
+		})
+	}
 	t.Run("turns", func(t *testing.T) {
 		tellsTurns(t, m.quorum(t, addr), m.quorum(t, addr), redistest.NewClient(t, addr))
 	})

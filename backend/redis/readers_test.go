@@ -12,6 +12,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
@@ -25,6 +26,7 @@ var readerScenarios = map[string]struct {
 	"share":       {readersShare, waitingKinds},
 	"terms":       {readersHaveOwnTerms, []string{"line"}},
 	"late":        {lateReaderIsRefused, []string{"line"}},
+	"twins":       {readerHasOneVote, []string{"line"}},
 	"deleted":     {readersOutliveTheirKeys, []string{"line"}},
 	"operator":    {operatorSeesReaders, []string{"line"}},
 	"full":        {readersOnAFullServer, []string{"line"}},
@@ -475,4 +477,54 @@ func stormOfReaders(l *library) {
 	}
 	all.Wait()
 	l.soon("the lock is free, and nobody waits", func() bool { return !l.inspect().Held && l.inspect().Waiting <= 0 })
+}
+
+// A node that has lost a reader gets it back with the next renewal, although a writer waits there.
+func TestReaderIsRepairedPastAWriter(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		t, ctx, node := c.t, c.t.Context(), c.servers[0].Look()
+		read := func() backend.Lease {
+			want := lease("k", queueTerm)
+			want.Reader = true
+			return mustAcquire(t, c.clients[0], want)
+		}
+		readers := func() []string { return node.ZRange(ctx, redis.ReadersKey("k"), 0, -1).Val() }
+		read()
+		eventually(t, "the node has the first reader", func() bool { return len(readers()) == 1 })
+		first, second := readers()[0], read()
+		eventually(t, "the node has both", func() bool { return len(readers()) == 2 })
+		node.ZRem(ctx, redis.ReadersKey("k"), slices.DeleteFunc(readers(), func(id string) bool { return id == first })[0])
+
+		waiting, cancel := context.WithCancel(ctx)
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer cancel()
+		writer.Go(func() {
+			for want := lease("k", queueTerm); waiting.Err() == nil; {
+				hint, _ := c.clients[1].Wait(waiting, want)
+				want.Ticket = hint.Ticket
+			}
+		})
+		eventually(t, "the writer is in the queue", func() bool { return node.ZCard(ctx, redis.QueueKey("k")).Val() > 0 })
+		second.Start = time.Now()
+		if err := c.clients[0].Renew(ctx, second); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the node has the reader again", func() bool { return len(readers()) == 2 })
+	})
+}
+
+// Two nodes of a quorum that reach one server must not both have a reader.
+func readerHasOneVote(l *library) {
+	onNode := l.reader(readTerm)
+	onNode.Owner += "/reader/0/3"
+	twins := quorum.Twins(onNode.Owner)
+	l.check(len(twins) == 2, "the test's owner has the twins %q", twins)
+	held := l.acquire(onNode)
+	twin := l.reader(readTerm)
+	twin.Owner = twins[0]
+	l.refused("the same reader through another node", twin)
+	twin.Owner, twin.Token = twins[1], held.Token
+	l.refused("its repair through another node", twin)
+	l.acquire(onNode)
 }
