@@ -713,7 +713,10 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	e := extension{term: t, park: park}
 	err = errUnknown // if the backend panics
 	defer func() {
-		k.cancelRenewal, k.lastEnd = nil, max(k.lastEnd, t.start.At+e.longest)
+		// The server counts from the request's arrival, which may be as late as now. A delay within the
+		// drift of its clock makes no difference.
+		k.cancelRenewal = nil
+		k.lastEnd = max(k.lastEnd, t.start.At+e.longest, k.s.clock.Elapsed()+validityOf(e.longest))
 		if k.state == state {
 			k.extended(&e, err)
 		}

@@ -328,3 +328,19 @@ func TestImportWithoutPatienceSendsOnce(t *testing.T) {
 		}
 	})
 }
+
+// The server counts a park from its arrival, so the session must not forget one that was slow.
+func TestSlowParkIsReleasedWhenMinHoldEnds(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b, begin := newParking(), time.Now()
+		b.OnRequest(func(_ context.Context, c backendtest.Call) error {
+			if c.Verb == backendtest.Park {
+				time.Sleep(4 * time.Second)
+			}
+			return nil
+		})
+		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 57 * time.Second}).TryDo(t.Context(), doNothing))
+		time.Sleep(time.Until(begin.Add(57*time.Second + ms)))
+		free(t, b.Inner)
+	})
+}
