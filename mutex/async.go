@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/internal/parallel"
 )
 
-// asyncReleases has the leases whose Unlock has returned before their release (Options.AsyncUnlock).
+// asyncReleases has the leases that a session with Options.AsyncUnlock releases in the background.
 // mu may be locked after a keeper's mutex, and never before it.
 type asyncReleases struct {
 	mu    sync.Mutex
@@ -33,7 +33,9 @@ func (a *asyncReleases) add(k *keeper) bool {
 func (a *asyncReleases) remove(k *keeper) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.byKey, k.key)
+	if a.byKey[k.key] == k {
+		delete(a.byKey, k.key)
+	}
 }
 
 func (a *asyncReleases) find(key string) *keeper {
@@ -42,15 +44,23 @@ func (a *asyncReleases) find(key string) *keeper {
 	return a.byKey[key]
 }
 
+// complete returns nil when no release of key is under way, and tries it once more if it has to.
+func (a *asyncReleases) complete(ctx context.Context, key string) error {
+	if k := a.find(key); k != nil {
+		if err := k.releaseIdle(ctx); !errors.Is(err, ErrLost) {
+			return err
+		}
+	}
+	return nil
+}
+
 // around is the hook of a layer over the session's backend. It completes the release of a key before
 // any call that the old lease could refuse. If that release fails, the call fails with its error.
 func (a *asyncReleases) around(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	if c.Op == backend.OpAcquire || c.Op == backend.OpProbe {
 		for _, key := range c.Keys() {
-			if k := a.find(key); k != nil {
-				if err := k.releaseIdle(ctx); err != nil && !errors.Is(err, ErrLost) {
-					return backend.Reply{}, err
-				}
+			if err := a.complete(ctx, key); err != nil {
+				return backend.Reply{}, err
 			}
 		}
 	}

@@ -129,3 +129,27 @@ func TestAsyncUnlockDoesNotApplyToMinHold(t *testing.T) {
 		free(t, b)
 	})
 }
+
+func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
+	for name, c := range map[string]struct {
+		options    mutex.Options
+		job, pause time.Duration
+	}{
+		"Linger ends":       {mutex.Options{Linger: 5 * ms}, 0, 6 * ms},
+		"MinHold ends":      {mutex.Options{MinHold: time.Second}, 0, time.Second + ms},
+		"the hold was lost": {mutex.Options{MaxHold: 15 * time.Second}, 15 * time.Second, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c.options.AsyncUnlock = true
+				s := newSession(t, releasingIn(10*ms, memory.New(nil)), &c.options)
+				h := hold(t, s.Mutex("k"))
+				time.Sleep(c.job)
+				_ = h.Unlock(t.Context())
+				time.Sleep(c.pause)
+				wantNoErr(t, s.Mutex("k").TryDo(t.Context(), doNothing))
+				wantNoErr(t, s.Close(t.Context()))
+			})
+		})
+	}
+}

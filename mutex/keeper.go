@@ -57,7 +57,7 @@ type keeper struct {
 	returned      chan struct{}      // closed when that call returns; made by the first waiter
 	cancelRenewal context.CancelFunc // ends that call if it is a renewal
 	releaseSent   bool               // a Release may have arrived, so the next one repeats it
-	async         bool               // its Unlock has not waited for the release, and Session.async has it
+	async         bool               // its Unlock has not waited for the release
 	described     bool               // the backend may know who the holder is
 
 	draws    int     // random times drawn so far
@@ -131,7 +131,7 @@ func (k *keeper) enter(next leaseState) {
 	}
 	if next == done {
 		k.untrack()
-		if k.async {
+		if k.s.opts.AsyncUnlock {
 			k.s.async.remove(k)
 		}
 	}
@@ -456,6 +456,9 @@ func (k *keeper) discard(ctx context.Context) {
 		k.s.gates.forget(k.hold)
 	}
 	k.enter(discarded)
+	if k.s.opts.AsyncUnlock {
+		k.s.async.add(k)
+	}
 	deadline := time.Now().Add(max(k.term.lease.TTL, k.lastEnd-k.s.clock.Elapsed()))
 	k.s.releases.Start(func() {
 		defer k.s.work.End()
