@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -152,4 +153,23 @@ func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Where waiters have no queue, the pause after the release is their only chance.
+func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		s := newSession(t, releasingIn(10*ms, b), &mutex.Options{AsyncUnlock: true})
+		h := hold(t, s.Mutex("k"))
+		var next sync.WaitGroup
+		next.Go(func() {
+			wantNoErr(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(ms); return nil }))
+		})
+		time.Sleep(30 * ms)
+		wantNoErr(t, h.Unlock(t.Context()))
+		time.Sleep(10*ms + ms/2)
+		free(t, b)
+		next.Wait()
+		wantNoErr(t, s.Close(t.Context()))
+	})
 }

@@ -235,8 +235,11 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 			}
 		}()
 	}
-	if c.yield && !sleep.For(ctx, yieldFor) {
-		return nil, ctx.Err()
+	if c.yield {
+		_ = c.s.async.complete(ctx, c.key) // the pause counts from the release; an Acquire reports a failure
+		if !sleep.For(ctx, yieldFor) {
+			return nil, ctx.Err()
+		}
 	}
 	// Only acquire releases an unused lease first, and ends an outage.
 	if join && c.unused == nil && c.s.outage.failure() == nil {
