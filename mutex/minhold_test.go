@@ -253,3 +253,23 @@ func TestLeadKeepsOnlyItsOwnMinHold(t *testing.T) {
 		free(t, b.Inner)
 	})
 }
+
+// One shard of a cluster may be frozen while the others answer.
+func TestCloseEndsMinHoldBesideAReleaseThatHangs(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
+			if l.Key == "frozen" {
+				return silence(ctx, l)
+			}
+			return n.Inner.Release(ctx, l)
+		})
+		s := newSession(t, n, nil)
+		hold(t, s.Mutex("frozen"))
+		wantNoErr(t, s.Mutex("k").With(mutex.LockOptions{MinHold: 2 * time.Second}).TryDo(t.Context(), doNothing))
+		wantErr(t, s.Close(within(t, 5*time.Second)), context.DeadlineExceeded)
+		if calls := n.Calls("release"); len(calls) != 2 || time.Since(calls[1].At) != 3*time.Second {
+			t.Errorf("released %+v; want k when its MinHold ends", calls)
+		}
+	})
+}

@@ -15,7 +15,6 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/parallel"
-	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Session manages all locks of a process on one backend. Its methods may be called concurrently.
@@ -128,30 +127,31 @@ func (s *Session) Close(ctx context.Context) error {
 	return err
 }
 
-// closeAll closes the keepers, and then again those that wait for the end of MinHold. These wait in a
-// round of their own, so that they hold up no other release.
+// closeAll closes the keepers. Those that wait for the end of MinHold are closed again then, apart
+// from the rest, so that neither kind holds up the other.
 func closeAll(ctx, bound context.Context, keepers []*keeper, mayWait time.Duration) error {
-	type outcome struct {
-		k     *keeper
-		again time.Time
-		err   error
-	}
 	if deadline, ok := ctx.Deadline(); ok {
 		mayWait = min(mayWait, time.Until(deadline))
 	}
-	all := make([]outcome, len(keepers))
-	parallel.Each(bound, len(all), func(bound context.Context, i int) {
-		all[i].k = keepers[i]
-		all[i].again, all[i].err = keepers[i].close(ctx, bound, mayWait)
-	})
-	slices.SortFunc(all, func(a, b outcome) int { return a.again.Compare(b.again) })
-	errs := make([]error, len(all))
-	parallel.Each(bound, len(all), func(bound context.Context, i int) {
-		if errs[i] = all[i].err; !all[i].again.IsZero() {
-			sleep.For(ctx, time.Until(all[i].again))
-			_, errs[i] = all[i].k.close(ctx, bound, 0)
+	var waiting sync.WaitGroup
+	var due parallel.Queue
+	errs := make([]error, len(keepers))
+	parallel.Each(bound, len(keepers), func(first context.Context, i int) {
+		var again time.Time
+		if again, errs[i] = keepers[i].close(ctx, first, mayWait); again.IsZero() {
+			return
 		}
+		waiting.Add(1)
+		wait, cancel := context.WithDeadline(ctx, again)
+		context.AfterFunc(wait, func() {
+			cancel()
+			due.Start(func() {
+				defer waiting.Done()
+				_, errs[i] = keepers[i].close(ctx, bound, 0)
+			})
+		})
 	})
+	waiting.Wait()
 	return summarize(errs)
 }
 
