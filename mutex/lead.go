@@ -56,6 +56,10 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 	}
 }
 
+// ForLeader returns the same mutex with the options that Lead uses: MaxHold is unlimited unless it was
+// set, and the session's MinHold does not apply. It is for a library that elects a leader by Hold or TryHold.
+func (l *Leased) ForLeader() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forLeader()} }
+
 // mayPass reports whether work that runs unattended should wait for the end of an error.
 func mayPass(err error) bool {
 	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)

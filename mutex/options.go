@@ -188,7 +188,7 @@ func (o *settings) withDefaults(defaults LockOptions) *settings {
 func (o *settings) forLeader() *settings {
 	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
 	if !leader.ownMinHold {
-		leader.MinHold = 0
+		leader.MinHold, leader.given.MinHold = 0, 0
 	}
 	return leader
 }

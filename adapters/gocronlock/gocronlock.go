@@ -111,9 +111,10 @@ type Elector struct {
 // NewElector returns an Elector whose leader holds m. To resign, close the session of m.
 //
 // gocron asks for the leader only before a run, so a job may still be running when another host
-// takes over. MaxHold is therefore unlimited, unless m or its session sets it.
+// takes over. MaxHold is therefore unlimited, unless m or its session sets it. The session's MinHold
+// does not apply, so another host can lead as soon as this one has resigned.
 func NewElector(m *mutex.Leased) *Elector {
-	return &Elector{m: m.WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited}), reporter: m.Reporter()}
+	return &Elector{m: m.ForLeader(), reporter: m.Reporter()}
 }
 
 // releaseWait is how long a leader whose hold has ended waits for the lock. Its old lease is
