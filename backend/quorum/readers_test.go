@@ -1,0 +1,157 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+func reader(owner string) backend.Lease {
+	l := lease(owner)
+	l.Reader = true
+	return l
+}
+
+// readOnAll lets a reader in on three nodes that give it the tokens 30, 20 and 10 above base.
+func readOnAll(t *testing.T) (nodes []*remote, q *quorum.Backend, held backend.Lease, base backend.Token) {
+	nodes, base = newRemotes(3), 1<<52
+	for i, n := range nodes {
+		earlier := lease("earlier")
+		earlier.Token = base + backend.Token(29-10*i)
+		got, err := n.Acquire(t.Context(), earlier)
+		if err = errors.Join(err, n.Release(t.Context(), got)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	q = quorumOf(t, nodes...)
+	if held = holdOnAll(t, q, reader("a")); !held.Shared {
+		t.Fatalf("the lease is not shared: %+v", held)
+	}
+	return nodes, q, held, base
+}
+
+func TestWriterIsAboveAReaderWhoseNodesDisagree(t *testing.T) {
+	for down := range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			nodes, q, held, base := readOnAll(t)
+			if got := nodes[2].sees("k").Token; got != base+10 {
+				t.Errorf("a node was raised to %d", got-base)
+			}
+			if again, err := q.Acquire(t.Context(), reader("a")); err != nil || again.Token != held.Token || !again.Shared {
+				t.Errorf("repeated: got %+v, %v; want token %d", again, err, held.Token)
+			}
+			if _, err := q.Acquire(t.Context(), lease("early")); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
+				t.Errorf("a writer beside the reader: got %v, want ErrHeld and no split vote", err)
+			}
+			time.Sleep(held.TTL + time.Second) // no release or renewal tells the nodes the token
+			nodes[down].setDown(true)
+			if got, err := q.Acquire(t.Context(), lease("w")); err != nil || got.Token <= held.Token {
+				t.Errorf("without node %d: the writer has %d, %v, after the reader's %d", down, got.Token-base, err, held.Token-base)
+			}
+		})
+	}
+}
+
+func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, q, a, base := readOnAll(t)
+		b := holdOnAll(t, q, reader("b"))
+		seen, err := q.Inspect(t.Context(), "k")
+		if err != nil || !seen.Held || seen.Readers != 2 || seen.Token == 0 {
+			t.Fatalf("Inspect: got %+v, %v; want two readers and a token", seen, err)
+		}
+		if _, err := q.Revoke(t.Context(), "k", base+5); !errors.Is(err, backend.ErrLost) {
+			t.Errorf("Revoke of another token: got %v, want ErrLost", err)
+		}
+		nodes[2].setDown(true)
+		if _, err := q.Revoke(t.Context(), "k", base+10); err == nil || backend.IsDefinite(err) {
+			t.Errorf("Revoke of a token that only a dead node has: got %v, want an unknown outcome", err)
+		}
+		nodes[2].setDown(false)
+		for range 2 {
+			if left, err := q.Revoke(t.Context(), "k", seen.Token); err != nil || left < time.Until(b.Until()) {
+				t.Fatalf("Revoke: got %v, %v", left, err)
+			}
+		}
+		for _, l := range []backend.Lease{a, b} {
+			if err := q.Renew(t.Context(), l); !errors.Is(err, backend.ErrLost) {
+				t.Errorf("Renew of %s: got %v, want ErrLost", l.Owner, err)
+			}
+		}
+	})
+}
+
+func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		for i, l := range []backend.Lease{lease("w"), lease("w"), reader("other")} {
+			if _, err := nodes[i].Acquire(t.Context(), l); err != nil {
+				t.Fatal(err)
+			}
+			nodes[i].setDelay(time.Duration(2-i) * 5 * ms) // so that the last node grants it first
+		}
+		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), reader("a")); !errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("got %v, want ErrHeld", err)
+		}
+		time.Sleep(100 * ms)
+		if got := nodes[2].sees("k").Readers; got != 1 {
+			t.Errorf("the last node has %d readers, want only the other one", got)
+		}
+	})
+}
+
+// unsharing is a node that knows no readers, and notes the floors that it gets.
+type unsharing struct {
+	*remote
+	floors []backend.Token
+}
+
+func (u *unsharing) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	u.locked(func() { u.floors = append(u.floors, want.Token) })
+	want.Reader = false
+	return u.remote.Acquire(ctx, want)
+}
+
+func TestReaderOnNodesThatDoNotShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		first := &unsharing{remote: nodes[0]}
+		mixed := quorumOf[backend.Backend](t, first, nodes[1], nodes[2])
+		for _, owner := range []string{"a", "b"} {
+			if held := holdOnAll(t, mixed, reader(owner)); !held.Shared {
+				t.Errorf("reader %s of a mixed quorum is not told that it shares", owner)
+			}
+		}
+
+		first = &unsharing{remote: newRemotes(1)[0]}
+		want := reader("c")
+		want.Token = 1 << 52
+		if held := holdOnAll(t, quorumOf(t, first), want); held.Shared || held.Token != want.Token {
+			t.Errorf("got %+v, want an exclusive lease at the floor", held)
+		}
+		if first.floors[0] != 0 {
+			t.Error("a new reader came with a token, which is the sign of a repair")
+		}
+	})
+}
+
+func TestTwins(t *testing.T) {
+	for owner, want := range map[string][]string{
+		"x/reader/1/3":            {"x/reader/0/3", "x/reader/2/3"},
+		"x/reader/0/1/reader/0/2": {"x/reader/0/1/reader/1/2"},
+		"x/1":                     nil,
+		"x/reader/3/3":            nil,
+		"x/reader/-1/3":           nil,
+		"x/reader/0/99999999":     nil,
+	} {
+		if got := quorum.Twins(owner); !slices.Equal(got, want) {
+			t.Errorf("Twins(%q) = %q, want %q", owner, got, want)
+		}
+	}
+}

@@ -1,0 +1,114 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+func readerOf(key string) backend.Lease {
+	l := lease(key, 5*time.Minute)
+	l.Reader = true
+	return l
+}
+
+var longTerms = redis.Options{MaxTTL: 5 * time.Minute}
+
+// renewUntilOn renews a lease until a server has its key.
+func renewUntilOn(t *testing.T, p *party, held backend.Lease, s *redistest.Server) {
+	t.Helper()
+	eventually(t, "the server has the key", func() bool {
+		held.Start = time.Now()
+		if err := p.Renew(t.Context(), held); err != nil {
+			t.Fatal(err)
+		}
+		return s.Look().Exists(t.Context(), held.Key).Val() == 1
+	})
+}
+
+func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
+	trio(t, func(t *testing.T, s []*redistest.Server) {
+		readers, writers := join(t, longTerms, s...), join(t, longTerms, s...)
+		declare(t, readers.Quorum)
+		held := mustAcquire(t, readers, readerOf("k"))
+		for _, x := range s {
+			renewUntilOn(t, readers, held, x)
+		}
+		writer := lease("k", time.Minute)
+		if _, err := writers.Acquire(t.Context(), lease("k", time.Minute)); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
+			t.Fatalf("a writer: got %v, want ErrHeld", err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan struct{})
+		defer func() { cancel(); <-done }()
+		go func() {
+			defer close(done)
+			for ctx.Err() == nil {
+				hint, _ := writers.Wait(ctx, writer)
+				writer.Ticket = hint.Ticket
+			}
+		}()
+		eventually(t, "the writer stops new readers", func() bool {
+			late := readerOf("k")
+			_, err := readers.Acquire(t.Context(), late)
+			_ = readers.Release(t.Context(), late)
+			return errors.Is(err, backend.ErrHeld)
+		})
+		for _, x := range s {
+			x.Restart()
+			renewUntilOn(t, readers, held, x)
+		}
+		if seen, err := writers.Inspect(t.Context(), "k"); err != nil || seen.Readers == 0 {
+			t.Errorf("Inspect: got %+v, %v; want the reader", seen, err)
+		}
+	})
+}
+
+// A renewal is not bound to a server's identity, so the server itself has to refuse the second vote.
+func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
+	trio(t, func(t *testing.T, s []*redistest.Server) {
+		p := join(t, longTerms, s...)
+		declare(t, p.Quorum)
+		held := mustAcquire(t, p, readerOf("k"))
+		for _, x := range s {
+			renewUntilOn(t, p, held, x)
+		}
+		p.lines[0].to(s[1].Addr) // the first node stays usable, and the second is the duplicate
+		for range 20 {           // each of these tries to repair the first node
+			held.Start = time.Now()
+			_ = p.Renew(t.Context(), held)
+			time.Sleep(10 * time.Millisecond)
+		}
+		p.lines[2].to("")
+		if err := p.Renew(t.Context(), held); err == nil {
+			t.Error("one server of three has renewed the lease")
+		}
+	})
+}
+
+func TestLookAtARestartedServerIsNoEvidenceAndWritesNothing(t *testing.T) {
+	trio(t, func(t *testing.T, s []*redistest.Server) {
+		known := join(t, longTerms, s...)
+		declare(t, known.Quorum)
+		known.cycle(t)
+		mustAcquire(t, join(t, longTerms, s[0], s[1], nil), lease("k", time.Minute))
+		s[0].Restart()
+		for name, p := range map[string]*party{"a process that knew the server": known, "a new one": join(t, longTerms, s...)} {
+			if seen, err := p.Inspect(t.Context(), "k"); !errors.Is(err, backend.ErrUnavailable) {
+				t.Errorf("%s: Inspect: got %+v, %v; want ErrUnavailable", name, seen, err)
+			}
+			if stamps, err := p.Probe(t.Context(), []string{"k", "free"}); err != nil || stamps[0] == 0 || stamps[1] != 0 {
+				t.Errorf("%s: Probe: got %v, %v; want the first key held", name, stamps, err)
+			}
+		}
+		if s[0].Look().Exists(t.Context(), guard.MarkerKey).Val() != 0 {
+			t.Error("a marker was written")
+		}
+	})
+}
