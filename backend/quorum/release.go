@@ -3,10 +3,12 @@ package quorum
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Release gives up the lease on all nodes that were asked for it, after the requests that are still
@@ -32,7 +34,16 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if c.isParked() {
 		q.awaitRequests(ctx, c)
 	}
+	if errors.Is(err, backend.ErrLost) && v.count(isLost)-v.countFunc(wasRepeated) <= len(q.nodes)-q.majority {
+		return mask.Repeated(err) // the first copies may have freed those nodes
+	}
 	return err
+}
+
+// wasRepeated reports whether a node's ErrLost is the answer to a request that was sent again.
+func wasRepeated(r *reply[struct{}]) bool {
+	repeated, ok := errors.AsType[backend.RepeatedError](r.err)
+	return r.has(isLost) && ok && repeated.SentAgain()
 }
 
 // release sends the release to the nodes, except those that were never asked for the lease. They will
