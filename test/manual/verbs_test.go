@@ -10,14 +10,14 @@ import (
 
 // noVerbs are the methods that need no example: those of errors, getters, and what only the framework
 // calls.
-var noVerbs = []string{"Error", "String", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches"}
+var noVerbs = []string{"Error", "String", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined"}
 
 // sharedExamples names the one example of a constructor with several, of a type whose methods all
 // pass a call on or read a field, or of a method that the example of another one shows or mirrors.
 var sharedExamples = map[string]string{
 	"Passthrough": "Passthrough", "Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
-	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With",
+	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With", "Leased_ForLeader": "Leased_Lead",
 }
 
 // Every exported function and method has an example, which go test runs where it
