@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -14,6 +15,8 @@ type pipeline struct {
 	done       chan struct{} // closed when each command has its reply
 	doneOrSlow chan struct{} // closed then too, or after watchAfter
 	slow       *time.Timer
+	left       chan struct{} // closed when a caller has stopped waiting
+	leave      sync.Once
 }
 
 // watchAfter is how long a reply may take before its callers watch their contexts.
@@ -31,6 +34,25 @@ func (p *pipeline) wait(ctx context.Context) {
 	select {
 	case <-p.done:
 	case <-ctx.Done():
+		p.leave.Do(func() { close(p.left) })
+	}
+}
+
+// loneContext is the context of a pipeline with one request. It has the values of the caller's
+// context, and ends when the caller leaves. go-redis asks for Done in every call, which would give a
+// lazy context its channel. There is no deadline, since go-redis would close the connection at it.
+type loneContext struct{ p *pipeline }
+
+func (c loneContext) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (c loneContext) Done() <-chan struct{}       { return c.p.left }
+func (c loneContext) Value(key any) any           { return c.p.requests[0].ctx.Value(key) }
+
+func (c loneContext) Err() error {
+	select {
+	case <-c.p.left:
+		return c.p.requests[0].ctx.Err()
+	default:
+		return nil
 	}
 }
 
@@ -61,7 +83,7 @@ func (p *pipeline) send(client *goredis.Client, pipelined bool) {
 			cmds = append(cmds, r.cmds...)
 		}
 	}
-	var ctx context.Context = withoutDeadline{p.requests[0].ctx}
+	var ctx context.Context = loneContext{p}
 	if len(p.requests) > 1 { // no caller's context may end the requests of the others
 		ctx, pipelined = context.WithoutCancel(ctx), true
 	}

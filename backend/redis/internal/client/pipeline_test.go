@@ -219,6 +219,47 @@ func (c watchedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// ownContext is a hook that waits for the end of the context of a pipeline, after it has called begun.
+type ownContext struct {
+	goredis.Hook
+	begun func(context.Context)
+}
+
+func (h ownContext) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		h.begun(ctx)
+		<-ctx.Done()
+		return ctx.Err()
+	}
+}
+
+// A request that travels alone has the values and the end of its caller's context, but not its
+// channel, which a lazy context would have to create.
+func TestLoneRequestEndsWithItsCaller(t *testing.T) {
+	t.Parallel()
+	type key struct{}
+	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), key{}, "value"))
+	defer cancel()
+	redis := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
+	defer redis.Close()
+	redis.AddHook(ownContext{newBarrier(), func(own context.Context) {
+		if own.Value(key{}) != "value" || own.Err() != nil || own.Done() == ctx.Done() {
+			t.Errorf("value %v, error %v, the caller's channel: %v", own.Value(key{}), own.Err(), own.Done() == ctx.Done())
+		}
+		cancel()
+	}})
+	err := incr(t, client.New(redis), ctx, "k")
+	over := client.Abandoned(err)
+	if !errors.Is(err, context.Canceled) || over == nil {
+		t.Fatalf("got %v", err)
+	}
+	select {
+	case <-over:
+	case <-time.After(time.Minute):
+		t.Error("the request goes on")
+	}
+}
+
 // A call that is left behind goes on, and can be waited for.
 func TestCallReturnsWithItsContextAndGoesOn(t *testing.T) {
 	t.Parallel()

@@ -118,7 +118,7 @@ func (p *pipeliner) add(r request) *pipeline {
 }
 
 func (p *pipeliner) newPipeline(size int) *pipeline {
-	next := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), doneOrSlow: make(chan struct{})}
+	next := &pipeline{requests: make([]request, 0, size), done: make(chan struct{}), doneOrSlow: make(chan struct{}), left: make(chan struct{})}
 	next.slow = time.AfterFunc(watchAfter, func() {
 		close(next.doneOrSlow)
 		select {
