@@ -76,7 +76,7 @@ type bareNodes struct {
 const behind = 1 << 12
 
 func newBareNodes(s *spec) *bareNodes {
-	b := &bareNodes{all: dialAll(s.Addrs), ttl: s.ttl()}
+	b := &bareNodes{all: dialAll(s), ttl: s.ttl()}
 	for range b.all {
 		queue := make(chan func(), behind)
 		b.queues = append(b.queues, queue)

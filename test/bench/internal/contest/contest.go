@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -29,7 +30,24 @@ type settings struct {
 	flavour          redistest.Flavour
 	reportOnly       bool
 	profile          bool
+	page             string // to paste the results into; empty for none
+	machine          string // describes it
 	log              io.Writer
+}
+
+func (s settings) wants(peer string) bool {
+	return s.peers == "" || slices.Contains(strings.Split(s.peers, ","), peer)
+}
+
+// processor returns the name of the machine's processor, or at least its architecture.
+func processor() string {
+	text, _ := os.ReadFile("/proc/cpuinfo")
+	for line := range strings.Lines(string(text)) {
+		if field, name, _ := strings.Cut(line, ":"); strings.TrimSpace(field) == "model name" {
+			return strings.TrimSpace(name)
+		}
+	}
+	return runtime.GOARCH
 }
 
 // Main is the main function of a benchmark command and of its child processes, which run the same
@@ -45,6 +63,12 @@ func Main(guests ...Guest) {
 		return
 	}
 	s := parse()
+	pinned, err := pin()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench: pin to cores:", err)
+		os.Exit(1)
+	}
+	s.machine = runtime.Version() + ", " + processor() + "; " + pinned
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, s, os.Stdout); err != nil {
@@ -59,11 +83,12 @@ func parse() settings {
 	for _, sc := range scenarios {
 		names = append(names, sc.name)
 	}
-	flag.StringVar(&s.scenarios, "scenario", "", "which, by commas; all if empty: "+strings.Join(names, ", "))
+	flag.StringVar(&s.scenarios, "scenario", "", "which, by commas; those of doc/performance.md if empty: "+strings.Join(names, ", "))
 	flag.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
-	flag.IntVar(&s.rounds, "rounds", 10, "rounds that count, after one that does not")
-	seconds := flag.Float64("seconds", 1, "length of a round")
+	flag.IntVar(&s.rounds, "rounds", 7, "rounds that count, after one that does not")
+	seconds := flag.Float64("seconds", 0.1, "length of a round, unless the scenario needs longer ones")
 	flag.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
+	flag.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it")
 	flavour := flag.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
 	flag.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
 	flag.BoolVar(&s.profile, "profile", false, "have the first process of each peer write a profile of its CPU time and allocations")
@@ -101,12 +126,17 @@ func run(ctx context.Context, s settings, w io.Writer) error {
 	if err := os.WriteFile(filepath.Join(s.out, "table.md"), []byte(table), 0o666); err != nil {
 		return err
 	}
+	if s.page != "" {
+		if err := paste(all, s.page); err != nil {
+			return err
+		}
+	}
 	return os.WriteFile(filepath.Join(s.out, "plot.svg"), []byte(plot(all)), 0o666)
 }
 
 func choose(list string) ([]scenario, error) {
 	if list == "" {
-		return scenarios, nil
+		return pageScenarios(), nil
 	}
 	var chosen []scenario
 	for _, name := range strings.Split(list, ",") {

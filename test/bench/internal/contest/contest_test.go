@@ -2,8 +2,11 @@ package contest
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"math"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -35,6 +38,7 @@ func TestRun(t *testing.T) {
 	redistest.NeedsControl(t, redistest.Redis8)
 	few := []scenario{ // of each kind, smaller
 		small(t, "one", 1, 1),
+		small(t, "distinct-0.2ms", 1, 1),
 		small(t, "processes", 3, 1),
 		small(t, "waiters", 1, 20),
 		small(t, "handover", 2, 1),
@@ -154,18 +158,88 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 	}
 }
 
-// With several peers, the summary refers to the library that is hardest to match.
-func TestSummaryIsAboutTheFastestPeer(t *testing.T) {
+// A multiple refers to the library that is hardest to match, with either of its settings, and the
+// plot has the row in which it is lowest.
+func TestOverviewIsAboutTheFastestLibrary(t *testing.T) {
 	of := func(rate float64) []record { return []record{{Round: 1, Values: map[string]float64{"rate": rate}}} }
-	all := map[string][]record{ours: of(30), redsyncPeer: of(10), rueidisPeer: of(20), bare: of(40), listPeer: of(50)}
-	got := summaryTable(results{"free": all, "processes": all})
+	a := results{
+		"free":            {ours: of(30), oursUnsharded: of(60), redsyncPeer: of(10), redsyncPeer + tuned: of(20), bare: of(40)},
+		"processes-0.2ms": {ours: of(30), redsyncPeer: of(40), listPeer: of(50)},
+		"nodes":           {ours: of(10), redsyncPeer: of(40)},
+	}
+	got := overviewTable(a)
 	for _, want := range []string{
-		"| 64 goroutines, free keys: cycles/s, × the fastest peer | 1.50 |",
-		"| 8 processes, one key: cycles/s, × list | 0.60 |",
-		"| 1 goroutine, free key: cycles/s, × the fastest peer | – |",
+		"| **64 goroutines, free keys** | 40 | – | 10 / 20 | – | – | 30 | 1.50 |",
+		"| – `Unsharded` |  |  |  |  |  | 60 | 3.00 |",
+		"| – × list | – | 1.00 | 0.80 | – | – | 0.60 |  |",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the table lacks %q:\n%s", want, got)
+		}
+	}
+	if _, last, _ := strings.Cut(plot(a), "5 nodes, 1 goroutine"); !strings.Contains(last, "worst row") {
+		t.Errorf("the plot lacks the worst row:\n%s", plot(a))
+	}
+}
+
+// The page has the marks, and pasting replaces only what was measured.
+func TestPaste(t *testing.T) {
+	before, err := os.ReadFile("../../../../doc/performance.md")
+	path := filepath.Join(t.TempDir(), "page.md")
+	if err := errors.Join(err, os.WriteFile(path, before, 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range []results{
+		{"one": {ours: {{Values: map[string]float64{"rate": 111e6}}}}},
+		{"one": {ours: {{Values: map[string]float64{"rate": 222e6}}}}},
+		{instructions: {ours: {{Values: map[string]float64{"client instructions": 333e9}}}}},
+	} {
+		if err := paste(a, path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	page, _ := os.ReadFile(path)
+	svg, _ := os.ReadFile(strings.TrimSuffix(path, "md") + "svg")
+	for figure, want := range map[string]bool{"111,000,000": false, "222,000,000": true, "333,000,000": true} {
+		if strings.Contains(string(page), figure) != want {
+			t.Errorf("%s in the page: want %v\n%s", figure, want, page)
+		}
+	}
+	if !strings.Contains(string(svg), "222,000,000") {
+		t.Errorf("the plot lacks the last rate:\n%s", svg)
+	}
+}
+
+// A link passes everything on in order, and nothing early.
+func TestLink(t *testing.T) {
+	echo, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer echo.Close()
+	go func() {
+		if c, err := echo.Accept(); err == nil {
+			defer c.Close()
+			io.Copy(c, c)
+		}
+	}()
+	h := newHost()
+	defer h.end(&err)
+	const delay = 20 * time.Millisecond
+	c, err := net.Dial("tcp", h.link(echo.Addr().String(), delay).addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(time.Minute))
+	for _, sent := range []string{"short", strings.Repeat("0123456789", 20_000)} {
+		began, got := time.Now(), make([]byte, len(sent))
+		go io.WriteString(c, sent)
+		if _, err := io.ReadFull(c, got); err != nil || string(got) != sent {
+			t.Fatalf("%d bytes came back changed, or not at all: %v", len(sent), err)
+		}
+		if took := time.Since(began); took < delay {
+			t.Errorf("a round trip took %v, over a link of %v", took, delay)
 		}
 	}
 }
@@ -178,8 +252,8 @@ func TestOverviewHasRoundedFigures(t *testing.T) {
 			t.Errorf("%v is shown as %q, want %q", v, got, want)
 		}
 	}
-	a := results{"hold": {ours: {{Round: 1, Values: map[string]float64{"rate": 171, "longest": 428_800}}}}}
-	want := "| – longest wait, ms; a round takes 4,000 | – | – | – | – | 429 |\n"
+	a := results{"processes": {ours: {{Round: 1, Values: map[string]float64{"rate": 171, "longest": 428_800}}}}}
+	want := "| – longest wait, ms | – | – | – | – | – | 429 |  |\n"
 	if got := overviewTable(a); !strings.Contains(got, want) {
 		t.Errorf("the overview lacks %q:\n%s", want, got)
 	}

@@ -16,6 +16,7 @@ type cycles struct {
 	clients []Client
 	locks   []Lock
 	checks  *checks
+	keys    atomic.Int64    // distinct ones so far
 	pinger  *goredis.Client // for hand-overs: what a round trip takes; nil: the server has no PING
 }
 
@@ -107,6 +108,10 @@ type runner struct {
 func (w *runner) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
+		if w.j.s.Distinct {
+			w.l = w.j.clients[0].Mutex(w.j.s.Peer + ":new:" + itoa(int(w.j.keys.Add(1))))
+			atomic.StoreInt64(&w.check.token, 0) // tokens of different keys have no order
+		}
 		if !w.lock(ctx, began) {
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strings"
 	"time"
 )
 
@@ -33,14 +34,15 @@ type process struct {
 
 // launch starts the processes and returns when all are ready. The first one
 // writes a profile, if there is a name for it.
-func launch(ctx context.Context, sc scenario, peer, profile string, s *servers) (*fleet, error) {
+func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s *servers) (*fleet, error) {
 	f := &fleet{scenario: sc.name, peer: peer, servers: s, length: sc.length, faulty: sc.fault != nil}
+	shared := h.TempDir() + "/checks"
 	var err error
-	if f.checks, err = openChecks(s.shared); err != nil {
+	if f.checks, err = openChecks(shared); err != nil {
 		return nil, err
 	}
 	each := sc.job
-	each.Peer, each.Shared, each.Profile, each.Addrs = peer, s.shared, profile, s.addrs
+	each.Peer, each.Shared, each.Profile, each.Addrs = peer, shared, profile, s.addrs
 	for i := range sc.processes {
 		each.First = i * each.Clients * each.Goroutines
 		p, err := spawn(ctx, each)
@@ -60,7 +62,7 @@ func launch(ctx context.Context, sc scenario, peer, profile string, s *servers) 
 		}
 	}
 	if s.healthy != nil {
-		if f.healthy, err = launch(ctx, sc, peer, "", s.healthy); err != nil {
+		if f.healthy, err = h.launch(ctx, sc, peer, "", s.healthy); err != nil {
 			f.stop()
 			return nil, err
 		}
@@ -68,12 +70,14 @@ func launch(ctx context.Context, sc scenario, peer, profile string, s *servers) 
 	return f, nil
 }
 
-func spawn(ctx context.Context, s spec) (*process, error) {
+// spawn starts a process for a job, as the last argument of wrapper if there is one.
+func spawn(ctx context.Context, s spec, wrapper ...string) (*process, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, self)
+	args := append(wrapper, self)
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
@@ -84,7 +88,7 @@ func spawn(ctx context.Context, s spec) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmd.Start(); err != nil {
+	if err := startClient(cmd); err != nil {
 		return nil, err
 	}
 	p := &process{cmd, in, json.NewEncoder(in), json.NewDecoder(bufio.NewReader(out))}
@@ -137,6 +141,9 @@ func (f *fleet) take(ctx context.Context, n int, length time.Duration) (record, 
 // round lets all processes do their job at the same time.
 func (f *fleet) round(ctx context.Context, length time.Duration) (record, error) {
 	r := record{Scenario: f.scenario, Peer: f.peer, When: time.Now().UTC(), Load: loadAverage()}
+	if err := f.tidy(ctx); err != nil {
+		return r, err
+	}
 	before, err := f.info(ctx)
 	if err != nil {
 		return r, err
@@ -171,8 +178,29 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	if middle.cycles == 0 {
 		middle = after.less(before)
 	}
+	if v, s := all.Sums["violations"], all.Sums["stale"]; v+s > 0 {
+		return r, fmt.Errorf("%.0f times two held the lock, and %.0f times a token did not rise", v, s)
+	}
 	r.fill(all, middle)
+	if f.servers.added != 0 {
+		r.Values["link"] = f.servers.added
+	}
 	return r, nil
+}
+
+// tidy deletes what redsync leaves on a minority of the nodes when the end of a round cancels its
+// Lock. Otherwise the next rounds would wait for those keys to expire.
+func (f *fleet) tidy(ctx context.Context) error {
+	if f.faulty || strings.TrimSuffix(f.peer, tuned) != redsyncPeer {
+		return nil
+	}
+	key, _ := (&spec{Peer: f.peer}).key(0)
+	for _, c := range f.servers.clients {
+		if err := c.Del(ctx, key).Err(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // middle measures the servers in the middle half of a round. Waiters that are just starting, or are

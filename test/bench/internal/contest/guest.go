@@ -6,7 +6,7 @@ import (
 )
 
 // Guest is a peer from another module, with its own kind of server. It takes part in every scenario
-// that needs only one server.
+// that needs only one server, and no link.
 type Guest struct {
 	Name string
 
@@ -26,7 +26,7 @@ func invite(all []Guest) {
 	for i := range scenarios {
 		sc := &scenarios[i]
 		at := slices.Index(sc.peers, ours)
-		if sc.job.Job != "cycles" && sc.job.Job != "handover" || sc.servers != 1 || at < 0 {
+		if sc.job.Job != "cycles" && sc.job.Job != "handover" || sc.servers != 1 || sc.link > 0 || at < 0 {
 			continue
 		}
 		var names []string
@@ -56,5 +56,5 @@ func (h *host) receive(g *Guest) *servers {
 			h.Errorf("stop the server of %s: %v", g.Name, err)
 		}
 	})
-	return &servers{shared: h.TempDir() + "/shared", addrs: []string{addr}}
+	return &servers{addrs: []string{addr}}
 }

@@ -3,6 +3,7 @@ package contest
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -21,7 +22,7 @@ type redsyncClient struct {
 }
 
 func newRedsync(s *spec) *redsyncClient {
-	c := &redsyncClient{all: dialAll(s.Addrs), spec: s}
+	c := &redsyncClient{all: dialAll(s), spec: s}
 	var pools []redsyncredis.Pool
 	for _, g := range c.all {
 		pools = append(pools, redsyncpool.NewPool(g))
@@ -33,7 +34,11 @@ func newRedsync(s *spec) *redsyncClient {
 func (c *redsyncClient) Close() { closeAll(c.all) }
 
 func (c *redsyncClient) Mutex(key string) Lock {
-	return &redsyncLock{c.rs.NewMutex(key, redsync.WithExpiry(c.spec.ttl()))}
+	options := []redsync.Option{redsync.WithExpiry(c.spec.ttl())}
+	if c.spec.tuned() {
+		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
+	}
+	return &redsyncLock{c.rs.NewMutex(key, options...)}
 }
 
 type redsyncLock struct{ m *redsync.Mutex }
@@ -55,7 +60,7 @@ type redislockClient struct {
 }
 
 func newRedislock(s *spec) *redislockClient {
-	c := dial(s.Addrs[0])
+	c := dialAll(s)[0]
 	return &redislockClient{c, redislock.New(c), s}
 }
 
@@ -70,7 +75,11 @@ type redislockLock struct {
 
 // Lock waits as the library's own example does; by default it does not wait.
 func (l *redislockLock) Lock(ctx context.Context) (err error) {
-	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(100 * time.Millisecond)}
+	pause := 100 * time.Millisecond
+	if l.c.spec.tuned() {
+		pause = tunedPause
+	}
+	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(pause)}
 	l.held, err = l.c.l.Obtain(ctx, l.key, l.c.spec.ttl(), wait)
 	return err
 }

@@ -30,7 +30,7 @@ func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &mutex.Options{TTL: s.ttl()}
+	o := &mutex.Options{TTL: s.ttl(), AsyncUnlock: s.Peer == oursAsync}
 	if s.Peer == oursLingering {
 		// Seven other processes wait for less than 50 ms.
 		o.HandOver, o.Linger = 5*time.Millisecond, time.Millisecond
@@ -45,11 +45,20 @@ func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
 func newMemory(s *spec) (*session, error) { return newSession(s, memory.New(nil), func() {}) }
 
 func newOurs(s *spec) (*session, error) {
+	o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Unsharded: s.Peer == oursUnsharded}
+	if s.Peer == oursNew {
+		c := dial(s.Addrs[0])
+		b, err := redis.New(c, o)
+		if err != nil {
+			return nil, err
+		}
+		return newSession(s, b, func() { b.Close(cancelled()); c.Close() })
+	}
 	var urls []string
 	for _, addr := range s.Addrs {
 		urls = append(urls, "redis://"+addr)
 	}
-	b, err := redis.Open(context.Background(), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, urls...)
+	b, err := redis.Open(context.Background(), o, urls...)
 	if err != nil {
 		return nil, err
 	}

@@ -1,57 +1,159 @@
 package contest
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
-// overview is the table of doc/performance.md: a line for each figure that a user
-// would look for, and a column for each lock.
-var overview = []struct {
+// line is a line of the table in doc/performance.md.
+type line struct {
 	what, scenario string
 	column         column
-}{
-	{"1 goroutine, free key: cycles/s", "one", rate},
-	{"64 goroutines, free keys: cycles/s", "free", rate},
-	{"32 goroutines of a process, one key: cycles/s", "local", rate},
-	{"– longest wait, ms", "local", longest},
-	{"8 processes, one key: cycles/s", "processes", rate},
-	{"– longest wait, ms", "processes", longest},
-	{"64 processes, one key held for 5 ms: cycles/s of 200 possible", "hold", rate},
-	{"– longest wait, ms; a round takes 4,000", "hold", longest},
-	{"hand-over between two processes, µs", "handover", handover},
-	{"5 nodes, free key: cycles/s", "nodes", rate},
-	{"– a cycle, µs; with one node dead", "dead1", median},
-	{"– two dead", "dead2", median},
-	{"– one frozen", "frozen1", median},
-	{"– two frozen", "frozen2", median},
-	{"5 nodes, 16 processes, one key: cycles/s", "nodes-processes", rate},
-	{"– longest wait, ms", "nodes-processes", longest},
-	{"10,000 holds: goroutines", "holds", goroutines},
-	{"– heap of each, bytes", "holds", heapEach},
+	variant        string // of distmutex, which has the line to itself; empty: all locks
+	over           string // figures are multiples of this peer's; empty: they are absolute
 }
 
-// inOverview are the columns.
-var inOverview = []string{bare, redsyncPeer, redislockPeer, rueidisPeer, ours}
+var overview = []line{
+	{what: "**1 goroutine, free key**", scenario: "one", column: rate},
+	{what: "– `redis.New`", scenario: "one", column: rate, variant: oursNew},
+	{what: "– allocations a cycle", scenario: "one", column: allocs},
+	{what: "– allocations, `redis.New`", scenario: "one", column: allocs, variant: oursNew},
+	{what: "over 0.2 ms", scenario: "one-0.2ms", column: rate},
+	{what: "– × redislock", scenario: "one-0.2ms", column: rate, over: redislockPeer},
+	{what: "– `redis.New`", scenario: "one-0.2ms", column: rate, variant: oursNew},
+	{what: "over 1 ms", scenario: "one-1ms", column: rate},
+	{what: "**1 goroutine, distinct keys**, over 0.2 ms", scenario: "distinct-0.2ms", column: rate},
+	{what: "– `AsyncUnlock`", scenario: "distinct-0.2ms", column: rate, variant: oursAsync},
+	{what: "– `AsyncUnlock`, × redislock's default", scenario: "distinct-0.2ms", column: rate, variant: oursAsync, over: redislockPeer},
+	{what: "over 1 ms", scenario: "distinct-1ms", column: rate},
+	{what: "– `AsyncUnlock`", scenario: "distinct-1ms", column: rate, variant: oursAsync},
+	{what: "**64 goroutines, free keys**", scenario: "free", column: rate},
+	{what: "– `redis.New`", scenario: "free", column: rate, variant: oursNew},
+	{what: "– `Unsharded`", scenario: "free", column: rate, variant: oursUnsharded},
+	{what: "**32 goroutines, one key**", scenario: "local", column: rate},
+	{what: "**8 processes, one key**", scenario: "processes", column: rate},
+	{what: "– longest wait, ms", scenario: "processes", column: longest},
+	{what: "over 0.2 ms", scenario: "processes-0.2ms", column: rate},
+	{what: "– × list", scenario: "processes-0.2ms", column: rate, over: listPeer},
+	{what: "– longest wait, ms", scenario: "processes-0.2ms", column: longest},
+	{what: "over 1 ms", scenario: "processes-1ms", column: rate},
+	{what: "**5 nodes**, 1 goroutine", scenario: "nodes", column: rate},
+	{what: "one node dead: a cycle, µs", scenario: "dead1", column: median},
+	{what: "16 processes, one key", scenario: "nodes-processes", column: rate},
+	{what: "– longest wait, ms", scenario: "nodes-processes", column: longest},
+}
 
-// overviewTable has the medians over the rounds.
+// inOverview are the columns. A library's has its defaults, and then its best settings.
+var inOverview = []string{bare, listPeer, redsyncPeer, redislockPeer, rueidisPeer, ours}
+
+// overviewTable has the medians over the rounds, and how they were measured. It is empty if none was.
 func overviewTable(a results) string {
-	var s strings.Builder
-	header := []string{""}
-	for _, peer := range inOverview {
-		header = append(header, label(peer))
-	}
-	writeRow(&s, header)
-	s.WriteString("|---|" + strings.Repeat("--:|", len(inOverview)) + "\n")
-	for _, line := range overview {
-		row := []string{line.what}
-		for _, peer := range inOverview {
-			row = append(row, rounded(quantile(a.values(line.scenario, peer, line.column.key), 0.5)/line.column.unit))
+	var rows strings.Builder
+	for _, l := range overview {
+		if len(a[l.scenario]) == 0 {
+			continue
 		}
-		writeRow(&s, row)
+		row := []string{l.what}
+		for _, peer := range inOverview {
+			row = append(row, l.cell(a, peer))
+		}
+		times := ""
+		if m := besideFastest(a, l.scenario, cmp.Or(l.variant, ours)); l.column == rate && l.over == "" && !math.IsNaN(m) {
+			times = fmt.Sprintf("%.2f", m)
+		}
+		writeRow(&rows, append(row, times))
 	}
-	return s.String()
+	if rows.Len() == 0 {
+		return ""
+	}
+	return header("cycles/s, unless stated", append(slices.Clone(inOverview), "× fastest library")) + rows.String() + "\n" + a.setup()
+}
+
+func header(corner string, peers []string) string {
+	var s strings.Builder
+	row := []string{corner}
+	for _, peer := range peers {
+		row = append(row, label(peer))
+	}
+	writeRow(&s, row)
+	return s.String() + "|---|" + strings.Repeat("--:|", len(peers)) + "\n"
+}
+
+func (l line) cell(a results, peer string) string {
+	if l.variant != "" {
+		if peer != ours {
+			return ""
+		}
+		peer = l.variant
+	}
+	var figures []string
+	for _, p := range []string{peer, peer + tuned} {
+		switch values := a.values(l.scenario, p, l.column.key); {
+		case len(values) == 0:
+		case l.over != "":
+			figures = append(figures, fmt.Sprintf("%.2f", quantile(a.ratios(l.scenario, p, l.over, l.column.key), 0.5)))
+		default:
+			figures = append(figures, rounded(quantile(values, 0.5)/l.column.unit))
+		}
+	}
+	return cmp.Or(strings.Join(figures, " / "), "–")
+}
+
+// besideFastest returns a peer's rate as a multiple of that of the library that does best, with
+// either of its settings: the median over the rounds. It is NaN if there is nothing to compare.
+func besideFastest(a results, scenario, peer string) float64 {
+	least := math.NaN()
+	for other := range a[scenario] {
+		if other == bare || other == listPeer || isOurs(other) {
+			continue
+		}
+		if m := quantile(a.ratios(scenario, peer, other, rate.key), 0.5); m < least || math.IsNaN(least) {
+			least = m
+		}
+	}
+	return least
+}
+
+// setup says on what the overview was measured, and how exact its links were.
+func (a results) setup() string {
+	var machine string
+	var rounds int
+	added := map[time.Duration][]float64{}
+	for _, sc := range pageScenarios() {
+		for _, records := range a[sc.name] {
+			machine, rounds = records[0].Machine, max(rounds, len(records))
+			if sc.link > 0 {
+				added[sc.link] = append(added[sc.link], records[0].Values["link"]/1000)
+			}
+		}
+	}
+	text := fmt.Sprintf("Medians of %d rounds. %s.\n", rounds, machine)
+	for _, link := range slices.Sorted(maps.Keys(added)) {
+		text += fmt.Sprintf("The link of %g ms added %.2f to %.2f ms to a `PING`.\n", micros(link)/1000, slices.Min(added[link]), slices.Max(added[link]))
+	}
+	return text
+}
+
+// instructionTable is empty if no instructions were counted.
+func instructionTable(a results) string {
+	if len(a[instructions]) == 0 {
+		return ""
+	}
+	var rows strings.Builder
+	for _, c := range []column{clientInstructions, serverInstructions} {
+		row := []string{c.head}
+		for _, peer := range onServer {
+			row = append(row, line{scenario: instructions, column: c}.cell(a, peer))
+		}
+		writeRow(&rows, row)
+	}
+	return header("a free cycle", onServer) + rows.String()
 }
 
 // rounded shows at most three digits of a figure, and commas between thousands; "–"

@@ -3,6 +3,8 @@ package contest
 import (
 	"context"
 	"fmt"
+	"runtime"
+	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -18,10 +20,22 @@ const (
 	rueidisPeer   = "rueidislock"
 	ours          = "distmutex"
 	oursLingering = "distmutex/linger" // keeps a lease for a moment after the unlock
+	oursNew       = "distmutex/New"    // on the program's own client
+	oursAsync     = "distmutex/AsyncUnlock"
+	oursUnsharded = "distmutex/Unsharded"
 	channelPeer   = "channel"
 	selectPeer    = "channel/select" // the same, with a wait that a context can end
 	memoryPeer    = "distmutex/memory"
 )
+
+// tuned ends the name of a library with its best settings: a pause of tunedPause between tries, a
+// connection for each goroutine, redsync's WithFailFast, and on distinct keys an unlock in a goroutine.
+const (
+	tuned      = "/tuned"
+	tunedPause = time.Millisecond
+)
+
+func isOurs(peer string) bool { return strings.HasPrefix(peer, ours) }
 
 // Client is one program's connection to a lock server.
 type Client interface {
@@ -37,9 +51,17 @@ type Lock interface {
 	Token() int64 // of the hold; 0 if the peer has none
 }
 
-// open makes a client of a peer, with the peer's own defaults but for the term.
+// open makes a client of a peer. Unless it is tuned, it has its own defaults but for the term.
 func open(s *spec) (Client, error) {
-	switch s.Peer {
+	c, err := openPeer(s)
+	if err == nil && s.tuned() && s.Distinct {
+		c = inBackground(c)
+	}
+	return c, err
+}
+
+func openPeer(s *spec) (Client, error) {
+	switch strings.TrimSuffix(s.Peer, tuned) {
 	case bare:
 		if len(s.Addrs) > 1 {
 			return newBareNodes(s), nil
@@ -53,7 +75,7 @@ func open(s *spec) (Client, error) {
 		return newRedislock(s), nil
 	case rueidisPeer:
 		return newRueidis(s)
-	case ours, oursLingering:
+	case ours, oursLingering, oursNew, oursAsync, oursUnsharded:
 		return newOurs(s)
 	case memoryPeer:
 		return newMemory(s)
@@ -70,10 +92,14 @@ func open(s *spec) (Client, error) {
 
 func dial(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }
 
-func dialAll(addrs []string) []*goredis.Client {
+func dialAll(s *spec) []*goredis.Client {
 	var all []*goredis.Client
-	for _, a := range addrs {
-		all = append(all, dial(a))
+	for _, a := range s.Addrs {
+		o := &goredis.Options{Addr: a}
+		if s.tuned() {
+			o.PoolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
+		}
+		all = append(all, goredis.NewClient(o))
 	}
 	return all
 }

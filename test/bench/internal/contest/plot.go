@@ -3,100 +3,112 @@ package contest
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 )
 
 // The plot's measures, in pixels.
 const (
-	panelWidth = 380
+	panelWidth = 400
 	barHeight  = 18
-	labelWidth = 96
+	labelWidth = 140
 	panelGap   = 26
 )
 
-// panels are the scenarios of the plot, the figure that bars show, and how.
-var panels = []struct {
+// panel is a figure of a scenario, with a bar for each peer.
+type panel struct {
 	scenario string
 	column   column
-	note     string
-}{
-	{"one", rate, "cycles/s, more is better"},
-	{"free", rate, "cycles/s, more is better"},
-	{"local", rate, "cycles/s, more is better"},
-	{"processes", rate, "cycles/s, more is better"},
-	{"hold", rate, "cycles/s of 200 possible, more is better"},
-	{"hold", longest, "longest wait in ms, less is better"},
-	{"handover", handover, "median in µs, less is better"},
-	{"nodes", rate, "cycles/s, more is better"},
-	{"nodes-hold", rate, "cycles/s of 200 possible, more is better"},
-	{"nodes-hold", longest, "longest wait in ms, less is better"},
 }
 
-// plot draws a panel for each scenario and a bar for each peer, two panels a
-// row. Where the values are orders of magnitude apart, the axis is logarithmic,
-// and says so.
-func plot(a results) string {
-	var body strings.Builder
-	n, panelHeight := 0, mostBars(a)*barHeight+46
-	for _, p := range panels {
-		for _, sc := range scenarios {
-			if sc.name == p.scenario && len(a[sc.name]) > 0 {
-				x, y := n%2*(panelWidth+panelGap), n/2*panelHeight
-				fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", 10+x, 10+y, panel(a, sc, p.column, p.note))
-				n++
+var panels = []panel{
+	{"one", rate}, {"one-0.2ms", rate},
+	{"distinct-0.2ms", rate}, {"free", rate},
+	{"processes-0.2ms", rate}, {"processes-0.2ms", longest},
+	{"local", rate},
+}
+
+// worstRow returns the rate of the overview in which distmutex is farthest behind the fastest
+// library, both with their best settings.
+func worstRow(a results) (worst panel) {
+	least := math.Inf(1)
+	for _, l := range overview {
+		var multiples []float64
+		for peer := range a[l.scenario] {
+			if isOurs(peer) {
+				multiples = append(multiples, besideFastest(a, l.scenario, peer))
 			}
 		}
+		if l.column == rate && len(multiples) > 0 && slices.Max(multiples) < least {
+			worst, least = panel{l.scenario, rate}, slices.Max(multiples)
+		}
 	}
-	width, height := 2*panelWidth+panelGap+20, (n+1)/2*panelHeight+10
+	return worst
+}
+
+// plot draws the panels and our worst row, two in a row. All axes are linear, and begin at zero.
+func plot(a results) string {
+	shown, worst := slices.Clone(panels), worstRow(a)
+	if !slices.Contains(shown, worst) {
+		shown = append(shown, worst)
+	}
+	var body strings.Builder
+	n, top, height := 0, 10, 10
+	for _, p := range shown {
+		i := slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == p.scenario })
+		if i < 0 || len(a[p.scenario]) == 0 {
+			continue
+		}
+		note := "cycles/s, more is better"
+		if p.column == longest {
+			note = "longest wait in ms, less is better; the end of a round cuts it off"
+		} else if p == worst {
+			note += "; the worst row of distmutex"
+		}
+		if n%2 == 0 {
+			top = height
+		}
+		fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", 10+n%2*(panelWidth+panelGap), top, draw(a, scenarios[i], p.column, note))
+		height = max(height, top+len(a[p.scenario])*barHeight+46)
+		n++
+	}
+	const width = 2*panelWidth + panelGap + 20
 	return fmt.Sprintf("<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 %d %d\" width=\"%d\" height=\"%d\" font-family=\"sans-serif\" font-size=\"11\">\n"+
 		"<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n%s</svg>\n", width, height, width, height, &body)
 }
 
-// mostBars is how many peers the panel with the most has.
-func mostBars(a results) (most int) {
-	for _, p := range panels {
-		most = max(most, len(a[p.scenario]))
-	}
-	return most
-}
-
-func panel(a results, sc scenario, c column, note string) string {
+// draw shows the median of each peer as a bar, and its quartiles as a line.
+func draw(a results, sc scenario, c column, note string) string {
 	type bar struct {
 		peer           string
 		low, mid, high float64
 	}
 	var bars []bar
-	least, most := math.Inf(1), 0.0
+	most := 0.0
 	for _, peer := range a.peers(sc) {
 		if v := a.values(sc.name, peer, c.key); len(v) > 0 {
 			b := bar{peer, quantile(v, 0.25) / c.unit, quantile(v, 0.5) / c.unit, quantile(v, 0.75) / c.unit}
 			bars = append(bars, b)
-			least, most = min(least, b.mid), max(most, b.high)
+			most = max(most, b.high)
 		}
 	}
 	const space = panelWidth - labelWidth - 60
 	at := func(v float64) float64 { return v / most * space }
-	if most > 20*least {
-		note += ", log scale"
-		floor := least / 3
-		at = func(v float64) float64 { return max(0, math.Log(v/floor)/math.Log(most/floor)) * space }
-	}
 	var s strings.Builder
 	fmt.Fprintf(&s, "<text y=\"12\" font-weight=\"bold\">%s</text>\n<text y=\"26\" fill=\"#666\">%s</text>\n", title(sc.what), note)
 	for i, b := range bars {
 		y := 32 + i*barHeight
 		colour := "#b8c4d0"
-		switch b.peer {
-		case ours:
+		if b.peer == ours {
 			colour = "#2b6cb0"
-		case oursLingering:
+		} else if isOurs(b.peer) {
 			colour = "#7fb0e0"
 		}
 		middle := y + barHeight/2
 		fmt.Fprintf(&s, "<text x=\"%d\" y=\"%d\" text-anchor=\"end\">%s</text>\n", labelWidth-6, middle+4, label(b.peer))
 		fmt.Fprintf(&s, "<rect x=\"%d\" y=\"%d\" width=\"%.1f\" height=\"%d\" fill=\"%s\"/>\n", labelWidth, y+2, at(b.mid), barHeight-4, colour)
 		fmt.Fprintf(&s, "<line x1=\"%.1f\" x2=\"%.1f\" y1=\"%d\" y2=\"%d\" stroke=\"#333\"/>\n", labelWidth+at(b.low), labelWidth+at(b.high), middle, middle)
-		fmt.Fprintf(&s, "<text x=\"%.1f\" y=\"%d\">%s</text>\n", labelWidth+at(b.high)+5, middle+4, c.show(b.mid*c.unit))
+		fmt.Fprintf(&s, "<text x=\"%.1f\" y=\"%d\">%s</text>\n", labelWidth+at(b.high)+5, middle+4, rounded(b.mid))
 	}
 	return s.String()
 }

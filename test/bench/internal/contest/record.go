@@ -18,6 +18,7 @@ type record struct {
 	Round          int
 	When           time.Time
 	Load           string             // of the machine, just before
+	Machine        string             `json:",omitempty"`
 	Values         map[string]float64 // what columns show; times are in µs
 	Commands       map[string]float64 `json:",omitempty"` // a cycle or renewal, by name
 }
@@ -97,6 +98,7 @@ func (r *record) fillServer(server info) {
 	}
 	v["commands"] = server.total() / of
 	v["server cpu"] = server.cpu / of * 1e6
+	v["reads"] = server.reads / of
 	v["per read"] = of / server.reads
 	r.Commands = map[string]float64{}
 	for name, n := range server.calls {
@@ -115,13 +117,10 @@ func (r record) write(w io.Writer) error {
 // String returns a line for the progress output.
 func (r record) String() string {
 	var s strings.Builder
-	for _, c := range []column{rate, median, handover, longest, perCycle, renewals, heapEach} {
+	for _, c := range []column{rate, median, handover, longest, perCycle, renewals, heapEach, clientInstructions, serverInstructions} {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
 		}
-	}
-	if n := r.Values["violations"] + r.Values["stale"]; n > 0 {
-		fmt.Fprintf(&s, "VIOLATIONS %.0f", n)
 	}
 	return s.String()
 }

@@ -23,6 +23,7 @@ var (
 	serverTime = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
 	roundTrips = column{head: "round trips a cycle", key: "round trips", unit: 1, digits: 1}
 	toLock     = column{head: "round trips to lock", key: "round trips to lock", unit: 1, digits: 1}
+	requests   = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
 	commands   = column{head: "commands a cycle", key: "commands", unit: 1, digits: 1}
 	allocs     = column{head: "allocations a cycle", key: "allocs", unit: 1, digits: 1}
 	allocBytes = column{head: "bytes a cycle", key: "alloc bytes", unit: 1}
@@ -52,6 +53,9 @@ var (
 	serverCPU      = column{head: "server CPU a renewal, µs", key: "server cpu", unit: 1, digits: 1}
 	waiterCommands = column{head: "commands a second and waiter", key: "waiter commands", unit: 1, digits: 3}
 
+	clientInstructions = column{head: "thousand instructions of the client", key: "client instructions", unit: 1000, digits: 1}
+	serverInstructions = column{head: "thousand instructions of the server", key: "server instructions", unit: 1000, digits: 1}
+
 	perCycle   = column{head: "ns a cycle", key: "per cycle", unit: 1}
 	timesFloor = column{head: "× channel", key: "per cycle", unit: 1, digits: 1, ratio: true}
 )
@@ -80,10 +84,10 @@ func (c column) cell(a results, sc scenario, peer string) string {
 	return s
 }
 
-// markdown is the overview, the summary and, for each scenario, a table.
+// markdown is the tables of doc/performance.md and, for each scenario, a table.
 func markdown(a results) string {
 	var s strings.Builder
-	s.WriteString(overviewTable(a) + "\n" + summaryTable(a))
+	s.WriteString(overviewTable(a) + "\n" + instructionTable(a))
 	for _, sc := range scenarios {
 		if len(a[sc.name]) == 0 {
 			continue

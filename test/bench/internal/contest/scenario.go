@@ -14,8 +14,9 @@ import (
 type scenario struct {
 	name, what string
 	peers      []string // ratios are relative to the first
-	servers    int      // for each peer
-	shared     bool     // the peers share the servers
+	servers    int
+	apart      bool          // each peer has its own servers, since it keeps them busy between its rounds
+	link       time.Duration // added to each round trip
 	processes  int
 	length     time.Duration // of a round, where one has to be longer than the others
 	job        spec          // what each process does
@@ -24,31 +25,69 @@ type scenario struct {
 }
 
 var (
-	onServer   = []string{bare, redsyncPeer, redislockPeer, rueidisPeer, ours}
-	repeatedly = append(slices.Clone(onServer), oursLingering)
-	withList   = slices.Insert(slices.Clone(repeatedly), 1, listPeer)
-	onNodes    = []string{bare, redsyncPeer, ours, oursLingering}
+	onServer   = []string{bare, redsyncPeer, redislockPeer, rueidisPeer, ours, oursNew}
+	libraries  = []string{redsyncPeer, redsyncPeer + tuned, redislockPeer, redislockPeer + tuned, rueidisPeer}
+	contending = slices.Concat([]string{listPeer}, libraries, []string{ours})
+	onNodes    = []string{bare, redsyncPeer, redsyncPeer + tuned, ours}
 
 	cycleColumns   = []column{rate, perFloor, commands, clientTime, serverTime, allocs, allocBytes}
-	contendColumns = []column{rate, perFloor, commands, jain, longest}
+	contendColumns = []column{rate, perFloor, commands, requests, clientTime, serverTime, jain, longest}
 	nodeColumns    = []column{rate, perFloor, commands, clientTime, serverTime, median, tail, slowest, first}
 	sickColumns    = []column{rate, perFloor, median, inHealthy, tail, tailInHealthy, slowest, first}
 )
 
+// instructions is the scenario that counts under valgrind.
+const instructions = "instructions"
+
+// The links are a round trip within a data centre, and one between its zones.
+const (
+	nearLink = 200 * time.Microsecond
+	farLink  = time.Millisecond
+)
+
+// contendedRound is long enough for a few pauses of a library that polls.
+const contendedRound = 250 * time.Millisecond
+
+var (
+	oneGoroutine = scenario{name: "one", what: "1 goroutine, free key", peers: onServer, servers: 1, processes: 1,
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
+	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(libraries, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true}, columns: cycleColumns}
+	eightProcesses = scenario{name: "processes", what: "8 processes, one key", peers: contending, servers: 1, processes: 8, length: contendedRound,
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
+)
+
+// over returns the scenario with a link in front of its server.
+func (sc scenario) over(link time.Duration) scenario {
+	ms := micros(link) / 1000
+	sc.name, sc.what, sc.link = fmt.Sprintf("%s-%gms", sc.name, ms), fmt.Sprintf("%s, over %g ms", sc.what, ms), link
+	return sc
+}
+
+// pageScenarios are those of the overview.
+func pageScenarios() []scenario {
+	return slices.DeleteFunc(slices.Clone(scenarios), func(sc scenario) bool {
+		return !slices.ContainsFunc(overview, func(l line) bool { return l.scenario == sc.name })
+	})
+}
+
 var scenarios = []scenario{
-	{name: "one", what: "1 goroutine, free key", peers: repeatedly, servers: 1, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: append(slices.Clone(cycleColumns), median, tail)},
-	{name: "free", what: "64 goroutines, 64 free keys", peers: repeatedly, servers: 1, processes: 1,
+	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
+	distinctKeys, distinctKeys.over(nearLink), distinctKeys.over(farLink),
+	{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat([]string{bare}, libraries, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true}, columns: cycleColumns},
-	{name: "local", what: "32 goroutines, one key, one process", peers: repeatedly, servers: 1, processes: 1,
+	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(libraries), ours), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
-	{name: "processes", what: "8 processes, one key", peers: withList, servers: 1, processes: 8,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns},
-	{name: "hold", what: "64 processes, one key, 5 ms hold (200/s possible)", peers: withList, servers: 1, processes: 64, length: 4 * time.Second,
+	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
+	{name: "linger", what: "8 processes, one key, which a process may keep", peers: []string{ours, oursLingering}, servers: 1, processes: 8, length: time.Second,
+		job: eightProcesses.job, columns: contendColumns},
+	{name: instructions, what: "instructions of a free cycle", peers: onServer,
+		job: spec{Job: "tight"}, columns: []column{clientInstructions, serverInstructions}},
+	{name: "hold", what: "64 processes, one key, 5 ms hold (200/s possible)", peers: contending, servers: 1, processes: 64, length: 4 * time.Second,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
 	{name: "crowd", what: "512 clients in 64 processes, one key, 5 ms hold", peers: []string{bare, redislockPeer, ours}, servers: 1, processes: 64, length: 12 * time.Second,
 		job: spec{Job: "cycles", Clients: 8, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
-	{name: "handover", what: "hand-over between two processes: from before Unlock to after the other's Lock", peers: withList, servers: 1, processes: 2,
+	{name: "handover", what: "hand-over between two processes: from before Unlock to after the other's Lock", peers: contending, servers: 1, processes: 2, length: time.Second,
 		job: spec{Job: "handover", Clients: 1, Goroutines: 1}, columns: []column{handover, handoverTail, ping, inPings, rested, inRested}},
 
 	nodeScenario("nodes", "5 nodes, 1 goroutine, free key"),
@@ -57,9 +96,9 @@ var scenarios = []scenario{
 	sickScenario("frozen1", "5 nodes, one frozen", func(s *servers) { s.all[0].Freeze() }),
 	sickScenario("frozen2", "5 nodes, two frozen", func(s *servers) { s.all[0].Freeze(); s.all[1].Freeze() }),
 
-	{name: "nodes-processes", what: "5 nodes, 16 processes, one key", peers: onNodes[1:], servers: 5, shared: true, processes: 16, length: 2 * time.Second,
+	{name: "nodes-processes", what: "5 nodes, 16 processes, one key", peers: onNodes[1:], servers: 5, processes: 16, length: 2 * contendedRound,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns},
-	{name: "nodes-hold", what: "5 nodes, 64 clients in 16 processes, one key, 5 ms hold", peers: onNodes[1:], servers: 5, shared: true, processes: 16, length: 4 * time.Second,
+	{name: "nodes-hold", what: "5 nodes, 64 clients in 16 processes, one key, 5 ms hold", peers: onNodes[1:], servers: 5, processes: 16, length: 4 * time.Second,
 		job: spec{Job: "cycles", Clients: 4, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
 
 	{name: "all", what: "All of 100 free keys", peers: []string{ours}, servers: 1, processes: 1,
@@ -69,18 +108,18 @@ var scenarios = []scenario{
 	{name: "semaphore-full", what: "an idle waiter of a full semaphore of 1,000", peers: []string{ours}, servers: 1, processes: 1, length: 2 * time.Second,
 		job: spec{Job: "semaphore-full", Keys: 1000, Settle: time.Second}, columns: []column{waiterCommands}},
 
-	{name: "holds", what: "10,000 holds renewed by one process", peers: []string{rueidisPeer, ours}, servers: 1, processes: 1, length: 5 * time.Second,
+	{name: "holds", what: "10,000 holds renewed by one process", peers: []string{rueidisPeer, ours}, servers: 1, apart: true, processes: 1, length: 5 * time.Second,
 		job: spec{Job: "holds", Clients: 1, Goroutines: 10_000, OwnKeys: true, TTL: 10 * time.Second, Settle: time.Second}, columns: []column{goroutines, heapEach, stackEach, renewals, perRead, clientCPU, serverCPU}},
-	{name: "waiters", what: "2,000 goroutines of one process wait for one key that another process holds", peers: onServer, servers: 1, processes: 1,
+	{name: "waiters", what: "2,000 goroutines of one process wait for one key that another process holds", peers: onServer, servers: 1, apart: true, length: time.Second, processes: 1,
 		job: spec{Job: "waiters", Clients: 1, Goroutines: 2_000, Settle: 2 * time.Second}, columns: []column{goroutines, heapEach, stackEach, waiterCommands}},
-	{name: "waiters-keys", what: "2,000 goroutines of one process wait for 2,000 keys that another process holds", peers: onServer, servers: 1, processes: 1,
+	{name: "waiters-keys", what: "2,000 goroutines of one process wait for 2,000 keys that another process holds", peers: onServer, servers: 1, apart: true, length: time.Second, processes: 1,
 		job: spec{Job: "waiters", Clients: 1, Goroutines: 2_000, Settle: 2 * time.Second, OwnKeys: true}, columns: []column{goroutines, heapEach, stackEach, waiterCommands}},
 	{name: "memory", what: "memory backend, uncontended, beside a one-slot channel", peers: []string{channelPeer, selectPeer, memoryPeer}, processes: 1,
 		job: spec{Job: "tight", Clients: 1, Goroutines: 1}, columns: []column{perCycle, timesFloor, allocs, allocBytes}},
 }
 
 func nodeScenario(name, what string) scenario {
-	return scenario{name: name, what: what, peers: onNodes, servers: 5, shared: true, processes: 1,
+	return scenario{name: name, what: what, peers: onNodes, servers: 5, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: nodeColumns}
 }
 
@@ -100,6 +139,9 @@ func measure(ctx context.Context, s settings, sc scenario) (err error) {
 	}
 	defer raw.Close()
 
+	if sc.name == instructions {
+		return h.countInstructions(ctx, s, sc, raw)
+	}
 	fleets, err := h.enlist(ctx, s, sc)
 	if err != nil || len(fleets) == 0 {
 		return err
@@ -119,26 +161,36 @@ func measure(ctx context.Context, s settings, sc scenario) (err error) {
 func (h *host) enlist(ctx context.Context, s settings, sc scenario) (fleets []*fleet, err error) {
 	var common *servers
 	for _, name := range sc.peers {
-		if s.peers != "" && !slices.Contains(strings.Split(s.peers, ","), name) {
+		if !s.wants(name) {
 			continue
 		}
-		if g := guest(name); g != nil {
-			common = h.receive(g)
-		} else if common == nil || !sc.shared {
+		g := guest(name)
+		if g == nil && (common == nil || sc.apart) {
 			common = h.start(s.flavour, sc.servers)
 			if sc.fault != nil {
 				common.healthy = h.start(s.flavour, sc.servers)
 			}
+			if sc.link > 0 {
+				l := h.link(common.addrs[0], sc.link)
+				if common.added, err = l.calibrate(ctx); err != nil {
+					return nil, err
+				}
+				common.addrs = []string{l.addr}
+			}
+		}
+		own := common
+		if g != nil {
+			own = h.receive(g)
 		}
 		profile := ""
 		if s.profile {
 			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(name, "/", "-"))
 		}
-		switch f, err := launch(ctx, sc, name, profile, common); {
+		switch f, err := h.launch(ctx, sc, name, profile, own); {
 		case err == nil:
 			h.Cleanup(f.stop)
 			fleets = append(fleets, f)
-		case name == ours:
+		case isOurs(name):
 			return nil, err
 		default: // a peer that fails is no reason not to measure the others
 			fmt.Fprintf(s.log, "  %s is left out: %v\n", name, err)
@@ -161,26 +213,26 @@ func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw *os.File)
 		began := time.Now()
 		length := max(s.length, f.length)
 		if n == 0 {
-			length = min(length, time.Second/2)
+			length = min(s.length, time.Second/2)
 		}
 		r, err := f.take(ctx, n, length)
 		switch {
-		case err != nil && f.peer == ours:
+		case err != nil && isOurs(f.peer):
 			return err
 		case err != nil:
 			fmt.Fprintf(s.log, "  %d %s ends here: %v\n", n, f.peer, err)
 			f.gone = true
 			continue
 		}
-		f.slow = f.slow || time.Since(began) > 3*length+2*time.Second
+		f.slow = f.slow || time.Since(began) > 3*length+time.Second
 		if n == 0 {
 			continue
 		}
-		r.Round = n
+		r.Round, r.Machine = n, f.servers.version+", "+s.machine
 		if err := r.write(raw); err != nil {
 			return err
 		}
-		fmt.Fprintf(s.log, "  %d %-12s %s\n", n, f.peer, r)
+		fmt.Fprintf(s.log, "  %d %-21s %s\n", n, f.peer, r)
 	}
 	return nil
 }

@@ -64,17 +64,18 @@ func (h *host) end(err *error) {
 	}
 }
 
-// servers are those of one peer, or of all.
+// servers are those of all peers, or of one.
 type servers struct {
 	all     []*redistest.Server
 	addrs   []string
 	clients []*goredis.Client
-	shared  string   // a file for the processes that use them
+	added   float64 // to a round trip by the link, in microseconds
+	version string
 	healthy *servers // as many servers without faults; nil if these have none either
 }
 
 func (h *host) start(f redistest.Flavour, n int) *servers {
-	s := &servers{shared: h.TempDir() + "/shared"}
+	s := &servers{}
 	if n == 0 {
 		return s
 	}
@@ -84,7 +85,16 @@ func (h *host) start(f redistest.Flavour, n int) *servers {
 	for _, one := range s.all {
 		s.clients = append(s.clients, one.Client())
 	}
+	s.version = "Valkey " + serverFact(h.Context(), s.clients[0], "valkey_version")
+	if f != redistest.Valkey9 {
+		s.version = "Redis " + serverFact(h.Context(), s.clients[0], "redis_version")
+	}
 	return s
+}
+
+// serverFact returns a field of INFO SERVER, or "".
+func serverFact(ctx context.Context, c *goredis.Client, name string) string {
+	return c.InfoMap(ctx, "server").Item("Server", name)
 }
 
 // info is what a server has done so far.

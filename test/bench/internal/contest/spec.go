@@ -1,6 +1,9 @@
 package contest
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // spec configures one process of a run.
 type spec struct {
@@ -12,6 +15,8 @@ type spec struct {
 	First      int // number of this process's first goroutine among all
 	Keys       int // of All, or the slots of a semaphore
 	OwnKeys    bool
+	Distinct   bool // each cycle locks a new key
+	Cycles     int  // of a tight loop; 0: as many as fit into the round
 	Hold       time.Duration
 	TTL        time.Duration
 	Settle     time.Duration // before memory and commands are looked at
@@ -28,6 +33,9 @@ func (s *spec) key(goroutine int) (string, int) {
 	}
 	return s.Peer + ":" + itoa(s.First+goroutine), s.First + goroutine
 }
+
+// tuned says whether a library has its best settings instead of its defaults.
+func (s *spec) tuned() bool { return strings.HasSuffix(s.Peer, tuned) }
 
 // handsOver says whether the processes pass the lock to each other, and wait for it.
 func (s *spec) handsOver() bool { return s.Job == "handover" }

@@ -1,14 +1,16 @@
 package contest
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
 
 // tight locks and unlocks in a bare loop, for locks that are faster than reading the clock.
 type tight struct {
-	c Client
-	l Lock
+	c      Client
+	l      Lock
+	cycles int
 }
 
 func newTight(s *spec) (*tight, error) {
@@ -16,7 +18,7 @@ func newTight(s *spec) (*tight, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &tight{c, c.Mutex("bench:one")}, nil
+	return &tight{c, c.Mutex("bench:one"), s.Cycles}, nil
 }
 
 func (j *tight) close() { j.c.Close() }
@@ -25,9 +27,9 @@ func (j *tight) round(o order, r *report) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began := time.Now()
-	n := 0
-	for time.Since(began) < o.For {
-		for range 1000 {
+	n, batch := 0, cmp.Or(j.cycles, 1000)
+	for n == 0 || j.cycles == 0 && time.Since(began) < o.For {
+		for range batch {
 			if err := j.l.Lock(ctx); err != nil {
 				return err
 			}
@@ -35,7 +37,7 @@ func (j *tight) round(o order, r *report) error {
 				return err
 			}
 		}
-		n += 1000
+		n += batch
 	}
 	r.Workers = []worker{{Cycles: n}}
 	r.Sums["per cycle"] = micros(time.Since(began)) * 1000 / float64(n)

@@ -1,0 +1,11 @@
+//go:build !linux
+
+package contest
+
+import "time"
+
+type alarm struct{}
+
+func newAlarm() (alarm, error)            { return alarm{}, nil }
+func (alarm) sleep(d time.Duration) error { time.Sleep(d); return nil }
+func (alarm) Close() error                { return nil }

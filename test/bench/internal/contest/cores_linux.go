@@ -1,0 +1,74 @@
+package contest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"syscall"
+	"unsafe"
+)
+
+// cores is a set of processors, as sched_setaffinity takes it.
+type cores [128]byte
+
+// clientCores and serverCores are set once, by pin. Until then they are empty.
+var clientCores, serverCores cores
+
+func (c *cores) call(trap uintptr, thread int) error {
+	if _, _, errno := syscall.RawSyscall(trap, uintptr(thread), uintptr(len(c)), uintptr(unsafe.Pointer(c))); errno != 0 {
+		return errno
+	}
+	return nil
+}
+
+// pin gives half of the cores to the clients. This process keeps the others, for its links and for
+// the servers that it starts. Otherwise a round mostly measures where the scheduler has put whom.
+func pin() (how string, err error) {
+	n := runtime.NumCPU()
+	if n < 2 {
+		return "one core", nil
+	}
+	var all cores
+	if err := all.call(syscall.SYS_SCHED_GETAFFINITY, 0); err != nil {
+		return "", err
+	}
+	for i, seen := 0, 0; i < 8*len(all); i++ {
+		if bit := all[i/8] & (1 << (i % 8)); bit != 0 {
+			if seen++; seen <= n/2 {
+				serverCores[i/8] |= bit
+			} else {
+				clientCores[i/8] |= bit
+			}
+		}
+	}
+	runtime.GOMAXPROCS(n / 2)
+	for range 2 { // a thread may start during the first pass
+		threads, err := os.ReadDir("/proc/self/task")
+		if err != nil {
+			return "", err
+		}
+		for _, t := range threads {
+			id, _ := strconv.Atoi(t.Name())
+			if err := serverCores.call(syscall.SYS_SCHED_SETAFFINITY, id); err != nil && err != syscall.ESRCH {
+				return "", err
+			}
+		}
+	}
+	return fmt.Sprintf("clients pinned to %d of %d cores, servers to the rest", n-n/2, n), nil
+}
+
+// startClient starts a process on the clients' cores, which it inherits from the calling thread.
+func startClient(cmd *exec.Cmd) error {
+	if clientCores == (cores{}) {
+		return cmd.Start()
+	}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := clientCores.call(syscall.SYS_SCHED_SETAFFINITY, 0); err != nil {
+		return err
+	}
+	return errors.Join(cmd.Start(), serverCores.call(syscall.SYS_SCHED_SETAFFINITY, 0))
+}

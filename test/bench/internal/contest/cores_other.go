@@ -1,0 +1,9 @@
+//go:build !linux
+
+package contest
+
+import "os/exec"
+
+func pin() (how string, err error) { return "not pinned", nil }
+
+func startClient(cmd *exec.Cmd) error { return cmd.Start() }

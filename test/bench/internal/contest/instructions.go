@@ -1,0 +1,118 @@
+package contest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// Two runs of different lengths are counted. Their difference leaves out the start and the end.
+const fewCycles, manyCycles = 300, 2300
+
+// countInstructions measures a free cycle with client and server under valgrind. It does not see
+// the kernel's instructions.
+func (h *host) countInstructions(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
+	if _, err := exec.LookPath("valgrind"); err != nil {
+		fmt.Fprintln(s.log, "  not measured:", err)
+		return nil
+	}
+	command, err := h.serverCommand(ctx, s.flavour)
+	if err != nil {
+		return err
+	}
+	for _, peer := range sc.peers {
+		if !s.wants(peer) {
+			continue
+		}
+		job := sc.job
+		job.Peer = peer
+		r := record{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage(), Values: map[string]float64{}}
+		for cycles, sign := range map[int]float64{fewCycles: -1, manyCycles: 1} {
+			job.Cycles = cycles
+			dir := h.TempDir()
+			if err := runCounted(ctx, command, dir, job); err != nil {
+				return fmt.Errorf("%s: %w", peer, err)
+			}
+			for _, who := range []string{"client", "server"} {
+				text, err := os.ReadFile(filepath.Join(dir, who))
+				_, total, found := strings.Cut(string(text), "\nsummary: ")
+				if !found {
+					return errors.Join(fmt.Errorf("%s: valgrind has not counted the %s", peer, who), err)
+				}
+				r.Values[who+" instructions"] += sign * number(strings.TrimSpace(total)) / (manyCycles - fewCycles)
+			}
+		}
+		if err := r.write(raw); err != nil {
+			return err
+		}
+		fmt.Fprintf(s.log, "  %-20s %s\n", peer, r)
+	}
+	return nil
+}
+
+// serverCommand returns how a server is started, without its options. It asks a running one, since
+// the executable of a flavour may be a script.
+func (h *host) serverCommand(ctx context.Context, f redistest.Flavour) ([]string, error) {
+	redistest.NeedsControl(h, f)
+	running := redistest.Start(h, f, 1, "--set-proc-title", "no")[0]
+	line, err := os.ReadFile("/proc/" + serverFact(ctx, running.Client(), "process_id") + "/cmdline")
+	command, _, _ := strings.Cut(string(line), "\x00--port\x00")
+	return strings.Split(command, "\x00"), err
+}
+
+// runCounted runs a job on a new server, and leaves the counts in dir, as "client" and "server".
+func runCounted(ctx context.Context, command []string, dir string, job spec) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	valgrind := func(who string) []string {
+		out := filepath.Join(dir, who)
+		return []string{"valgrind", "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=" + out, "--log-file=" + out + ".log"}
+	}
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	job.Addrs = []string{free.Addr().String()}
+	free.Close()
+	_, port, _ := net.SplitHostPort(job.Addrs[0])
+	args := slices.Concat(valgrind("server"), command, []string{"--bind", "127.0.0.1", "--port", port, "--dir", dir, "--save", "", "--hz", "1"})
+	server := exec.CommandContext(ctx, args[0], args[1:]...)
+	if err := server.Start(); err != nil {
+		return err
+	}
+	defer server.Wait()
+	defer server.Process.Signal(syscall.SIGTERM)
+	for began := time.Now(); ; {
+		conn, err := net.Dial("tcp", job.Addrs[0])
+		if err == nil {
+			conn.Close()
+			break
+		}
+		if !sleep(ctx, 50*time.Millisecond) || time.Since(began) > time.Minute {
+			return fmt.Errorf("the server did not start under valgrind: %w", err)
+		}
+	}
+
+	// Valgrind can't follow Go's signals for preemption, and would count idle threads that spin.
+	p, err := spawn(ctx, job, append([]string{"env", "GODEBUG=asyncpreemptoff=1", "GOMAXPROCS=1"}, valgrind("client")...)...)
+	if err != nil {
+		return err
+	}
+	var ready, done report
+	err = errors.Join(p.enc.Encode(&order{}), p.dec.Decode(&ready), p.dec.Decode(&done), p.in.Close(), p.cmd.Wait())
+	if done.Err != "" {
+		return errors.New(done.Err)
+	}
+	return err
+}

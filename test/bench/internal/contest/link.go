@@ -1,0 +1,109 @@
+package contest
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+)
+
+// link is a relay that makes the round trip to a server longer, and needs no privileges. It delays
+// only what the server sends: no client can tell that from half of the delay in each direction.
+type link struct {
+	addr, server string
+	delay        atomic.Int64 // nanoseconds
+}
+
+// link starts a relay that ends with the host.
+func (h *host) link(server string, delay time.Duration) *link {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		h.Fatal(err)
+	}
+	h.Cleanup(func() { listener.Close() })
+	l := &link{addr: listener.Addr().String(), server: server}
+	l.delay.Store(int64(delay))
+	go func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go l.relay(client)
+		}
+	}()
+	return l
+}
+
+// relay serves one connection until either side closes it.
+func (l *link) relay(client net.Conn) {
+	defer client.Close()
+	alarm, err := newAlarm()
+	if err != nil {
+		return
+	}
+	defer alarm.Close()
+	server, err := net.Dial("tcp", l.server)
+	if err != nil {
+		return
+	}
+	go func() {
+		defer server.Close()
+		io.Copy(struct{ io.Writer }{server}, struct{ io.Reader }{client}) // splice is slower for short messages
+	}()
+	type packet struct {
+		data []byte
+		due  time.Time
+	}
+	underWay := make(chan packet, 1024)
+	go func() {
+		defer close(underWay)
+		for buf := make([]byte, 32<<10); ; {
+			n, err := server.Read(buf)
+			if err != nil {
+				return
+			}
+			underWay <- packet{bytes.Clone(buf[:n]), time.Now().Add(time.Duration(l.delay.Load()))}
+		}
+	}()
+	for p := range underWay {
+		if alarm.sleep(time.Until(p.due)) != nil {
+			client.Close()
+		}
+		client.Write(p.data) // after an error the copy above ends, and closes the server's side
+	}
+}
+
+// calibrate takes the relay's own time off the delay. It returns what the link then adds to a round
+// trip, in microseconds.
+func (l *link) calibrate(ctx context.Context) (added float64, err error) {
+	want := l.delay.Load()
+	for range 2 {
+		if added, err = l.added(ctx); err != nil {
+			return 0, err
+		}
+		l.delay.Store(min(max(l.delay.Load()+want-int64(added*1000), 0), want))
+	}
+	return l.added(ctx)
+}
+
+// added is the median of how much longer a PING takes through the link, in microseconds.
+func (l *link) added(ctx context.Context) (float64, error) {
+	var medians [2]float64
+	for i, addr := range []string{l.server, l.addr} {
+		c := dial(addr)
+		defer c.Close()
+		var took []float64
+		for range 100 {
+			began := time.Now()
+			if err := c.Ping(ctx).Err(); err != nil {
+				return 0, err
+			}
+			took = append(took, micros(time.Since(began)))
+		}
+		medians[i] = quantile(took, 0.5)
+	}
+	return medians[1] - medians[0], nil
+}
