@@ -2,7 +2,7 @@ package redis
 
 import (
 	"context"
-	"crypto/sha256"
+	"crypto/sha1"
 	"encoding/hex"
 	"strconv"
 	"strings"
@@ -49,20 +49,20 @@ func (b *Backend) readers() readers {
 }
 
 // readerID stands for a reader's owner on the server. It is a hash, since a description outlives
-// the lease that it names.
+// the lease that it names, and SHA-1, since scripts have no other.
 func readerID(owner string) string {
-	sum := sha256.Sum256([]byte(owner))
-	return hex.EncodeToString(sum[:20])
+	sum := sha1.Sum([]byte(owner))
+	return hex.EncodeToString(sum[:])
 }
 
-func (p readers) value(l backend.Lease) *secret { return &secret{owner: readerID(l.Owner)} }
+func (p readers) value(l backend.Lease) *secret { return &secret{owner: l.Owner} }
 
 // admissionKeys are the KEYS of lua/lib/admission.lua.
 func admissionKeys(key string) []string {
 	return append(lineKeys(key), readersKey(key), gapKey(key), queueKey(key), turnKey(key))
 }
 
-// admissionArgs returns the ARGV of lua/lib/admission.lua after the ID, and then those of one script.
+// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, and then those of one script.
 func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []any {
 	inQueue, unordered := "", "0"
 	switch {
@@ -77,7 +77,7 @@ func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []an
 	}, more...)
 }
 
-// readArgs returns the ARGV of lua/read.lua after the ID. came is when the caller began to wait.
+// readArgs returns the ARGV of lua/read.lua after the owner. came is when the caller began to wait.
 func (p readers) readArgs(verb string, want backend.Lease, inLine string, came int64) []any {
 	twins := quorum.Twins(want.Owner)
 	if verb == "acquire" && want.Token > 0 && want.Ticket == "" && (p.guard != nil || len(twins) > 0) {

@@ -4,16 +4,17 @@
 -- KEYS[2]  the holder's description: the reader's ID, 0, and a text. With the group's token in place
 --          of the 0, earlier releases would take that token for another holder's.
 -- KEYS[3]  the set of the readers
--- ARGV[1]  the reader's ID
+-- ARGV[1]  the reader's owner
 -- ARGV[2]  the text
 -- ARGV[3]  how long the description is kept, in milliseconds
 --
 -- Returns  as renew_reader.lua
 
+local id = redis.sha1hex(ARGV[1])
 local value = redis.call('GET', KEYS[1])
 local group = groupOf(value, KEYS[3])
-if not (group and reads(group, ARGV[1])) then
+if not (group and reads(group, id)) then
   return {value and -1 or 0}
 end
-redis.call('SET', KEYS[2], ARGV[1] .. ' 0 ' .. ARGV[2], 'PX', ARGV[3])
+redis.call('SET', KEYS[2], id .. ' 0 ' .. ARGV[2], 'PX', ARGV[3])
 return {1}

@@ -9,7 +9,7 @@
 --
 -- Returns  {1} released, {0} the lock is free or other readers have it, {-1} it is a writer's
 
-local id = ARGV[1]
+local id = redis.sha1hex(ARGV[1])
 local value = redis.call('GET', KEYS[1])
 local group = groupOf(value, KEYS[5])
 local status, free = 0, false

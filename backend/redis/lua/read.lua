@@ -25,7 +25,7 @@
 --          {-1, last, time}                               this reader was released before; or only compared
 --          {-2}                                           the marker is another, or the replication ID
 
-local id, verb, came = ARGV[1], ARGV[9], ARGV[14] + 0
+local id, verb, came = redis.sha1hex(ARGV[1]), ARGV[9], ARGV[14] + 0
 
 if KEYS[9] and changed(KEYS[9], ARGV[16]) then
   return {-2}

@@ -3,19 +3,20 @@
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter
 -- KEYS[3]  the set of the readers
--- ARGV[1]  the reader's ID
+-- ARGV[1]  the reader's owner
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the token, 0 for none
 -- ARGV[4]  how long the counter outlives the lock, in milliseconds
 --
 -- Returns  {1} renewed, {0} the lock is gone, {-1} it is held without this reader
 
+local id = redis.sha1hex(ARGV[1])
 local value = redis.call('GET', KEYS[1])
 local group = groupOf(value, KEYS[3])
-if not (group and reads(group, ARGV[1])) then
+if not (group and reads(group, id)) then
   return {value and -1 or 0}
 end
 prune(group) -- first, so that a server without memory renews
-admit(group, ARGV[1], ARGV[2])
+admit(group, id, ARGV[2])
 store(group, ARGV[4], ARGV[3])
 return {1}

@@ -2,7 +2,7 @@
 -- appended to lib/admission.lua.
 --
 -- KEYS     as in lib/admission.lua
--- ARGV     as in lib/admission.lua, without an ID or entries
+-- ARGV     as in lib/admission.lua, without an owner or entries
 -- ARGV[9]  the channel of the waiters that are in neither the line nor the queue
 --
 -- Returns  {1}

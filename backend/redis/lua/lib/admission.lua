@@ -11,7 +11,7 @@
 -- KEYS[6]  the gap: while it has the value of the counter, readers leave a free lock to writers
 -- KEYS[7]  the queue
 -- KEYS[8]  the turn
--- ARGV[1]  the reader's ID
+-- ARGV[1]  the reader's owner, without the mark
 -- ARGV[2]  the caller's entry in the line; empty: none
 -- ARGV[3]  its entry in the queue; empty: none
 -- ARGV[4]  1 if the caller's protocol keeps no order

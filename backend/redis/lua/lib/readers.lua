@@ -1,8 +1,9 @@
 -- Shared by the scripts that deal with readers. It is appended to lib/holder.lua.
 --
--- The readers of a lock form a group: a sorted set of their IDs, each with the end of its own term
--- in milliseconds of this server's clock. The lock is a placeholder that expires with the last of
--- these terms, so all other scripts and clients see an ordinary holder. Its value is
+-- The readers of a lock form a group: a sorted set of their IDs, which are the SHA-1 of their
+-- owners, each with the end of its own term in milliseconds of this server's clock. The lock is a
+-- placeholder that expires with the last of these terms, so all other scripts and clients see an
+-- ordinary holder. Its value is
 --
 --   mark placeholder token since cut awaited
 --
