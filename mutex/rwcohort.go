@@ -74,6 +74,17 @@ func (c *cohort) join(opts *settings) *Hold {
 	return c.add(opts)
 }
 
+// limit returns when a reader's hold ends at the latest, by the session's clock.
+func (c *cohort) limit(h *Hold) time.Duration {
+	k := c.k
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.opts.RenewEvery < 0 {
+		return min(h.maxHoldEnd, k.holdEnd(k.s.clock.Now()))
+	}
+	return h.maxHoldEnd
+}
+
 // unlock is Hold.Unlock of a reader.
 func (c *cohort) unlock(ctx context.Context, h *Hold) (err error) {
 	k := c.k
@@ -130,7 +141,7 @@ func (c *cohort) remove(h *Hold) {
 	if c.k.lasts(h, now) {
 		c.end(h, now.At)
 	} else {
-		c.k.s.gates.countOverdueReaders(c.gate, -1)
+		c.k.s.gates.removeOverdueReader(h)
 	}
 	if delete(c.readers, h); len(c.readers) > 0 {
 		c.stopRenewing(now)
@@ -160,7 +171,7 @@ func (c *cohort) loseAll() {
 func (c *cohort) lose(h *Hold, at time.Duration, why Reason, cause error) {
 	h.setLost(why, cause)
 	c.end(h, at)
-	c.k.s.gates.countOverdueReaders(c.gate, 1)
+	c.k.s.gates.addOverdueReader(h)
 	c.k.lostReaders = append(c.k.lostReaders, h)
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/mask"
@@ -14,9 +15,15 @@ import (
 // Readers do not keep the gate shut. So a writer passes it, and waits at the backend, where it stops
 // the new readers of all processes. Those of its own session wait behind it at the gate.
 type reading struct {
-	cohorts []*cohort // whose readers have not all unlocked, oldest first
-	current []*Hold   // the holds that RUnlock ends, oldest first
-	overdue int       // readers that have ended, and not unlocked
+	cohorts []*cohort          // whose readers have not all unlocked, oldest first
+	current []currentReader    // the holds that RUnlock ends, by their limits
+	overdue map[*Hold]struct{} // readers that have ended, and not unlocked
+}
+
+// currentReader is the hold of an RLock.
+type currentReader struct {
+	hold  *Hold
+	limit time.Duration // the hold ends by then, however well its renewals go
 }
 
 // addCohort notes that c reads. The caller has passed the gate.
@@ -25,7 +32,7 @@ func (t *gateTable) addCohort(c *cohort) {
 	defer t.mu.Unlock()
 	g := c.gate
 	if g.reading == nil {
-		g.reading = &reading{}
+		g.reading = &reading{overdue: make(map[*Hold]struct{})}
 		g.refs++
 	}
 	g.reading.cohorts = append(g.reading.cohorts, c)
@@ -95,35 +102,50 @@ func (t *gateTable) failTries(g *gate, err error) {
 	g.fail(err, func(w *gateWaiter) bool { return w.try })
 }
 
-// countOverdueReaders notes that a reader has ended without an Unlock (1), or has unlocked at last (-1).
-func (t *gateTable) countOverdueReaders(g *gate, change int) {
+// addOverdueReader notes that a reader has ended without an Unlock.
+func (t *gateTable) addOverdueReader(h *Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if g.reading.overdue += change; g.reading.overdue > 0 {
-		t.overdue[g.key] = struct{}{}
-	} else {
+	g := h.cohort.gate
+	g.reading.overdue[h], t.overdue[g.key] = struct{}{}, struct{}{}
+}
+
+// removeOverdueReader notes that such a reader has unlocked at last.
+func (t *gateTable) removeOverdueReader(h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g := h.cohort.gate
+	if delete(g.reading.overdue, h); len(g.reading.overdue) == 0 {
 		delete(t.overdue, g.key)
 	}
 }
 
 // putCurrentReader leaves h for an RUnlock.
-func (t *gateTable) putCurrentReader(h *Hold) {
+func (t *gateTable) putCurrentReader(h *Hold, limit time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := h.cohort.gate.reading
-	r.current = append(r.current, h)
+	i := sort.Search(len(r.current), func(i int) bool { return r.current[i].limit > limit })
+	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
 
-// takeCurrentReader returns the hold that RUnlock ends, or nil. It is the oldest: whoever calls, the
-// readers that remain are then covered by holds whose MaxHold ends no earlier than their own.
-func (t *gateTable) takeCurrentReader(key string) (h *Hold) {
+// takeCurrentReader returns the hold that RUnlock ends, or nil. It is one that is lost, or else the one
+// with the earliest limit. Whoever calls, the readers that remain then have holds as good as their own.
+func (t *gateTable) takeCurrentReader(key string) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if g := t.byKey[key]; g != nil && g.reading != nil && len(g.reading.current) > 0 {
-		r := g.reading
-		h, r.current[0] = r.current[0], nil
-		r.current = r.current[1:]
+	g := t.byKey[key]
+	if g == nil || g.reading == nil || len(g.reading.current) == 0 {
+		return nil
 	}
+	r, i := g.reading, 0
+	if len(r.overdue) > 0 {
+		i = max(i, slices.IndexFunc(r.current, func(c currentReader) bool { _, lost := r.overdue[c.hold]; return lost }))
+	}
+	h := r.current[i].hold
+	copy(r.current[1:], r.current[:i])
+	r.current[0] = currentReader{}
+	r.current = r.current[1:]
 	return h
 }
 

@@ -18,7 +18,7 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 		}
 		if h.Err() == nil {
 			if r.kind == currentHold {
-				s.gates.putCurrentReader(h)
+				s.gates.putCurrentReader(h, h.cohort.limit(h))
 			}
 			return h, nil
 		}

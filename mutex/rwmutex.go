@@ -54,9 +54,9 @@ func (m *RWMutex) TryRLock(ctx context.Context) error { return m.read.TryLock(ct
 // RUnlock undoes one RLock or TryRLock, as Hold.Unlock does. It returns ErrNotLocked if there is
 // none. Don't repeat it after an error: the session itself repeats a release that was not confirmed.
 //
-// It does not know who calls it, and ends the oldest of these read locks. So ErrLost may reach
-// another reader of the session than the one whose lock was lost. Readers that have to know use RDo
-// or RHold.
+// It does not know who calls it, and ends one of these read locks that is lost, or else the one that
+// would end first. So ErrLost may reach another reader of the session than the one whose lock was
+// lost. Readers that have to know use RDo or RHold.
 func (m *RWMutex) RUnlock(ctx context.Context) error { return m.read.Unlock(ctx) }
 
 // RHold is RLock that returns a handle, which only Hold.Unlock ends.

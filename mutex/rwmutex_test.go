@@ -437,6 +437,45 @@ func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 	})
 }
 
+// RUnlock does not know its caller, so it has to leave the hold that serves whoever remains.
+func TestRUnlockLeavesTheBetterHold(t *testing.T) {
+	for name, c := range map[string]struct {
+		session mutex.Options
+		brief   mutex.LockOptions
+	}{
+		"MaxHold":    {brief: mutex.LockOptions{MaxHold: time.Minute}},
+		"no renewal": {mutex.Options{TTL: time.Hour, RenewEvery: -1}, mutex.LockOptions{TTL: time.Minute}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				m := newRW(t, b, &c.session)
+				wantNoErr(t, m.RLock(t.Context()))
+				brief := m.With(c.brief)
+				wantNoErr(t, brief.RLock(t.Context()))
+				wantNoErr(t, brief.RUnlock(t.Context()))
+				time.Sleep(10 * time.Minute)
+				wantErr(t, newRW(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+				wantNoErr(t, m.RUnlock(t.Context()))
+			})
+		})
+	}
+	t.Run("lost", func(t *testing.T) {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			m := newRW(t, n, &mutex.Options{TTL: time.Hour})
+			wantNoErr(t, m.RLock(t.Context()))
+			wantNoErr(t, m.With(mutex.LockOptions{TTL: time.Second, MaxHold: mutex.Unlimited}).RLock(t.Context()))
+			n.OnRequest(func(context.Context, backendtest.Call) error { return backend.ErrUnavailable })
+			time.Sleep(time.Minute)
+			n.OnRequest(nil)
+			wantErr(t, m.RUnlock(t.Context()), mutex.ErrLost)
+			wantErr(t, newRW(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
+			wantNoErr(t, m.RUnlock(t.Context()))
+		})
+	})
+}
+
 func TestNestedCallsOfAnRWMutex(t *testing.T) {
 	onEachKind(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
