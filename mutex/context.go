@@ -79,6 +79,19 @@ func enclosing(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
+// inherited yields the single holds from whose contexts ctx was derived in any way. They may have ended.
+func inherited(ctx context.Context) iter.Seq[*Hold] {
+	return func(yield func(*Hold) bool) {
+		for ctx := ctx; ctx.Err() == nil; {
+			sc, ok := ctx.Value(scopeKey{}).(*scope)
+			if !ok || sc.hold != nil && !yield(sc.hold) {
+				return
+			}
+			ctx = context.WithoutCancel(sc.parent)
+		}
+	}
+}
+
 // unlockTimeout is the time that a release may take although the caller's context has ended.
 const unlockTimeout = time.Second
 

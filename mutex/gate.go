@@ -123,7 +123,7 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 		t.byKey[key] = g
 	}
 	switch {
-	case g.reading != nil && !opts.reader && enclosingCohort(ctx, t, key) != nil:
+	case g.reading != nil && !opts.reader && endsWithReader(ctx, t, key):
 		err = errUpgrade
 	case try && g.refusesTry(opts): // TryLock never barges
 		err = ErrHeld

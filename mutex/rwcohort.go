@@ -64,11 +64,11 @@ func (c *cohort) admit(opts *settings) *Hold {
 	return h
 }
 
-// join adds a reader that has not passed the gate. It returns nil if the cohort has ended.
-func (c *cohort) join(opts *settings) *Hold {
+// join adds a reader that has not passed the gate, within the hold of outer. It returns nil if that has ended.
+func (c *cohort) join(outer *Hold, opts *settings) *Hold {
 	c.k.mu.Lock()
 	defer c.k.unlockAndReport(nil)
-	if c.live == 0 || !c.carrier.lasts() {
+	if !outer.lasts() {
 		return nil
 	}
 	return c.add(opts)

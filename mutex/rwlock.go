@@ -28,9 +28,11 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	// The enclosing reader keeps writers out anyway, and would deadlock with one that waits.
-	if outer := enclosingCohort(ctx, &s.gates, r.key); outer != nil {
-		if h := outer.join(r.opts); h != nil {
-			return h, nil
+	for outer := range inherited(ctx) {
+		if outer.reads(&s.gates, r.key) {
+			if h := outer.cohort.join(outer, r.opts); h != nil {
+				return h, nil
+			}
 		}
 	}
 	r.kind = provisionalHold // of the hold on the lease, which no caller gets
@@ -42,14 +44,19 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	return h, err
 }
 
-// enclosingCohort returns the cohort of the reader of key with whose hold ctx ends, or nil.
-func enclosingCohort(ctx context.Context, gates *gateTable, key string) *cohort {
+// reads reports whether h is the hold of a reader of key, in the session with these gates.
+func (h *Hold) reads(gates *gateTable, key string) bool {
+	return h.cohort != nil && &h.k.s.gates == gates && h.k.key == key
+}
+
+// endsWithReader reports whether ctx is known to end with the hold of such a reader.
+func endsWithReader(ctx context.Context, gates *gateTable, key string) bool {
 	for h := range enclosing(ctx) {
-		if h.cohort != nil && &h.k.s.gates == gates && h.k.key == key {
-			return h.cohort
+		if h.reads(gates, key) {
+			return true
 		}
 	}
-	return nil
+	return false
 }
 
 // readCall is the lockCall of a reader.

@@ -43,8 +43,8 @@ func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Lea
 
 // RLock waits until the caller may read. It treats its context and outages as Lock does.
 //
-// With the context that RDo of the same key gave, it succeeds at once. With another context, a
-// reader that locks again can deadlock with a writer that waits, as with sync.RWMutex.
+// Within RDo of the same key, and with its context or one derived from that, it succeeds at once. With
+// another context, a reader that locks again can deadlock with a writer that waits, as with sync.RWMutex.
 func (m *RWMutex) RLock(ctx context.Context) error { return m.read.Lock(ctx) }
 
 // TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it,

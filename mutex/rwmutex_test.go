@@ -476,6 +476,25 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 	})
 }
 
+func TestNestedReadWithADerivedContext(t *testing.T) {
+	onEachKind(t, func(t *testing.T, b backend.Backend) {
+		m := newRW(t, b, nil)
+		other, outer := rhold(t, m), rhold(t, m)
+		hctx, stop := outer.Context(t.Context())
+		defer stop()
+		writer := beginCall(t.Context(), m.Hold)
+		ctx, cancel := context.WithTimeout(hctx, time.Minute)
+		defer cancel()
+		wantNoErr(t, m.RDo(ctx, func(context.Context) error { return nil }))
+
+		// Work that has outlived its reader waits like any other.
+		wantNoErr(t, outer.Unlock(t.Context()))
+		wantErr(t, m.TryRLock(context.WithoutCancel(ctx)), mutex.ErrHeld)
+		wantNoErr(t, other.Unlock(t.Context()))
+		writer.held(t)
+	})
+}
+
 func TestNestedCallsOfAnRWMutex(t *testing.T) {
 	onEachKind(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
