@@ -49,7 +49,7 @@ type gate struct {
 	yield   bool      // the next goroutine to pass lets other processes have the key first
 
 	reading       *reading // nil unless goroutines of the session read (rwgate.go)
-	firstAttempt  bool     // the goroutine that has passed is a reader, and no attempt of it has failed
+	outlook       outlook  // for readers, from the goroutine that has passed
 	behindReaders bool     // it is a writer, and passed while goroutines of the session read
 
 	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; close cancels it
@@ -61,7 +61,7 @@ type gateWaiter struct {
 	opts        *settings
 	since       time.Duration // when it came
 	hasDeadline bool          // its context has one
-	try         bool          // it is a reader that waits for one attempt of another, and no longer
+	waits       waitFor       // only a reader can be here without waiting for a holder
 	behind      *Hold         // the holder at that time; nil if there was none yet
 	wakeUp      chan struct{} // has an element when the caller has to look at the gate again
 	element     *list.Element
@@ -82,8 +82,8 @@ type inheritance struct {
 // enter passes the gate of key, which it returns even after an error. It fails if ctx ends or the
 // session is closed. A caller that only tries fails with ErrHeld, or with the error of an outage that
 // the goroutine ahead is waiting out.
-func (t *gateTable) enter(ctx context.Context, key string, opts *settings, try bool) (*gate, inheritance, error) {
-	g, got, me, err := t.passOrQueue(ctx, key, opts, try)
+func (t *gateTable) enter(ctx context.Context, key string, opts *settings, waits waitFor) (*gate, inheritance, error) {
+	g, got, me, err := t.passOrQueue(ctx, key, opts, waits)
 	if me == nil {
 		return g, got, err
 	}
@@ -115,7 +115,7 @@ func (t *gateTable) enter(ctx context.Context, key string, opts *settings, try b
 }
 
 // passOrQueue passes the gate if it is open. Otherwise it joins the queue, and returns the waiter.
-func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings, try bool) (g *gate, _ inheritance, me *gateWaiter, err error) {
+func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings, waits waitFor) (g *gate, _ inheritance, me *gateWaiter, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if g = t.byKey[key]; g == nil {
@@ -125,7 +125,7 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 	switch {
 	case g.reading != nil && !opts.reader && endsWithReader(ctx, t, key):
 		err = errUpgrade
-	case try && g.refusesTry(opts): // TryLock never barges
+	case waits != forHolder && g.refusesTry(opts, waits): // TryLock never barges
 		err = ErrHeld
 		if failure := g.outage.failure(); failure != nil {
 			err = fmt.Errorf("%w: %w", errBehindOutage, failure)
@@ -137,7 +137,7 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 		err = ErrClosed
 	default:
 		g.refs++
-		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), try: try, behind: g.holder, wakeUp: make(chan struct{}, 1)}
+		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, behind: g.holder, wakeUp: make(chan struct{}, 1)}
 		_, me.hasDeadline = ctx.Deadline()
 		me.element = g.waiters.PushBack(me)
 	}
@@ -426,7 +426,10 @@ func (g *gate) admitNext(idle *keeper) bool {
 
 // bequeath returns the inheritance of the goroutine that passes now.
 func (g *gate) bequeath(idle *keeper, opts *settings) (next inheritance) {
-	g.firstAttempt, g.behindReaders = opts.reader, !opts.reader && g.reading != nil
+	g.outlook, g.behindReaders = keyTaken, !opts.reader && g.reading != nil
+	if opts.reader {
+		g.outlook = promising
+	}
 	next, g.yield = inheritance{previous: idle, yield: g.yield, readers: g.behindReaders}, false
 	return next
 }

@@ -38,7 +38,7 @@ func newKeeperRig(t *testing.T, o Options) *keeperRig {
 // The events of TestKeeperStates.
 
 func (r *keeperRig) beginHold() {
-	g, _, err := r.s.gates.enter(r.Context(), "k", r.s.opts, false)
+	g, _, err := r.s.gates.enter(r.Context(), "k", r.s.opts, forHolder)
 	if err != nil {
 		r.Fatal(err)
 	}

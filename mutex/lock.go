@@ -141,7 +141,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 	if err := c.ctx.Err(); err != nil {
 		return nil, c.callerError(err) // nothing is sent
 	}
-	if c.gate, c.inheritance, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.try()); err != nil {
+	if c.gate, c.inheritance, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.waits); err != nil {
 		c.lastFailure = c.gate.outage.failure()
 		c.contended = c.lastFailure == nil // in an outage the goroutine ahead has no lock either
 		return nil, c.callerError(err)

@@ -72,6 +72,7 @@ func (t *gateTable) admitReaders(c *cohort) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := c.gate
+	g.outlook = promising
 	for e := g.waiters.Front(); e != nil; {
 		w := e.Value.(*gateWaiter)
 		if !w.opts.reader {
@@ -86,20 +87,33 @@ func (t *gateTable) admitReaders(c *cohort) {
 	}
 }
 
-// failTries ends the wait of the readers that only try, since the attempt ahead of them has failed.
+// outlook is what a reader at a shut gate can expect, going by the goroutine that has passed.
+type outlook uint8
+
+const (
+	keyTaken  outlook = iota // that is a writer, or a reader that was refused
+	noServer                 // it is a reader whose last attempt has failed otherwise
+	promising                // it is a reader that makes its first attempt, or has the key
+)
+
+// deters reports whether a reader gives up that waits only for this.
+func (o outlook) deters(waits waitFor) bool {
+	return o == keyTaken && waits != forHolder || o == noServer && waits == forNothing
+}
+
+// failTries ends the wait of the readers that would give up after the error of the attempt ahead.
 func (t *gateTable) failTries(g *gate, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !g.firstAttempt {
-		return
-	}
-	g.firstAttempt = false
+	before := g.outlook
 	if errors.Is(err, ErrHeld) {
-		err = ErrHeld
+		g.outlook, err = keyTaken, ErrHeld
 	} else {
-		err = fmt.Errorf("%w: %w", errBehindOutage, mask.Context(err))
+		g.outlook, err = noServer, fmt.Errorf("%w: %w", errBehindOutage, mask.Context(err))
 	}
-	g.fail(err, func(w *gateWaiter) bool { return w.try })
+	if g.outlook != before {
+		g.fail(err, func(w *gateWaiter) bool { return g.outlook.deters(w.waits) })
+	}
 }
 
 // addOverdueReader notes that a reader has ended without an Unlock.
@@ -152,8 +166,8 @@ func (t *gateTable) takeCurrentReader(key string) *Hold {
 // The methods below expect gateTable.mu locked.
 
 // refusesTry reports whether a caller that only tries fails at the gate. Readers are no obstacle to
-// a reader, so it waits for the answer to one that is making its first attempt.
-func (g *gate) refusesTry(opts *settings) bool {
+// a reader, so it waits for the answer to the one that has passed.
+func (g *gate) refusesTry(opts *settings, waits waitFor) bool {
 	if !opts.reader {
 		return g.inUse()
 	}
@@ -161,11 +175,15 @@ func (g *gate) refusesTry(opts *settings) bool {
 		return g.first() != nil
 	}
 	for e := g.waiters.Back(); e != nil; e = e.Prev() {
-		if w := e.Value.(*gateWaiter); !w.opts.reader || w.try { // a try has no writer before it
-			return !w.try
+		w := e.Value.(*gateWaiter)
+		if !w.opts.reader {
+			return true
+		}
+		if w.waits != forHolder { // a try has no writer before it
+			break
 		}
 	}
-	return !g.firstAttempt
+	return g.outlook.deters(waits)
 }
 
 // writers counts the writers that wait for the readers of g.

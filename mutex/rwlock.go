@@ -147,7 +147,7 @@ func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
 	return nil, c.cancelled()
 }
 
-// setback tells the readers that only try, and wait for this reader's first attempt, that it has failed.
+// setback tells the readers that only try, and wait for this reader's attempt, that it has failed.
 func (c *lockCall) setback(err error) {
 	if c.opts.reader && c.cancelled() == nil && !isInvalid(err) {
 		c.s.gates.failTries(c.gate, err)

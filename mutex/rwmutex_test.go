@@ -495,6 +495,37 @@ func TestNestedReadWithADerivedContext(t *testing.T) {
 	})
 }
 
+func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
+	for _, written := range []bool{false, true} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			if written {
+				hold(t, newRW(t, n.Inner, nil).Leased)
+			}
+			m, begin := newRW(t, n, nil), time.Now()
+			n.OnRequest(func(context.Context, backendtest.Call) error {
+				if time.Sleep(ms); time.Since(begin) < time.Second {
+					return &backend.Error{Op: "call", Key: "k", Err: backend.ErrUnavailable, Unsent: true}
+				}
+				return nil
+			})
+			try := func(ctx context.Context) (*mutex.Hold, error) {
+				return nil, m.TryRDo(ctx, func(context.Context) error { return nil })
+			}
+			beginCall(t.Context(), m.RHold)
+			early := beginCall(t.Context(), try)
+			time.Sleep(500 * ms)
+			late := beginCall(t.Context(), try)
+			wantErr(t, m.TryRLock(t.Context()), backend.ErrUnavailable)
+			for _, p := range []*pending{early, late} {
+				if <-p.done; errors.Is(p.err, mutex.ErrHeld) != written || errors.Is(p.err, backend.ErrUnavailable) {
+					t.Errorf("with a writer: %v; got %v", written, p.err)
+				}
+			}
+		})
+	}
+}
+
 func TestNestedCallsOfAnRWMutex(t *testing.T) {
 	onEachKind(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
