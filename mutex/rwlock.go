@@ -68,7 +68,7 @@ type readCall struct {
 // obtain returns the caller's hold, and gives the readers behind it theirs.
 func (c *readCall) obtain() (*Hold, error) {
 	older := c.s.gates.newestCohort(c.gate, c.opts.TTL)
-	if older != nil && !older.shared { // the backend would refuse a second lease
+	if older != nil && !older.shared && older.carrier.Err() == nil { // the backend would refuse a second lease
 		if h, err := c.joinExclusive(older); h != nil || err != nil {
 			return h, err
 		}
@@ -142,6 +142,7 @@ func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
 		return older.admit(c.opts), nil
 	case <-older.gone:
 		sleep.For(ctx, gapFor)
+	case <-older.carrier.Lost():
 	case <-ctx.Done():
 	}
 	return nil, c.cancelled()

@@ -526,6 +526,18 @@ func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 	}
 }
 
+func TestReaderThatHangsPastItsLeaseStopsNoOtherReader(t *testing.T) {
+	onEachKind(t, func(t *testing.T, b backend.Backend) {
+		m := newRW(t, b, nil)
+		rhold(t, m)
+		time.Sleep(2 * time.Hour)
+		for range 24 {
+			wantNoErr(t, m.TryRDo(t.Context(), func(context.Context) error { return nil }))
+			time.Sleep(5 * time.Minute)
+		}
+	})
+}
+
 func TestNestedCallsOfAnRWMutex(t *testing.T) {
 	onEachKind(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
