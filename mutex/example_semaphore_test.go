@@ -23,7 +23,8 @@ func ExampleSession_Semaphore() {
 	// <nil>
 }
 
-// A read-write lock: readers take one slot, and a writer takes all.
+// A job takes as many slots as it needs of a resource: a rebuild takes all eight connections, and a
+// query one. For readers and writers, use Session.RWMutex.
 func ExampleSemaphore_Do() {
 	ctx := context.Background()
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
