@@ -29,6 +29,8 @@ func readOnAll(t *testing.T) (nodes []*remote, q *quorum.Backend, held backend.L
 			t.Fatal(err)
 		}
 	}
+	nodes[1].setDelay(5 * ms) // so that the largest and the smallest token decide
+	defer nodes[1].setDelay(0)
 	q = quorumOf(t, nodes...)
 	if held = holdOnAll(t, q, reader("a")); !held.Shared {
 		t.Fatalf("the lease is not shared: %+v", held)

@@ -28,6 +28,18 @@ var named = []schedule{
 		{verdictGo, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) && r.value.Token >= s.token }"},
 		{verdictGo, "r.has(isOK) && r.value.Token <= s.token ||", "r.has(isOK) ||"},
 	}},
+	{"a reader takes the largest token", "backend/quorum", "TestWriterIsAboveAReaderWhoseNodesDisagree", "the writer has", []edit{
+		{verdictGo, "s.token = onMajority(tokens, s.need)", "s.token = slices.Max(tokens)"},
+	}},
+	{"a reader's floor reaches the nodes", "backend/quorum", "TestReaderOnNodesThatDoNotShare", "sign of a repair", []edit{
+		{acquireGo, "b.floor, b.want.Token = want.Token, 0", "b.floor = want.Token"},
+	}},
+	{"readers are revoked with one token", "backend/quorum", "TestRevokeEndsReadersWhoseNodesDisagree", "Revoke: got", []edit{
+		{"backend/quorum/revoke.go", "own = before.Token", "_ = before.Token"},
+	}},
+	{"a quarantined node's free counts", "backend/quorum", "TestQuarantinedNodeIsEvidenceOnlyOfAHold", "a valid hold", []edit{
+		{"backend/quorum/inspect.go", "		err = n.vouch(ctx)\n", ""},
+	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
 		{acquireGo, "	got, err := nr.acquire(b.ctx, l, b.call)\n", "	l.Start = time.Time{}\n	got, err := nr.acquire(b.ctx, l, b.call)\n"},
 	}},
