@@ -144,7 +144,9 @@ func (c *client) point(ids ...int) {
 }
 
 // owner is the name of l's owner.
-func (c *client) owner(l backend.Lease) owner { return c.w.owner(c.id, keyOf(l.Key), l.Owner) }
+func (c *client) owner(l backend.Lease) owner {
+	return c.w.owner(c.id, keyOf(l.Key), l.Owner, l.Reader)
+}
 
 func (c *client) dead() bool { return c.w.now() >= c.w.death(c.id) }
 

@@ -121,9 +121,9 @@ func (d *driver) acquired(o owner, want backend.Lease, sent time.Duration, r rep
 			d.spend(o)
 			go d.sweep(o)
 		}
-		return backend.Lease{Token: r.token, TTL: r.left}, d.fail(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{Token: r.token, TTL: r.left, Shared: r.shared}, d.fail(opAcquire, want, backend.ErrHeld)
 	}
-	want.Token, want.First = r.token, r.first
+	want.Token, want.First, want.Shared = r.token, r.first, r.shared
 	return want, nil
 }
 
@@ -189,7 +189,7 @@ type identified struct {
 // owner is the name of a lease's owner, which a quorum marks for nodes that say who they are.
 func (d *driver) owner(l backend.Lease) owner {
 	if d.w.plan.Identify {
-		l.Owner = l.Owner[:strings.LastIndexByte(l.Owner, '/')]
+		l.Owner, _, _ = strings.Cut(l.Owner, "/")
 	}
 	return d.c.owner(l)
 }

@@ -129,7 +129,8 @@ func (p *Plan) shortens() {
 func (p Plan) Single() Plan {
 	q := p.clone()
 	q.Several, q.Every, q.Gifts, q.Revokes, q.Parks = false, 0, false, false, false
-	q.Shortens = false
+	q.Shortens, q.Readers = false, false
+	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Key == Shared })
 	for i := range q.Clients {
 		c := &q.Clients[i]
 		c.Programs = slices.DeleteFunc(c.Programs, func(all []Step) bool { return len(all) > 0 && (all[0].Verb > Close || all[0].Key >= keys) })

@@ -24,6 +24,10 @@ type hold struct {
 	limit  time.Duration // by MaxHold
 	kept   time.Duration // by MinHold, if it was unlocked in time
 	good   bool          // its term had not ended when it was unlocked
+
+	reader  bool
+	session *mutex.Session // nil if it is not known
+	left    time.Duration  // when its holder stopped working, whatever had become of the lease
 }
 
 // begin notes that the client has a lock now, with this token.
@@ -73,7 +77,8 @@ func (l *ledger) grantOf(client, key int, token backend.Token) *attempt {
 func (h *hold) validity() time.Duration {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
-	return min(h.until, h.limit)
+	until, _ := h.terms()
+	return min(until, h.limit)
 }
 
 // check asks the hold whether it lasts, and says so. It must not last longer, nor
@@ -97,7 +102,8 @@ func (h *hold) lost() {
 	now := h.w.now()
 	h.w.log.mu.Lock()
 	h.lostAt = now
-	valid := min(h.alarm, h.limit) // no timer runs while a machine sleeps
+	_, alarm := h.terms()
+	valid := min(alarm, h.limit) // no timer runs while a machine sleeps
 	h.w.log.mu.Unlock()
 	due := max(valid, h.told+ms/10) // it may be over when it is told of
 	if wake := h.w.goesOn(h.client, h.told); wake > h.told {
@@ -121,7 +127,7 @@ func (h *hold) end(until time.Time, lasts bool) {
 	if h.lostAt > 0 {
 		h.ended = min(h.ended, h.lostAt)
 	}
-	h.good = lasts && now < valid
+	h.good, h.left = lasts && now < valid, now
 	h.w.log.mu.Unlock()
 	h.w.log.event("client", h.client, "ends "+h.owner.String())
 }

@@ -10,6 +10,7 @@ type Law string
 
 const (
 	Exclusion Law = "exclusion" // no two holds of a lock overlap, as far as their validity goes
+	Apart     Law = "apart"     // nor do a reader and a writer; in one session not even after a loss
 	Limit     Law = "limit"     // a semaphore lets in no more than it is for
 	Tokens    Law = "tokens"    // a later hold has the larger token, and no two share one
 	Fence     Law = "fence"     // the resource never takes a write of a hold that a later one has overtaken
@@ -46,6 +47,8 @@ func (l *ledger) judge() {
 func (l *ledger) pair(a, b *hold) {
 	p := l.w.plan
 	switch {
+	case a.reader || b.reader:
+		l.readerAndWriter(a, b)
 	case p.Excludes() && a.told <= b.told && b.told < a.ended && b.told < b.ended:
 		l.breach(Exclusion, "%v and %v", a, b)
 	case a.token == b.token && a.told <= b.told:
@@ -62,7 +65,7 @@ func (w *world) quiet() {
 	for _, n := range w.nodes {
 		n.mu.Lock()
 		for key := range n.data {
-			if o := n.lock(key).Holder; o != none {
+			for o := range holdersOf(n.lock(key)) {
 				w.log.breach(Quiet, "node %d still has lock %d for %v", n.id, key, o)
 			}
 		}
@@ -74,6 +77,9 @@ func (w *world) quiet() {
 }
 
 func (h *hold) String() string {
+	if h.reader {
+		return fmt.Sprintf("a reader of %c [%v to %v]", 'A'+h.client, short(h.told), short(h.ended))
+	}
 	return fmt.Sprintf("%v [token %d, asked %v, held %v to %v]", h.owner, h.token, short(h.asked), short(h.told), short(h.ended))
 }
 

@@ -23,6 +23,8 @@ type ledger struct {
 	writes   int
 	stale    int
 	turns    int // holds of a lease that another had before
+	reads    int // holds of readers
+	together int // pairs of them that overlapped, of different clients
 	net      Net
 	breaches []Breach
 	hash     uint64

@@ -11,9 +11,10 @@ import (
 // node is a simulated Redis server: its locks, a clock of its own by which they end, and the
 // quarantine and the queues of a node of a quorum.
 type node struct {
-	w    *world
-	id   int
-	rate float64 // of its clock
+	w      *world
+	id     int
+	rate   float64 // of its clock
+	shares bool
 
 	mu      sync.Mutex
 	offset  time.Duration // of its clock, jumps included
@@ -52,14 +53,15 @@ type reply struct {
 	first  backend.Token // no earlier hold had the tokens from this one on
 	left   time.Duration
 	parked bool
-	place  int // in the queue
+	shared bool // readers have the lock
+	place  int  // in the queue
 	clock  time.Duration
 	until  time.Duration // the end of the node's quarantine
 	parts  []reply       // of a batch, one for each key
 }
 
 func newNode(w *world, id int, p NodePlan) *node {
-	n := &node{w: w, id: id, rate: 1 + float64(p.Rate)/1e6, offset: p.Offset, born: -day, forgot: make(map[owner]bool), dead: make(map[owner]time.Duration)}
+	n := &node{w: w, id: id, rate: 1 + float64(p.Rate)/1e6, shares: p.Shares, offset: p.Offset, born: -day, forgot: make(map[owner]bool), dead: make(map[owner]time.Duration)}
 	for i := range n.data {
 		n.data[i].Counter, n.data[i].CounterEnds = p.Counter, day
 		if w.plan.Fresh {
@@ -97,17 +99,18 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 			return r
 		}
 	}
+	if n.reads(o) {
+		return n.acquireShared(o, want, hint, term, r)
+	}
 	l := n.lock(o.key)
 	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.enter(o.key, want.Ticket) {
-		r.status, r.token = no, l.Counter
+		r.status, r.token, r.shared = no, l.Counter, len(l.Readers()) > 0
 		if !l.IsFree() && l.Holder != o {
 			r.left = l.Ends - now
 		}
 		return r
 	}
-	if until, ok := n.dead[o]; ok && now < until {
-		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
-	}
+	n.checkNotReleased(o)
 	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), reach))
 	n.save()
 	if r.until > 0 {
@@ -116,11 +119,22 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 	return r
 }
 
+// checkNotReleased is called before a grant.
+func (n *node) checkNotReleased(o owner) {
+	if until, ok := n.dead[o]; ok && n.clock() < until {
+		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
+	}
+}
+
 // statusOf is the answer to a renewal or a release.
 var statusOf = map[redismodel.Outcome]status{redismodel.Done: yes, redismodel.Free: gone, redismodel.Taken: no}
 
 func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
-	r := reply{status: statusOf[n.lock(o.key).Renew(o, n.term(term), token)], clock: n.clock()}
+	renew := n.lock(o.key).Renew
+	if n.reads(o) {
+		renew = n.lock(o.key).RenewShared
+	}
+	r := reply{status: statusOf[renew(o, n.term(term), token)], clock: n.clock()}
 	if r.status == yes {
 		n.save()
 	}
@@ -131,15 +145,20 @@ func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
 // ticket leaves the queue. If the lease was granted, the lock is reserved for the first of the
 // queue.
 func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
-	r := reply{status: statusOf[n.lock(o.key).Release(o)], clock: n.clock()}
-	if r.status == yes && n.w.plan.Shortens {
+	release := n.lock(o.key).Release
+	if n.reads(o) {
+		release = n.lock(o.key).ReleaseShared
+	}
+	r := reply{status: statusOf[release(o)], clock: n.clock()}
+	freed := r.status == yes && n.lock(o.key).IsFree()
+	if freed && n.w.plan.Shortens {
 		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), keepCounter)
 	}
 	switch {
 	case ticket != "":
-		n.yield(o.key, ticket, r.status == yes)
-	case r.status == yes && granted && n.offer(o.key):
-	case r.status == yes:
+		n.yield(o.key, ticket, freed)
+	case freed && granted && n.offer(o.key):
+	case freed:
 		n.tell(o.key, news{})
 	}
 	n.dead[o] = 1000 * day // whoever sends no tombstone knows that nothing follows
@@ -165,8 +184,8 @@ func Stamp(clock time.Duration) backend.Token { return backend.Token((epoch + cl
 func (n *node) holds(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l := n.lock(o.key); l.Holder == o {
-		return n.w.now() + time.Duration(float64(l.Ends-n.clock())/n.rate), n.forgot[o]
+	if ends, ok := holdersOf(n.lock(o.key))[o]; ok {
+		return n.w.now() + time.Duration(float64(ends-n.clock())/n.rate), n.forgot[o]
 	}
 	return 0, n.forgot[o]
 }

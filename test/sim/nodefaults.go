@@ -19,9 +19,9 @@ func (n *node) suffer(f Fault) {
 	case Leap:
 		n.leap(f.By)
 	case Steal:
-		if l := n.lock(f.Key); l.Holder != none {
-			n.forgot[l.Holder] = true
-			l.Delete()
+		for o := range holdersOf(n.lock(f.Key)) {
+			n.forgot[o] = true
+			n.lock(f.Key).Delete()
 			n.save()
 		}
 	}
@@ -58,8 +58,8 @@ func (n *node) before(at time.Duration) (d data) {
 // remember for as long as the delay lasts.
 func (n *node) forget(d data) {
 	for key := range n.data { // what it has now, and what comes back
-		for _, o := range []owner{n.data[key].Holder, d[key].Holder} {
-			if o != none {
+		for _, state := range []*data{&n.data, &d} {
+			for o := range holdersOf(&state[key]) {
 				n.forgot[o] = true
 			}
 		}
@@ -74,8 +74,10 @@ func (n *node) leap(by time.Duration) {
 	n.offset += by
 	now := n.clock()
 	for _, l := range n.data {
-		if l.Holder != none && l.Ends <= now {
-			n.forgot[l.Holder] = true
+		for o, ends := range holdersOf(&l) {
+			if ends <= now {
+				n.forgot[o] = true
+			}
 		}
 	}
 }

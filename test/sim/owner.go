@@ -15,7 +15,7 @@ func (o owner) String() string {
 
 // owner is the name of a lease's owner. Two leases with the same bytes have the
 // same, whoever's they are.
-func (w *world) owner(client, key int, bytes string) owner {
+func (w *world) owner(client, key int, bytes string, reader bool) owner {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	o, ok := w.owners[bytes]
@@ -23,6 +23,16 @@ func (w *world) owner(client, key int, bytes string) owner {
 		w.drawn[client][key]++
 		o = owner{client, key, w.drawn[client][key]}
 		w.owners[bytes] = o
+		if reader {
+			w.readers[o] = true
+		}
 	}
 	return o
+}
+
+// isReader reports whether the owner's lease is a reader's.
+func (w *world) isReader(o owner) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.readers[o]
 }

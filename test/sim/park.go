@@ -23,6 +23,8 @@ func (n *node) tokenOf(key int) backend.Token {
 	switch l := n.lock(key); {
 	case l.Holder.n < 0: // revoked
 		return backend.Token(-l.Holder.n)
+	case l.ReadersToken != 0:
+		return l.ReadersToken
 	case l.IsParked():
 		return l.Park.Token
 	default:
@@ -35,7 +37,8 @@ func (n *node) inspect(key int) reply {
 	if l.IsFree() {
 		return reply{status: gone, clock: n.clock()}
 	}
-	return reply{status: yes, clock: n.clock(), token: n.tokenOf(key), left: l.Ends - n.clock(), parked: l.IsParked()}
+	return reply{status: yes, clock: n.clock(), token: n.tokenOf(key), left: l.Ends - n.clock(), parked: l.IsParked(),
+		shared: l.Holder == none || l.Holder.client == revokedReaders}
 }
 
 // Park implements backend.Parker.
@@ -58,10 +61,10 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 	return nil
 }
 
-// Inspect implements backend.Inspector, in plans with parks. The quorum needs it to recognize
+// Inspect implements backend.Inspector, in plans with parks and for readers. The quorum needs it to recognize
 // leftovers, and to decide between two transfers.
 func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if !d.w.plan.Parks {
+	if !d.w.plan.Parks && keyOf(key) != Shared {
 		return backend.Inspection{}, errors.ErrUnsupported
 	}
 	k := keyOf(key)
@@ -69,7 +72,11 @@ func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, e
 	if err != nil {
 		return backend.Inspection{}, d.fail(opInspect, backend.Lease{Key: key}, err)
 	}
-	return backend.Inspection{Held: r.status == yes, Token: r.token, Left: r.left, Parked: r.parked, Waiting: -1}, nil
+	seen := backend.Inspection{Held: r.status == yes, Token: r.token, Left: r.left, Parked: r.parked, Waiting: -1}
+	if r.shared {
+		seen.Readers = 1 // nothing here depends on their number
+	}
+	return seen, nil
 }
 
 func (w waiter) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {

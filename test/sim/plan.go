@@ -78,6 +78,7 @@ type Plan struct {
 	Revokes     bool          // and take holds from each other
 	Parks       bool          // nodes can park, so MinHold and Export do not renew
 	Batches     bool          // nodes take several keys in one message
+	Readers     bool          // clients read and write one key, at the end too
 	Source      bool          // tokens come from elsewhere, through fencing.Middleware
 }
 
@@ -86,6 +87,7 @@ type NodePlan struct {
 	Offset  time.Duration // of its clock
 	Rate    int           // of its clock, in parts per million too fast
 	Counter backend.Token // of each lock
+	Shares  bool          // it lets readers share a lock
 }
 
 // ClientPlan is one client process.
@@ -169,6 +171,7 @@ func Make(seed int64) Plan {
 	p.parks()
 	p.batches()
 	p.shortens()
+	p.readers()
 	return p
 }
 

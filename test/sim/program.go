@@ -38,12 +38,15 @@ type use struct {
 	c    *client
 	step Step
 	name [2]int
+
+	session *mutex.Session
 }
 
 func (u *use) run() {
 	ctx, cancel := context.WithTimeout(context.Background(), u.step.Timeout)
 	defer cancel()
 	s := u.c.now()
+	u.session = s
 	if u.step.Verb == Close {
 		u.close(ctx, s)
 		return
@@ -63,6 +66,10 @@ func (u *use) run() {
 		}
 	case Revoke:
 		_ = u.revoke(ctx, s) // often nobody has the lock
+	case Read, TryRead, ReadDo:
+		err = u.read(ctx, s.RWMutex(keyName(u.step.Key)))
+	case RevokeReaders:
+		_ = revokeReaders(ctx, s) // likewise
 	case Lead:
 		err = u.lead(ctx, s)
 	case Do:
@@ -141,8 +148,13 @@ func (u *use) failed(ctx context.Context, begun time.Duration, err error) {
 
 // hold uses the resource while the lock is held, and unlocks.
 func (u *use) hold(h *mutex.Hold, unlock func(context.Context) error) {
+	u.holdAs(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
+}
+
+// holdAs is hold for one that the ledger knows already. A reader writes nothing.
+func (u *use) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
 	c := u.c
-	rec := c.w.log.begin(c, u.step.Key, h.Token())
+	rec.session = u.session
 	ctx, cancel := h.Context(context.Background())
 	defer cancel()
 	stop := context.AfterFunc(ctx, rec.lost)
@@ -155,7 +167,7 @@ func (u *use) hold(h *mutex.Hold, unlock func(context.Context) error) {
 		if i == u.step.Writes-1 {
 			time.Sleep(u.step.Stop) // stopped between the check and the use
 		}
-		if !c.dead() {
+		if !c.dead() && !rec.reader {
 			c.w.resources[u.step.Key].write(rec)
 		}
 	}
@@ -174,7 +186,11 @@ func (u *use) hold(h *mutex.Hold, unlock func(context.Context) error) {
 	if u.step.Hasty {
 		done()
 	}
-	rec.unlocked(unlock(uctx), c.plan.MinHold)
+	kept := c.plan.MinHold
+	if rec.reader {
+		kept = 0
+	}
+	rec.unlocked(unlock(uctx), kept)
 }
 
 // givesUp cancels a Lock somewhere on the way. It leaves nothing behind.

@@ -14,7 +14,8 @@ const turnLife = 100 * ms
 type queue struct {
 	tickets []string // the first is next
 	turn    string
-	ends    time.Duration // of the turn, by the node's clock
+	ends    time.Duration   // of the turn, by the node's clock
+	readers map[string]bool // the tickets that are readers'
 }
 
 // news is what a node tells those who wait for a key: that it is free, or whose
@@ -101,6 +102,7 @@ func (n *node) offer(key int) bool {
 	q.turn, q.ends = q.tickets[0], n.clock()+turnLife
 	q.tickets = q.tickets[1:]
 	n.tell(key, news{ticket: q.turn})
+	n.callReaders(key)
 	return true
 }
 
@@ -109,11 +111,11 @@ func (n *node) wait(o owner, ticket string) reply {
 	r := reply{status: no, clock: n.clock()}
 	l, q := n.lock(o.key), n.queue(o.key)
 	r.left = l.Ends - r.clock
-	if l.Holder == o || l.HasTombstone(o, r.clock) {
+	if l.Holder == o || l.ReadsUntil(o) != 0 || l.HasTombstone(o, r.clock) || n.reads(o) && n.mayRead(o.key, ticket) {
 		r.status = yes
 		return r
 	}
-	if l.Holder == none {
+	if l.IsFree() {
 		if q.turn == "" && len(q.tickets) > 0 && ahead(q.tickets[0], ticket) < 0 {
 			n.offer(o.key)
 		}
@@ -137,7 +139,7 @@ func (n *node) yield(key int, ticket string, released bool) {
 	q := n.queue(key)
 	led := len(q.tickets) > 0 && q.tickets[0] == ticket
 	q.drop(ticket)
-	if n.lock(key).Holder == none && q.turn == ticket {
+	if n.lock(key).IsFree() && q.turn == ticket {
 		q.turn, released = "", true
 	}
 	switch {
@@ -148,4 +150,5 @@ func (n *node) yield(key int, ticket string, released bool) {
 	case led && len(q.tickets) > 0:
 		n.tell(key, news{q.tickets[0], true})
 	}
+	n.callReaders(key)
 }

@@ -13,6 +13,9 @@ import (
 // revoke makes a lock nobody's for the rest of its term, if the hold with this token has it.
 func (n *node) revoke(key int, token backend.Token) reply {
 	l, now := n.lock(key), n.clock()
+	if len(l.Readers()) > 0 {
+		return n.revokeReaders(key, token)
+	}
 	r := reply{status: yes, clock: now}
 	nobody := owner{l.Holder.client, key, -int(token)} // whose sleep still shortens the term
 	switch {

@@ -90,7 +90,7 @@ func (p *Plan) String() string {
 	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t\n",
 		p.Seed, modes[p.Mode], wild[p.Wild], len(p.Nodes), p.TTL, short(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
 	for i, n := range p.Nodes {
-		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast\n", i, short(n.Offset), n.Rate)
+		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast, shares %t\n", i, short(n.Offset), n.Rate, n.Shares)
 	}
 	for i, c := range p.Clients {
 		fmt.Fprintf(&s, "  %c: clock %v off and %d ppm fast, loses %d%%, lingers %v\n",
@@ -105,7 +105,7 @@ func (p *Plan) String() string {
 	return s.String()
 }
 
-var verbNames = [verbs]string{"hold", "lock", "try", "do", "close", "slots", "group", "job", "lead", "give", "revoke"}
+var verbNames = [verbs]string{"hold", "lock", "try", "do", "close", "slots", "group", "job", "lead", "give", "revoke", "read", "try to read", "read in RDo", "revoke readers"}
 
 func (s Step) String() string {
 	return fmt.Sprintf("%s %d (after %v, within %v, %d writes after %v, stop %v)",

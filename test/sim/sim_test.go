@@ -12,13 +12,14 @@ import (
 )
 
 var (
-	seed   = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
-	first  = flag.Int64("first", 1, "the first seed")
-	count  = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
-	until  = flag.String("until", "", "end at the first breach of this law")
-	twice  = flag.Bool("twice", false, "run each seed twice, and compare")
-	sum    = flag.Bool("tally", false, "print the sum of all runs as JSON")
-	former = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
+	seed    = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
+	first   = flag.Int64("first", 1, "the first seed")
+	count   = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
+	until   = flag.String("until", "", "end at the first breach of this law")
+	twice   = flag.Bool("twice", false, "run each seed twice, and compare")
+	sum     = flag.Bool("tally", false, "print the sum of all runs as JSON")
+	readers = flag.Bool("readers", false, "skip the seeds that have no readers")
+	former  = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
 // planOf is a seed's plan, as the flags have it.
@@ -32,7 +33,7 @@ func planOf(seed int64) sim.Plan {
 
 // tally is the sum of many runs.
 type tally struct {
-	Schedules, Attempts, Holds, Turns, Writes, Stale int
+	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
 
 	Net    sim.Net
 	Faults map[string]int
@@ -51,6 +52,8 @@ func (s *tally) add(p sim.Plan, r sim.Report) {
 	s.Attempts += r.Attempts
 	s.Holds += r.Holds
 	s.Turns += r.Turns
+	s.Reads += r.Reads
+	s.Together += r.Together
 	s.Writes += r.Writes
 	s.Stale += r.Stale
 	s.Net.Add(r.Net)
@@ -70,6 +73,8 @@ func (s *tally) merge(o tally) {
 	s.Attempts += o.Attempts
 	s.Holds += o.Holds
 	s.Turns += o.Turns
+	s.Reads += o.Reads
+	s.Together += o.Together
 	s.Writes += o.Writes
 	s.Stale += o.Stale
 	s.Net.Add(o.Net)
@@ -84,9 +89,9 @@ func (s *tally) merge(o tally) {
 }
 
 func (s *tally) String() string {
-	return fmt.Sprintf("%d schedules: %d attempts, %d holds (%d of a lease handed over), %d writes, %d of them stale and refused;\n"+
+	return fmt.Sprintf("%d schedules: %d attempts, %d holds (%d of a lease handed over, %d of readers), %d writes, %d of them stale and refused;\n"+
 		"%d messages (%d lost, %d without an answer, %d twice); faults: %v",
-		s.Schedules, s.Attempts, s.Holds, s.Turns, s.Writes, s.Stale, s.Net.Messages, s.Net.Lost, s.Net.Mute, s.Net.Twice, s.Faults)
+		s.Schedules, s.Attempts, s.Holds, s.Turns, s.Reads, s.Writes, s.Stale, s.Net.Messages, s.Net.Lost, s.Net.Mute, s.Net.Twice, s.Faults)
 }
 
 // broke is the first breach of a law.
@@ -110,6 +115,9 @@ func TestSchedules(t *testing.T) {
 	var all tally
 	for s := *first; s < *first+*count; s++ {
 		p := planOf(s)
+		if *readers && !p.Readers {
+			continue
+		}
 		r := sim.Run(t, p, false)
 		all.add(p, r)
 		if *twice {
@@ -184,7 +192,7 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 // judge fails the test if a law was broken, and shows the schedule of the first.
 func judge(t *testing.T, all tally) {
 	t.Helper()
-	if all.Stale == 0 || all.Turns == 0 || len(all.Faults) == 0 {
+	if all.Stale == 0 || all.Turns == 0 || all.Together == 0 || len(all.Faults) == 0 {
 		t.Errorf("the schedules show too little: %v", &all)
 	}
 	for _, b := range all.Broken {

@@ -17,6 +17,10 @@ const (
 	Lead
 	Give   // the hold to another client
 	Revoke // the hold of another client
+	Read
+	TryRead
+	ReadDo
+	RevokeReaders
 	verbs
 )
 

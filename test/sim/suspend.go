@@ -81,8 +81,8 @@ func (n *node) shorten(client int, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i := range n.data {
-		if l := &n.data[i]; l.Holder != none && l.Holder.client == client {
-			passed := time.Duration(float64(by) * n.rate)
+		l, passed := &n.data[i], time.Duration(float64(by)*n.rate)
+		if shortenReaders(l, client, passed); l.Holder != none && l.Holder.client == client {
 			l.Ends -= passed
 			if l.IsParked() {
 				l.Park.Ends -= passed

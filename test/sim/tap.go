@@ -91,7 +91,7 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 // Observe stops a stopped client wherever package mutex calls its observer.
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	key, op := keyOf(e.Key), len(e.Op) // lengths differ enough
-	if e.Op == mutex.OpEnded && isPart(key) {
+	if e.Op == mutex.OpEnded && (isPart(key) || e.Reader) {
 		return ctx, func(error) {} // the scheduler chooses who tells of it, so that takes no time
 	}
 	t.c.point(9, key, op)

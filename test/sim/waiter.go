@@ -46,7 +46,7 @@ func (n *node) look(o owner, ticket string) reply {
 		return n.wait(o, ticket)
 	}
 	now, l := n.clock(), n.lock(o.key)
-	if l.Holder == none || l.Holder == o {
+	if l.IsFree() || l.Holder == o || l.Holder == none && n.reads(o) {
 		return reply{status: yes, clock: now}
 	}
 	return reply{status: no, clock: now, left: l.Ends - now}

@@ -26,12 +26,13 @@ type world struct {
 	clients   []*client
 	resources [locks]*resource
 
-	mu     sync.Mutex
-	taken  map[time.Duration]bool // instants in which something happens
-	owners map[string]owner
-	drawn  [][locks]int
-	tokens [locks]backend.Token // of the Source
-	asked  []int                // draws from the Source, by client
+	mu      sync.Mutex
+	taken   map[time.Duration]bool // instants in which something happens
+	owners  map[string]owner
+	readers map[owner]bool
+	drawn   [][locks]int
+	tokens  [locks]backend.Token // of the Source
+	asked   []int                // draws from the Source, by client
 }
 
 // Report is what came of a run.
@@ -41,6 +42,8 @@ type Report struct {
 	Attempts int
 	Holds    int
 	Turns    int // holds of a lease that another goroutine had before
+	Reads    int // holds of readers
+	Together int // pairs of them that overlapped, of different clients
 	Writes   int
 	Stale    int // writes that the resource refused
 	Net      Net
@@ -73,7 +76,7 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 }
 
 func newWorld(p *Plan, trace bool) *world {
-	w := &world{plan: p, trace: trace, begun: time.Now(), taken: make(map[time.Duration]bool), owners: make(map[string]owner), drawn: make([][locks]int, len(p.Clients)), asked: make([]int, len(p.Clients))}
+	w := &world{plan: p, trace: trace, begun: time.Now(), taken: make(map[time.Duration]bool), owners: make(map[string]owner), readers: make(map[owner]bool), drawn: make([][locks]int, len(p.Clients)), asked: make([]int, len(p.Clients))}
 	w.log = newLedger(w)
 	for i, n := range p.Nodes {
 		w.nodes = append(w.nodes, newNode(w, i, n))
@@ -132,6 +135,7 @@ func (w *world) run() {
 	w.tick()
 	w.give()
 	w.revoke()
+	w.read()
 	w.nightly()
 	w.close()
 	w.log.judge()
@@ -189,7 +193,7 @@ func (w *world) report() Report {
 	defer l.mu.Unlock()
 	return Report{
 		Breaches: l.breaches, Hash: l.hash, Attempts: len(l.attempts),
-		Holds: len(l.holds), Turns: l.turns, Writes: l.writes, Stale: l.stale, Net: l.net, Timeline: l.timeline(),
+		Holds: len(l.holds), Turns: l.turns, Reads: l.reads, Together: l.together, Writes: l.writes, Stale: l.stale, Net: l.net, Timeline: l.timeline(),
 	}
 }
 

@@ -1,0 +1,256 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// readers draws the programs that read and write one key, and which nodes share it.
+func (p *Plan) readers() {
+	r := rollsOf(p.Seed, 40)
+	if p.Readers = r.percent(35); !p.Readers {
+		return
+	}
+	sharing := []int{100, 100, 100, 100, 50, 0}[r.n(6)]
+	for i := range p.Nodes {
+		p.Nodes[i].Shares = r.percent(sharing)
+	}
+	for i := range p.Clients {
+		c := &p.Clients[i]
+		for range 1 + r.n(3) {
+			var all []Step
+			for range 2 + r.n(4) {
+				s := p.step(&r)
+				s.Verb, s.Key = []Verb{Read, Read, Read, ReadDo, ReadDo, TryRead, Hold, Lock, TryLock}[r.n(9)], Shared
+				if r.percent(3) && !p.Source {
+					s.Verb = RevokeReaders
+				}
+				all = append(all, s)
+			}
+			c.Programs = append(c.Programs, all)
+		}
+	}
+	if p.Wild == Stealing {
+		for i := range p.Nodes {
+			p.Faults = append(p.Faults, Fault{Kind: Steal, At: r.below(horizon / 4), Node: i, Key: Shared})
+		}
+	}
+}
+
+// read has the lock as a reader for one step.
+func (u *use) read(ctx context.Context, m *mutex.RWMutex) error {
+	get := m.RHold
+	switch u.step.Verb {
+	case ReadDo:
+		return u.readDo(ctx, m)
+	case TryRead:
+		get = m.TryRHold
+	}
+	h, err := get(ctx)
+	if err == nil {
+		u.holdAs(u.c.w.log.beginRead(u.c, u.c.maxHold()), h, h.Unlock)
+	}
+	return err
+}
+
+// readDo reads within RDo, where it also locks once more.
+func (u *use) readDo(ctx context.Context, m *mutex.RWMutex) error {
+	var rec *hold
+	err := m.RDo(ctx, func(hctx context.Context) error {
+		h := mutex.FromContext(hctx)
+		rec = u.c.w.log.beginRead(u.c, u.c.maxHold())
+		rec.session = u.session
+		u.c.point(int(opApp), u.name[0], u.name[1])
+		time.Sleep(u.step.Work)
+		if rec.check(h, hctx) && !u.c.dead() {
+			err := m.RDo(hctx, func(context.Context) error { return nil })
+			if err != nil && hctx.Err() == nil {
+				u.c.w.log.breach(Progress, "%v could not read once more: %v", rec, err)
+			}
+		}
+		rec.end(h.Until(), h.Err() == nil)
+		return nil
+	})
+	if rec == nil {
+		return err
+	}
+	rec.unlocked(err, 0)
+	return nil
+}
+
+// revokeReaders revokes whatever has the shared key.
+func revokeReaders(ctx context.Context, s *mutex.Session) error {
+	seen, err := s.Inspect(ctx, keyName(Shared))
+	if err != nil || !seen.Held {
+		return errors.Join(err, errNobody)
+	}
+	return s.Revoke(ctx, keyName(Shared), seen.Token)
+}
+
+// beginRead notes that a goroutine of the client reads now. It has no token that would show under
+// which lease, so it may rely on the longest of its client's.
+func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
+	now := l.w.now()
+	h := &hold{attempt: &attempt{owner: owner{c.id, Shared, 0}}, w: l.w, reader: true, asked: now, told: now, ended: now, limit: now + maxHold}
+	l.mu.Lock()
+	for a := range l.readLeases(c.id) {
+		h.start = max(h.start, a.start)
+	}
+	until, _ := h.terms()
+	l.holds = append(l.holds, h)
+	l.reads++
+	l.record("holds", c.id, -1, opApp, h.owner, 0, "reads")
+	l.mu.Unlock()
+	if now >= until && !l.w.wasStopped(c.id, h.start, now) {
+		l.breach(Truth, "%v was let read when the validity of its leases was over", h.owner)
+	}
+	return h
+}
+
+// readLeases yields the leases that a client was granted for readers; l.mu is held.
+func (l *ledger) readLeases(client int) func(func(*attempt) bool) {
+	return func(yield func(*attempt) bool) {
+		for _, a := range l.attempts {
+			if a.client == client && a.first > 0 && l.w.isReader(a.owner) && !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+// terms returns the end of the validity of the hold's lease, and its alarm; l.mu is held.
+func (h *hold) terms() (until, alarm time.Duration) {
+	if !h.reader {
+		return h.until, h.alarm
+	}
+	for a := range h.w.log.readLeases(h.client) {
+		until, alarm = max(until, a.until), max(alarm, a.alarm)
+	}
+	return until, alarm
+}
+
+// readerAndWriter judges a before b, one of which reads.
+func (l *ledger) readerAndWriter(a, b *hold) {
+	overlap := a.told <= b.told && b.told < a.ended && b.told < b.ended
+	switch {
+	case a.reader && b.reader:
+		if overlap && a.client != b.client {
+			l.together++
+		}
+	case a.session != nil && a.session == b.session && a.told <= b.told && b.told < a.left:
+		l.breach(Apart, "%v and %v, of one session", a, b)
+	case l.w.plan.Excludes() && (overlap || a.kept > 0 && a.told <= b.told && b.told < a.keptUntil() && b.told < b.ended):
+		l.breach(Apart, "%v and %v", a, b)
+	}
+}
+
+// read checks that readers and writers get their turns when the faults are over.
+func (w *world) read() {
+	p := w.plan
+	if !p.Readers || !p.progress() {
+		return
+	}
+	sharing := 0
+	for _, n := range p.Nodes {
+		if n.Shares {
+			sharing++
+		}
+	}
+	live := slices.DeleteFunc(slices.Clone(w.clients), (*client).dead)
+	patience := 2*p.TTL + time.Duration(len(live))*1500*ms
+	if sharing == len(p.Nodes) {
+		w.readTogether(live, patience)
+	}
+	if p.Waiters && p.Queues && p.Clocks && sharing%len(p.Nodes) == 0 {
+		w.writeAmongReaders(live, patience)
+	}
+	w.settle()
+}
+
+// readTogether has all clients read at once, for longer than a term. Then they are revoked.
+func (w *world) readTogether(clients []*client, patience time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	var holds []*mutex.Hold
+	for _, c := range clients {
+		if c.plan.RenewEvery < 0 {
+			continue
+		}
+		h, err := c.now().RWMutex(keyName(Shared)).With(mutex.LockOptions{MaxHold: day}).RHold(ctx)
+		if err != nil {
+			w.log.breach(Progress, "client %d did not join the readers in %v: %v", c.id, patience, err)
+			continue
+		}
+		rec := w.log.beginRead(c, day)
+		holds = append(holds, h)
+		defer func() {
+			rec.end(h.Until(), h.Err() == nil)
+			rec.unlocked(h.Unlock(context.Background()), 0)
+		}()
+	}
+	time.Sleep(2 * w.plan.TTL)
+	for _, h := range holds {
+		if err := h.Err(); err != nil {
+			w.log.breach(Progress, "a reader did not outlast a term with all well: %v", err)
+		}
+	}
+	if len(holds) == 0 || w.plan.Source || !w.plan.validity() {
+		return
+	}
+	revoking, cancel := context.WithTimeout(context.Background(), 10*w.plan.TTL)
+	defer cancel()
+	if err := revokeReaders(revoking, clients[0].now()); err != nil {
+		w.log.breach(Progress, "the readers were not revoked: %v", err)
+	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
+		w.log.breach(Apart, "a reader goes on after it was revoked")
+	}
+	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node that was not needed for it keeps the lock for so long
+}
+
+// writeAmongReaders has one client write while the readers of all overlap without end.
+func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
+	reading, stop := context.WithCancel(context.Background())
+	var all sync.WaitGroup
+	length := w.plan.TTL / 3
+	for _, c := range clients {
+		for i := range 2 {
+			all.Go(func() {
+				time.Sleep(time.Duration(i) * length / 2)
+				for n := 0; reading.Err() == nil; n++ {
+					c.point(int(opApp), 60+i, n)
+					u := &use{c: c, step: Step{Verb: Read, Key: Shared, Timeout: patience, Writes: 1, Work: length}, name: [2]int{60 + i, n}}
+					u.run()
+				}
+			})
+		}
+	}
+	time.Sleep(2*length + 11)
+	c := clients[int(w.plan.Seed)%len(clients)]
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	u := &use{c: c, session: c.now(), step: Step{Key: Shared, Writes: 1, Work: ms}, name: [2]int{62, 0}}
+	h, err := c.now().Mutex(keyName(Shared)).Hold(ctx)
+	if stop(); err == nil {
+		u.hold(h, h.Unlock)
+	} else {
+		w.log.breach(Progress, "client %d did not get past the readers in %v: %v", c.id, patience, err)
+	}
+	all.Wait()
+}
+
+// Inspect is offered for the shared key only, since a reader's hold shows no token to revoke it by.
+func (t *tap) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	if keyOf(key) != Shared {
+		return backend.Inspection{}, errors.ErrUnsupported
+	}
+	t.c.point(int(opInspect), Shared)
+	seen, err := backend.Resolve(t.inner).Inspect(ctx, key)
+	t.c.point(int(opInspect), Shared, 1)
+	return seen, err
+}
