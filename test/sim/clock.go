@@ -37,5 +37,11 @@ func (d *driver) Clock() (ahead, within time.Duration, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w := &d.watch
-	return (w.low + w.high) / 2, (w.high-w.low)/2 + backend.Drift(maxTTL)/2 + 2*sway, w.known && d.w.plan.Clocks
+	ahead = (w.low + w.high) / 2
+	// The quorum adds this to the bubble's clock, not the client's, so tickets would be off by the
+	// client's offset. Only plans with readers check the order; the others keep their schedules.
+	if d.w.plan.Readers {
+		ahead += d.c.plan.Offset
+	}
+	return ahead, (w.high-w.low)/2 + backend.Drift(maxTTL)/2 + 2*sway, w.known && d.w.plan.Clocks
 }
