@@ -17,7 +17,7 @@ const (
 	modelGo   = "internal/redismodel/lock.go"
 )
 
-var faults = slices.Concat(votes, tokens, releases, holds, turns, lingers, asleep, several, jobs, transfers, revocations, parks, batches)
+var faults = slices.Concat(votes, tokens, releases, holds, turns, lingers, asleep, several, jobs, transfers, revocations, parks, batches, sharing)
 
 // votes are faults in how answers are counted.
 var votes = []fault{
