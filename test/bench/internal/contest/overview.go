@@ -148,12 +148,12 @@ func instructionTable(a results) string {
 	var rows strings.Builder
 	for _, c := range []column{clientInstructions, serverInstructions} {
 		row := []string{c.head}
-		for _, peer := range onServer {
+		for _, peer := range counted {
 			row = append(row, line{scenario: instructions, column: c}.cell(a, peer))
 		}
 		writeRow(&rows, row)
 	}
-	return header("a free cycle", onServer) + rows.String()
+	return header("a free cycle", counted) + rows.String()
 }
 
 // rounded shows at most three digits of a figure, and commas between thousands; "–"

@@ -29,6 +29,7 @@ var (
 	libraries  = []string{redsyncPeer, redsyncPeer + tuned, redislockPeer, redislockPeer + tuned, rueidisPeer}
 	contending = slices.Concat([]string{listPeer}, libraries, []string{ours})
 	onNodes    = []string{bare, redsyncPeer, redsyncPeer + tuned, ours}
+	counted    = []string{bare, redsyncPeer, redislockPeer, ours, oursNew} // rueidislock did not finish under valgrind
 
 	cycleColumns   = []column{rate, perFloor, commands, clientTime, serverTime, allocs, allocBytes}
 	contendColumns = []column{rate, perFloor, commands, requests, clientTime, serverTime, jain, longest}
@@ -81,7 +82,7 @@ var scenarios = []scenario{
 	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
 	{name: "linger", what: "8 processes, one key, which a process may keep", peers: []string{ours, oursLingering}, servers: 1, processes: 8, length: time.Second,
 		job: eightProcesses.job, columns: contendColumns},
-	{name: instructions, what: "instructions of a free cycle", peers: onServer,
+	{name: instructions, what: "instructions of a free cycle", peers: counted,
 		job: spec{Job: "tight"}, columns: []column{clientInstructions, serverInstructions}},
 	{name: "hold", what: "64 processes, one key, 5 ms hold (200/s possible)", peers: contending, servers: 1, processes: 64, length: 4 * time.Second,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
