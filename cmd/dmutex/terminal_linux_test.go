@@ -292,6 +292,20 @@ func TestTerminalIsToldWhoHasTheLock(t *testing.T) {
 	cron.want(75, "")
 }
 
+func TestRevokeSaysAtATerminalWhyItWaits(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
+	s, file := server(t), filepath.Join(t.TempDir(), "pid")
+	start(t, run(at(s), append([]string{"a"}, tree(file)...)...)...)
+	awaitTree(t, file)
+	sh := startShell(t)
+	sh.enter("dmutex revoke " + strings.Join(at(s), " ") + " a\n")
+	sh.shows(`waiting until the term of "a" is over, since its holder may rely on it: about `)
+	sh.enter(ctrlC)
+	sh.shows("ready")
+}
+
 // sleeper returns a shell command that sleeps, and a function that waits for its PID.
 func sleeper(t *testing.T) (command string, pid func() string) {
 	file := filepath.Join(t.TempDir(), "pid")

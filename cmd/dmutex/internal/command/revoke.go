@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"time"
 
 	"github.com/urfave/cli/v3"
 
@@ -78,6 +80,9 @@ func revoke(ctx context.Context, s *session, was status) error {
 	if was.Token == 0 || was.Endless {
 		return failed(codeUsage, "%s", was.insteadOfRevoking(false))
 	}
+	if isTerminal(os.Stderr) { // silence for a whole term looks like a hang
+		defer time.AfterFunc(time.Second, func() { say(was.awaitedTerm()) }).Stop()
+	}
 	switch err := s.Revoke(ctx, was.Name, was.Token); {
 	case errors.Is(err, errors.ErrUnsupported):
 		return failed(codeUsage, "%s", was.insteadOfRevoking(s.config.EndsWithProcess()))
@@ -86,6 +91,15 @@ func revoke(ctx context.Context, s *session, was status) error {
 	default:
 		return err
 	}
+}
+
+// awaitedTerm says why revoking takes time. Of a park, LeftMS is not the rest of the term.
+func (s status) awaitedTerm() string {
+	line := fmt.Sprintf("waiting until the term of %q is over, since its holder may rely on it", s.Name)
+	if s.Parked || s.left() == 0 {
+		return line
+	}
+	return fmt.Sprintf("%s: about %v", line, s.left())
 }
 
 // insteadOfRevoking says how to end a hold that can't be revoked. Removing its key is safe only when

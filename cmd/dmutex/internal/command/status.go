@@ -26,7 +26,8 @@ func statusCommand() *cli.Command {
 		Usage:     "say who has a lock",
 		UsageText: "dmutex status [options] NAME...",
 		Description: "Prints a line for each NAME: whether the lock is free, or who has it, since when, and how many wait " +
-			"for it. A holder is known by name when it has had the lock for a second. The line may also say:\n\n" +
+			"for it. A holder is known by name when it has had the lock for a second; of readers one at most is named, " +
+			"and none on SQL, Kubernetes and S3. The line may also say:\n\n" +
 			"   N readers  processes share the lock, as with dmutex run --shared\n" +
 			"   parked     it needs no process: --min-hold or dmutex acquire keeps it\n" +
 			"   revoked    its holder has lost it, and others get it when the time is over\n\n" +
