@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -186,6 +187,9 @@ func (b *ballot) trySend(nr nodeRequest) bool {
 // askAlone sends a request for one lease, and casts the node's vote.
 func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
 	got, err := nr.acquire(b.ctx, l, b.call)
+	if errors.Is(err, backend.ErrHeld) {
+		b.call.noteRefusal(nr.index)
+	}
 	nr.done()
 	b.votes.cast(nr.index, got, err)
 }

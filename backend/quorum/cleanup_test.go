@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -237,4 +238,35 @@ func (r *run) briefly(f func(ctx context.Context)) {
 	ctx, cancel := context.WithTimeout(context.Background(), r.within([]time.Duration{3 * ms, 100 * ms}[r.n(2)]))
 	defer cancel()
 	f(ctx)
+}
+
+// A node with readers takes a writer's release for the end of its wait, and wakes the other waiters.
+// If each refused attempt sent one, waiting writers would wake each other without end.
+func TestLateRefusalIsNotReleased(t *testing.T) {
+	for _, lastIsHeld := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(0, 0, 0)
+			for i, s := range c {
+				if i < 2 || lastIsHeld {
+					s.giveTo("other", time.Hour)
+				}
+			}
+			var releases atomic.Int32
+			q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+				if strings.EqualFold(op, "release") {
+					releases.Add(1)
+				}
+				return fate{there: time.Millisecond, back: time.Duration(node) * 10 * time.Millisecond}
+			})
+			want := lease("waiter")
+			want.Ticket = "1" // it has waited, so all nodes are asked
+			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+				t.Fatalf("got %v, want ErrHeld", err)
+			}
+			time.Sleep(time.Second)
+			if n := releases.Load(); lastIsHeld && n != 0 || !lastIsHeld && (n != 1 || c[2].held() != "") {
+				t.Errorf("the last node has refused: %v; %d releases were sent, and the nodes have %q", lastIsHeld, n, c.owners())
+			}
+		})
+	}
 }

@@ -43,6 +43,7 @@ type ownerState struct {
 type ownerOnNode struct {
 	requests   int           // that may have reached the node, other than releases
 	unanswered int           // how many of them were sent since its last answer
+	refusedIn  *call         // the call whose Acquire was the last request, if the node has refused it
 	released   bool          // the owner was released on this node, while the hold goes on elsewhere
 	described  *description  // the last that the node has stored, unless it has lost the lease since
 	last       chan struct{} // closed when the last request is done; nil if it is
@@ -107,7 +108,9 @@ func (s *ownerState) extend(ends time.Time) {
 // isReleased reports whether nothing but a release is to be sent to the node.
 func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[node].released }
 
-func (n *ownerOnNode) sent() { n.requests, n.unanswered = n.requests+1, n.unanswered+1 }
+func (n *ownerOnNode) sent() {
+	n.requests, n.unanswered, n.refusedIn = n.requests+1, n.unanswered+1, nil
+}
 
 // isUntouched reports whether the node is known to have nothing for this owner.
 func (s *ownerState) isUntouched(node int) bool { return s.complete && s.nodes[node].requests == 0 }
@@ -240,6 +243,13 @@ func (c *call) trySend(node int) bool {
 	}
 	c.owner.nodes[node].sent()
 	return true
+}
+
+// noteRefusal records that the node has refused an Acquire of this call.
+func (c *call) noteRefusal(node int) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.nodes[node].refusedIn = c
 }
 
 // undoSend takes back a send whose request never left this process.

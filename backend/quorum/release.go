@@ -70,7 +70,12 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
-			err := nr.release(ctx, l, c)
+			// A failed attempt leaves nothing on a node that has refused it, even after the verdict. That
+			// node would take a release for the end of the caller's wait, and wake the other waiters.
+			var err error
+			if c.on(i).refusedIn != c {
+				err = nr.release(ctx, l, c)
+			}
 			nr.done()
 			v.cast(i, struct{}{}, err)
 		})
