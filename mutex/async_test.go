@@ -173,3 +173,24 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 		wantNoErr(t, s.Close(t.Context()))
 	})
 }
+
+// The look shows the slot as held, although its holder has gone on and may have taken another.
+func TestAsyncUnlockDuringALookRefusesNoTry(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		var own *mutex.Holds
+		unlocksDuringLook := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if c.Op == backend.OpProbe && own != nil {
+				wantNoErr(t, own.Unlock(ctx))
+			}
+			return c.Next(ctx)
+		}})
+		s := newSession(t, unlocksDuringLook(releasingIn(10*ms, b)), &mutex.Options{AsyncUnlock: true})
+		_, err := newSession(t, b, nil).Semaphore("s", 2).Acquire(t.Context(), 1)
+		wantNoErr(t, err)
+		own, err = s.Semaphore("s", 2).Acquire(t.Context(), 1)
+		wantNoErr(t, err)
+		_, err = s.Semaphore("s", 2).TryAcquire(t.Context(), 1)
+		wantNoErr(t, err)
+	})
+}

@@ -79,7 +79,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	p.state = probeAnswered
 	for j, i := range slots {
 		switch stamp := stamps[j]; {
-		case stamp == 0 || p.s.gates.state(keys[j]).lingers:
+		case stamp == 0 || p.s.gates.state(keys[j]).lingers || p.s.async.find(keys[j]) != nil:
 			free = append(free, i)
 		case p.stamps != nil:
 			p.overtaken = p.overtaken || p.stamps[i] != 0 && p.stamps[i] != stamp
