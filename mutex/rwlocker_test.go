@@ -58,8 +58,10 @@ func TestSyncRWMutexTries(t *testing.T) {
 			t.Fatal("a try got past a writer")
 		}
 		mu.Unlock()
-		if !mu.TryRLock() || !mu.TryRLock() {
-			t.Fatal("a reader was refused without a writer")
+		for range 2 {
+			if !mu.TryRLock() {
+				t.Fatal("a reader was refused without a writer")
+			}
 		}
 		for range 2 {
 			if mu.TryLock() {
