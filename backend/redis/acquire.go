@@ -64,15 +64,15 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 			}
 		}
 	}
-	args := append(make([]any, 0, 8), // with room for those of a guarded node
+	args := []any{
 		want.TTL.Milliseconds(),
 		want.Start.UnixMicro(),
 		int64(want.Token), // the floor
 		s.clockReach().Microseconds(),
 		(want.TTL + counterLife).Milliseconds(), // when the counter expires
-	)
+	}
 	if s.guard != nil {
-		r, err = s.acquireGuarded(ctx, want, value, args, entry)
+		r, err = s.acquireGuarded(ctx, want, value, append(make([]any, 0, 8), args...), entry) // a copy, so that args stays on the stack
 	} else {
 		r, err = s.runScript(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key)}, value, args...)
 	}

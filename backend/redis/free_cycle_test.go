@@ -36,9 +36,9 @@ func TestCostOfAFreeCycle(t *testing.T) {
 		}
 	}
 
-	allocations := math.Inf(1) // the least, since a stall or another goroutine only adds some
-	for range 20 {
-		allocations = min(allocations, testing.AllocsPerRun(10, cycle))
+	allocations := math.Inf(1) // the least: a stall adds some, and under -race a sync.Pool drops values at random
+	for range cycles {
+		allocations = min(allocations, testing.AllocsPerRun(1, cycle))
 	}
 	admin, commands := s.Client(), 0
 	admin.ConfigResetStat(ctx)
