@@ -94,16 +94,35 @@ func testLookingCreatesNothing(t *testing.T, s *site) {
 	if s.sql != nil || s.name == "SQLite" {
 		said = "no lock has been taken here yet"
 	}
+	before := 0
+	if len(s.redis) > 1 { // new servers look as if they had lost their locks, so their "free" is no evidence
+		for _, args := range [][]string{{"status", "a"}, {"list"}} {
+			await(t, "word of the quarantine", func() bool {
+				p := h.start(args...)
+				if code := p.code(); code != 69 {
+					t.Fatalf("dmutex %q on new servers: exit code %d, want 69", args, code)
+				}
+				return strings.Contains(p.stderr.String(), "quarantined")
+			})
+		}
+		if n := stored(); n != 0 {
+			t.Fatalf("looking at new servers has left %d things behind", n)
+		}
+		h.ask("declare-new")
+		before = stored()
+	}
 	watch := h.watch("a")
 	matches(t, h.askSaying(said, "status", "a", "b"), "^a  free\nb  free\n$")
 	matches(t, h.askSaying(said, "list"), "^NAME .*\n$")
-	if n := stored(); n != 0 {
+	if n := stored() - before; n != 0 {
 		t.Fatalf("looking has left %d things behind", n)
 	}
-	h.ask("declare-new")
+	if before == 0 {
+		h.ask("declare-new")
+	}
 	h.ok("acquire", "--for", "1h", "a")
 	watch.shows("a  held")
-	if stored() == 0 {
+	if stored() == before {
 		t.Error("the test does not see what a lock stores")
 	}
 	if got := watch.stderr.String(); !strings.Contains(got, said) || strings.Count(got, "\n") != min(len(said), 1) {
