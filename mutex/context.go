@@ -3,6 +3,7 @@ package mutex
 import (
 	"context"
 	"iter"
+	"reflect"
 	"time"
 
 	"github.com/distmutex/distmutex/fencing"
@@ -60,13 +61,12 @@ func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFu
 }
 
 // enclosing yields the holds with which ctx is known to end. A call with ctx that waits for one of
-// them can never succeed. A context that was derived with a cancellation of its own has none, since
-// it may have been detached from its parent.
+// them can never succeed. A context that was detached from a hold may well wait for it.
 func enclosing(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
 			sc, ok := ctx.Value(scopeKey{}).(*scope)
-			if !ok || sc.done != ctx.Done() || ctx.Err() != nil {
+			if !ok || ctx.Err() != nil || !endsWith(ctx, sc.done) {
 				return
 			}
 			for _, h := range sc.parts {
@@ -77,6 +77,40 @@ func enclosing(ctx context.Context) iter.Seq[*Hold] {
 			ctx = sc.parent
 		}
 	}
+}
+
+// endsWith reports whether ctx is known to end when done is closed.
+//
+// Package context has no call for that: after WithTimeout, a detached context looks like any other.
+// But each of its contexts that ends with its parent embeds that parent, so we follow those. A context
+// of another package may end for any reason, and is followed only if it has its parent's channel.
+func endsWith(ctx context.Context, done <-chan struct{}) bool {
+	for ctx.Done() != done {
+		v := reflect.Indirect(reflect.ValueOf(ctx))
+		parent := embeddedContext(v)
+		if parent == nil || ctx.Done() == nil || v.Type().PkgPath() != "context" && parent.Done() != ctx.Done() {
+			return false
+		}
+		ctx = parent
+	}
+	return true
+}
+
+// embeddedContext returns the context.Context that v embeds, or nil.
+func embeddedContext(v reflect.Value) context.Context {
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+	f, ok := v.Type().FieldByName("Context")
+	if !ok || !f.Anonymous || f.Type != reflect.TypeFor[context.Context]() {
+		return nil
+	}
+	field, err := v.FieldByIndexErr(f.Index)
+	if err != nil {
+		return nil
+	}
+	parent, _ := reflect.TypeAssert[context.Context](field)
+	return parent
 }
 
 // inherited yields the single holds from whose contexts ctx was derived in any way. They may have ended.

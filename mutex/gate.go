@@ -62,7 +62,6 @@ type gateWaiter struct {
 	since       time.Duration // when it came
 	hasDeadline bool          // its context has one
 	waits       waitFor       // only a reader can be here without waiting for a holder
-	behind      *Hold         // the holder at that time; nil if there was none yet
 	wakeUp      chan struct{} // has an element when the caller has to look at the gate again
 	element     *list.Element
 
@@ -87,21 +86,14 @@ func (t *gateTable) enter(ctx context.Context, key string, opts *settings, waits
 	if me == nil {
 		return g, got, err
 	}
-	for h := range enclosing(ctx) {
-		if h == me.behind {
-			err = errNested
-		}
-	}
 	passed := false
-	for done := false; !done; done = passed || err != nil {
-		if err == nil {
-			select {
-			case <-me.wakeUp:
-			case <-ctx.Done():
-			}
-			if err = ctx.Err(); t.closed() {
-				err = ErrClosed
-			}
+	for !passed && err == nil {
+		select {
+		case <-me.wakeUp:
+		case <-ctx.Done():
+		}
+		if err = ctx.Err(); t.closed() {
+			err = ErrClosed
 		}
 		passed, err = t.recheck(g, me, err)
 	}
@@ -123,8 +115,6 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 		t.byKey[key] = g
 	}
 	switch {
-	case g.reading != nil && !opts.reader && endsWithReader(ctx, t, key):
-		err = errUpgrade
 	case waits != forHolder && g.refusesTry(opts, waits): // TryLock never barges
 		err = ErrHeld
 		if failure := g.outage.failure(); failure != nil {
@@ -137,7 +127,7 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 		err = ErrClosed
 	default:
 		g.refs++
-		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, behind: g.holder, wakeUp: make(chan struct{}, 1)}
+		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, wakeUp: make(chan struct{}, 1)}
 		_, me.hasDeadline = ctx.Deadline()
 		me.element = g.waiters.PushBack(me)
 	}

@@ -99,7 +99,7 @@ type gathering struct {
 
 // lock gets one more lock. It is provisional until the caller has all, and its loss is that of all.
 func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
-	r.kind = provisionalHold
+	r.kind, r.oneOfMany = provisionalHold, true
 	h, err := g.s.lock(ctx, r)
 	if err != nil {
 		return nil, err

@@ -24,6 +24,7 @@ type request struct {
 	waits      waitFor
 	kind       holdKind
 	unobserved bool  // don't tell the observer
+	oneOfMany  bool  // of a Group or a Semaphore, which may do without a slot that the caller holds
 	via        route // nil: Acquire goes straight to the backend
 
 	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers
@@ -69,12 +70,32 @@ type route interface {
 // lock gets the lock of a key, or says why not.
 func (s *Session) lock(ctx context.Context, r request) (*Hold, error) {
 	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
+		if err := s.checkNesting(ctx, &r); err != nil {
+			return nil, withKey("lock", r.key, err)
+		}
 		if r.opts.reader {
 			return s.read(ctx, r)
 		}
 		c := lockCall{request: r, s: s, ctx: ctx}
 		return c.run(r.key, c.obtain)
 	})
+}
+
+// checkNesting refuses a request that would wait for a hold with which ctx ends.
+func (s *Session) checkNesting(ctx context.Context, r *request) error {
+	if r.oneOfMany {
+		return nil
+	}
+	for h := range enclosing(ctx) {
+		switch {
+		case h.k.s != s || h.Key() != r.key:
+		case h.cohort == nil:
+			return errNested
+		case !r.opts.reader:
+			return errUpgrade
+		}
+	}
+	return nil
 }
 
 // admit checks a request, and calls get as work that Close waits for and that the observer sees.

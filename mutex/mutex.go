@@ -83,8 +83,8 @@ func (l *Leased) WithDefaults(o LockOptions) *Leased {
 // too if another was seen to hold the lock. After any error, a lease that may have been granted
 // is released in the background.
 //
-// Locks are not re-entrant. A Lock within Do of the same key, with the context that Do
-// gave, could never succeed, and is ErrHeld at once.
+// Locks are not re-entrant. A Lock within Do of the same key, with the context that Do gave or one
+// derived from it, could never succeed, and is ErrHeld at once. After context.WithoutCancel it waits.
 func (l *Leased) Lock(ctx context.Context) error {
 	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, kind: currentHold})
 	return err

@@ -59,6 +59,88 @@ func TestLockOfAFollowUpJobWaits(t *testing.T) {
 	})
 }
 
+// valuesOf is a context that ends with its own channel, and has the values of another.
+type valuesOf struct {
+	context.Context
+	end context.Context
+}
+
+func (c valuesOf) Done() <-chan struct{} { return c.end.Done() }
+func (c valuesOf) Err() error            { return c.end.Err() }
+
+func TestNestedCallsWithDerivedContexts(t *testing.T) {
+	type derive func(*testing.T, context.Context) context.Context
+	timed := func(t *testing.T, ctx context.Context) context.Context {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		t.Cleanup(cancel)
+		return ctx
+	}
+	contexts := map[string]struct {
+		derive derive
+		waits  bool
+	}{
+		"timeout": {timed, false},
+		"chain": {func(t *testing.T, ctx context.Context) context.Context {
+			ctx, cancel := context.WithCancelCause(context.WithValue(timed(t, ctx), requestID{}, 7)) // as errgroup does
+			t.Cleanup(func() { cancel(nil) })
+			return timed(t, struct{ context.Context }{ctx})
+		}, false},
+		"within another lock": {func(t *testing.T, ctx context.Context) context.Context {
+			ctx, cancel := rhold(t, newRW(t, memory.New(nil), nil)).Context(timed(t, ctx))
+			t.Cleanup(cancel)
+			return timed(t, ctx)
+		}, false},
+		"detached": {func(t *testing.T, ctx context.Context) context.Context {
+			return timed(t, context.WithoutCancel(timed(t, ctx)))
+		}, true},
+		"detached by hand": {func(t *testing.T, ctx context.Context) context.Context {
+			return timed(t, valuesOf{ctx, t.Context()})
+		}, true},
+	}
+	type do func(*mutex.RWMutex, context.Context, func(context.Context) error) error
+	write, read := do((*mutex.RWMutex).Do), do((*mutex.RWMutex).RDo)
+	for name, c := range contexts {
+		for order, calls := range map[string][2]do{"write in read": {read, write}, "read in write": {write, read}, "write in write": {write, write}} {
+			t.Run(name+"/"+order, func(t *testing.T) {
+				bubble(t, func(t *testing.T) {
+					m := newRW(t, memory.New(nil), nil)
+					var inner *pending
+					wantNoErr(t, calls[0](m, t.Context(), func(ctx context.Context) error {
+						inner = beginCall(c.derive(t, ctx), func(ctx context.Context) (*mutex.Hold, error) {
+							return nil, calls[1](m, ctx, func(context.Context) error { return nil })
+						})
+						if inner.waits() != c.waits {
+							t.Errorf("the inner call waits: %v", !c.waits)
+						}
+						return nil
+					}))
+					if <-inner.done; c.waits {
+						wantNoErr(t, inner.err)
+					} else {
+						wantErr(t, inner.err, mutex.ErrHeld)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The inner call queues for every slot, the caller's own included.
+func TestNestedAcquireWaitsForAnotherSlot(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		pool := newSession(t, memory.New(nil), nil).Semaphore("pool", 2)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			wantNoErr(t, pool.Do(t.Context(), 1, func(context.Context) error { time.Sleep(time.Minute); return nil }))
+		})
+		time.Sleep(ms)
+		wantNoErr(t, pool.Do(t.Context(), 1, func(ctx context.Context) error {
+			return pool.Do(ctx, 1, func(context.Context) error { return nil })
+		}))
+	})
+}
+
 func TestContextHasTheInnermostHold(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSession(t, newNetwork(), nil)

@@ -29,7 +29,7 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	// The enclosing reader keeps writers out anyway, and would deadlock with one that waits.
 	for outer := range inherited(ctx) {
-		if outer.reads(&s.gates, r.key) {
+		if outer.cohort != nil && outer.k.s == s && outer.Key() == r.key {
 			if h := outer.cohort.join(outer, r.opts); h != nil {
 				return h, nil
 			}
@@ -42,21 +42,6 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 		c.giveBackSpare(h)
 	}
 	return h, err
-}
-
-// reads reports whether h is the hold of a reader of key, in the session with these gates.
-func (h *Hold) reads(gates *gateTable, key string) bool {
-	return h.cohort != nil && &h.k.s.gates == gates && h.k.key == key
-}
-
-// endsWithReader reports whether ctx is known to end with the hold of such a reader.
-func endsWithReader(ctx context.Context, gates *gateTable, key string) bool {
-	for h := range enclosing(ctx) {
-		if h.reads(gates, key) {
-			return true
-		}
-	}
-	return false
 }
 
 // readCall is the lockCall of a reader.

@@ -14,8 +14,8 @@ import (
 // A reader's Hold has no token, since a resource would refuse the earlier of two good readers. It
 // can't be exported, and MinHold and Linger do not apply to it. MaxHold counts for each reader.
 //
-// A reader can't become a writer, nor a writer a reader. With the context that Do or RDo gave, such
-// a call is ErrHeld at once. With another context it waits for itself.
+// A reader can't become a writer, nor a writer a reader. Within Do or RDo such a call is ErrHeld at
+// once, as Leased.Lock describes.
 //
 // On a backend that does not share leases (backend.Lease.Shared), goroutines of one session still
 // read together, and sessions take turns.

@@ -52,7 +52,7 @@ func (m *Semaphore) With(o LockOptions) *Semaphore {
 // order here either. A caller may take a slot that is free before the first waiter has asked for it.
 // If a slot is lost while the caller waits for more, all are given back, and it starts again.
 //
-// Slots are not re-entrant. Within Do of the same semaphore, and with the context that Do gave, an
+// Slots are not re-entrant. Within Do of the same semaphore, and with a context that ends with Do, an
 // Acquire that needs the caller's own slots could never succeed, and is ErrHeld at once. Any other
 // nested Acquire can deadlock with a waiter that needs the caller's slots, as a second RLock of a
 // sync.RWMutex can. Take all slots in one call.
