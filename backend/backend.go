@@ -72,8 +72,8 @@ type Lease struct {
 	Reader bool
 
 	// Shared is set by Acquire and Wait if they have granted a reader a shared lease. It is false in
-	// their calls, so a backend that knows no readers never returns it. With ErrHeld it may say that
-	// readers hold the key.
+	// their calls, so a backend that knows no readers never returns it. With a writer's ErrHeld it says
+	// that readers hold the key, so that a writer without Wait knows that it has to stop them.
 	Shared bool
 }
 

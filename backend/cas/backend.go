@@ -128,7 +128,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 			return err
 		}
 		seen := s.inspection()
-		got = backend.Lease{Token: seen.Token, TTL: seen.Left}
+		got = backend.Lease{Token: seen.Token, TTL: seen.Left, Shared: s.shared()}
 		return backend.ErrHeld
 	})
 	if err != nil && !errors.Is(err, backend.ErrHeld) {

@@ -73,6 +73,8 @@ func (b *ballot) end(err error) (got backend.Lease, _ error) {
 		got = b.lease(b.want)
 		b.call.noteGrant(got)
 		got.Ticket = b.ticket
+	} else {
+		got.Shared = b.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Shared }) > 0
 	}
 	return got, err
 }
