@@ -144,7 +144,7 @@ type lockCall struct {
 	calledAt time.Duration // when the last call of the backend began, by the session's clock
 	unused   *keeper       // a lease that yielded no hold; it is released before the next attempt
 
-	shared      bool  // the last grant was a shared lease
+	shared      bool  // the last grant was a shared lease, or readers have refused the last attempt
 	overtook    bool  // it came while readers of the session had not unlocked, so it is unused
 	contended   bool  // another was seen to hold the lock
 	queued      bool  // Wait has granted the lock, or says that the caller was in a queue
@@ -272,8 +272,11 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 			return h, err
 		}
 	}
+	var stile turnstile
+	defer stile.open(c.ctx)
 	for {
 		if c.overtook {
+			stile.open(c.ctx)
 			if err := c.outwaitReaders(ctx); err != nil {
 				return nil, err
 			}
@@ -287,7 +290,9 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 			c.setback(err)
 		}
 		if !c.try() && errors.Is(err, ErrHeld) {
-			c.contended = true
+			if c.contended = true; c.shared && c.s.waiter == nil && !c.opts.reader {
+				stile.shut(ctx, c)
+			}
 			h, err = c.wait(ctx)
 		}
 		if err != nil && !errors.Is(err, ErrHeld) {
@@ -313,6 +318,7 @@ func (c *lockCall) acquire(ctx *lazy.Context) (*Hold, error) {
 	}
 	got, again, err := c.send(ctx)
 	if err != nil {
+		c.shared = got.Shared
 		if c.noteFailure(err); again {
 			return nil, nil
 		}

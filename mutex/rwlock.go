@@ -52,6 +52,9 @@ type readCall struct {
 
 // obtain returns the caller's hold, and gives the readers behind it theirs.
 func (c *readCall) obtain() (*Hold, error) {
+	if err := c.passTurnstile(); err != nil {
+		return nil, err
+	}
 	older := c.s.gates.newestCohort(c.gate, c.opts.TTL)
 	if older != nil && !older.shared && older.carrier.Err() == nil { // the backend would refuse a second lease
 		if h, err := c.joinExclusive(older); h != nil || err != nil {
@@ -61,6 +64,9 @@ func (c *readCall) obtain() (*Hold, error) {
 	carrier, err := c.lockCall.obtain()
 	if err != nil {
 		return nil, err
+	}
+	if c.shared {
+		c.s.runs.granted(c.key, carrier.token, c.s.clock.Elapsed())
 	}
 	// An equal token shows that the key has had no writer since the older grant, and was not lost.
 	if older != nil && older.shared && c.shared && carrier.token != 0 && carrier.token == older.carrier.token && c.opts.RenewEvery >= 0 {

@@ -20,9 +20,8 @@ import (
 // On a backend that does not share leases (backend.Lease.Shared), goroutines of one session still
 // read together, and sessions take turns.
 //
-// A backend sees a waiting writer through backend.Waiter. Behind a layer that hides it, a writer only
-// polls, and readers that always overlap can starve it. Make layers with backend.NewLayer, or give
-// them an Unwrap method.
+// Where a layer hides backend.Waiter, a writer stops new readers after a few seconds, with the lock
+// key#turnstile.
 type RWMutex struct {
 	*Leased // the writer's side
 

@@ -194,16 +194,16 @@ func (m *Semaphore) named(err error) error {
 	return err
 }
 
-func (m *Semaphore) door() string      { return m.auxiliaryKey("#door") }
+func (m *Semaphore) door() string      { return auxiliaryKey(m.key, "#door") }
 func (m *Semaphore) slot(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
-// auxiliaryKey returns the key of one of the semaphore's own locks. If there is no room for the suffix,
-// the SHA-256 of the semaphore's key stands for that key.
-func (m *Semaphore) auxiliaryKey(suffix string) string {
-	if len(m.key)+len(suffix) > backend.MaxKey {
-		return fmt.Sprintf("%x%s", sha256.Sum256([]byte(m.key)), suffix)
+// auxiliaryKey returns the key of a lock that serves the lock or the semaphore of key. If there is no
+// room for the suffix, the SHA-256 of key stands for it.
+func auxiliaryKey(key, suffix string) string {
+	if len(key)+len(suffix) > backend.MaxKey {
+		return fmt.Sprintf("%x%s", sha256.Sum256([]byte(key)), suffix)
 	}
-	return m.key + suffix
+	return key + suffix
 }
 
 // slotNumber is the inverse of slot.

@@ -33,6 +33,7 @@ type Session struct {
 	gates      gateTable
 	outage     outage
 	contention contention
+	runs       readRuns
 	async      asyncReleases
 	leaps      leapWatch
 	sizes      sizeWatches
@@ -75,6 +76,7 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	s.leaps = leapWatch{gates: &s.gates, every: max(leapCheck, opts.TTL/40)}
 	s.repairs.Max = maxRepairs
 	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
+	s.runs.byKey = make(map[string]readRun)
 	s.ownerFor = func(string) string { return newOwner() }
 	if opts.AsyncUnlock {
 		s.async.byKey = make(map[string]*keeper)

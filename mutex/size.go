@@ -121,7 +121,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		return 0, false
 	}
 	announced := false // by an earlier board
-	for _, board := range []string{w.m.auxiliaryKey("#n1"), w.m.auxiliaryKey("#n2")} {
+	for _, board := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
 		if w.notice != nil && w.notice.Key() == board {
 			if announced {
 				w.withdraw(ctx)

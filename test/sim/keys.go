@@ -8,20 +8,20 @@ import (
 // names are all locks by their number: those that are taken one by one, those of groups,
 // those of which package mutex makes a semaphore, and those of jobs. Who waits for a
 // semaphore also looks for slots that it does not have.
-var names = [...]string{"lock0", "lock1", "a", "b", "c", "pool#0", "pool#1", "pool#2", "pool#3", "pool#4", "pool#door", "job", "leader", "gift", "stuck", "nightly", "shared"}
+var names = [...]string{"lock0", "lock1", "a", "b", "c", "pool#0", "pool#1", "pool#2", "pool#3", "pool#4", "pool#door", "job", "leader", "gift", "stuck", "nightly", "shared", "shared#turnstile"}
 
 const (
 	locks = len(names)
 	slots = 3 // of the semaphore
 
-	job     = locks - 6
-	leader  = locks - 5
-	gift    = locks - 4 // is held by one client after the other
-	stuck   = locks - 3 // is taken from its holder
-	nightly = locks - 2 // is parked by a process that ends
+	job     = locks - 7
+	leader  = locks - 6
+	gift    = locks - 5 // is held by one client after the other
+	stuck   = locks - 4 // is taken from its holder
+	nightly = locks - 3 // is parked by a process that ends
 
 	// Shared is the lock that has readers.
-	Shared = locks - 1
+	Shared = locks - 2
 )
 
 // keyName and keyOf are a lock's name and number.

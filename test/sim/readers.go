@@ -167,7 +167,7 @@ func (w *world) read() {
 	if sharing == len(p.Nodes) {
 		w.readTogether(live, patience)
 	}
-	if p.Waiters && p.Queues && p.Clocks && sharing%len(p.Nodes) == 0 {
+	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
 		w.writeAmongReaders(live, patience)
 	}
 	w.settle()

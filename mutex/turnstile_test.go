@@ -1,0 +1,139 @@
+package mutex_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// threeVerbs is a layer that hides Wait and Inspect.
+type threeVerbs struct{ backend.Backend }
+
+// keepReading has each of the locks read again and again, so that the key is never free, until the test ends.
+func keepReading(t *testing.T, length time.Duration, locks ...*mutex.RWMutex) {
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for _, m := range locks {
+		wg.Go(func() {
+			for m.RDo(t.Context(), func(context.Context) error { time.Sleep(length); return nil }) == nil {
+			}
+		})
+		time.Sleep(length / time.Duration(len(locks)))
+	}
+}
+
+func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
+	stores := map[string]func(*testing.T) backend.Backend{
+		"memory": func(*testing.T) backend.Backend { return memory.New(nil) },
+		"quorum": func(t *testing.T) backend.Backend {
+			q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
+			wantNoErr(t, err)
+			t.Cleanup(func() { _ = q.Close(context.Background()) })
+			return q
+		},
+	}
+	for name, store := range stores {
+		for _, length := range []time.Duration{30 * ms, 3 * time.Second, time.Minute} {
+			for _, bothSides := range []bool{true, false} {
+				t.Run(fmt.Sprintf("%s/reads of %v/layer on both sides: %v", name, length, bothSides), func(t *testing.T) {
+					bubble(t, func(t *testing.T) {
+						b := store(t)
+						readers := b
+						if bothSides {
+							readers = threeVerbs{b}
+						}
+						keepReading(t, length, newRW(t, readers, nil), newRW(t, readers, nil), newRW(t, readers, nil))
+						writer := newRW(t, threeVerbs{b}, nil)
+						for range 2 {
+							ctx, cancel := context.WithTimeout(t.Context(), 3*length+3*time.Second)
+							defer cancel()
+							wantNoErr(t, writer.Do(ctx, func(context.Context) error { return nil }))
+							time.Sleep(time.Second + length/7)
+							if seen, err := backend.Resolve(b).Inspect(t.Context(), "k"); seen.Readers == 0 {
+								t.Errorf("the readers have not come back: %+v, %v", seen, err)
+							}
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+// ownTokens is a layer that shows each reader another token.
+type ownTokens struct {
+	backend.Backend
+	last *atomic.Int64
+}
+
+func (o ownTokens) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	got, err := o.Backend.Acquire(ctx, want)
+	if err == nil && got.Shared {
+		got.Token = backend.Token(o.last.Add(1))
+	}
+	return got, err
+}
+
+func TestReadersWithTokensOfTheirOwnLetInAWriterThatOnlyPolls(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := ownTokens{memory.New(nil), new(atomic.Int64)}
+		keepReading(t, 300*ms, newRW(t, b, nil), newRW(t, b, nil))
+		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+		defer cancel()
+		wantNoErr(t, newRW(t, b, nil).Lock(ctx))
+	})
+}
+
+func TestTurnstileStopsReadersOnlyWhileItsWriterWaits(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		m := newRW(t, b, nil)
+		rhold(t, m)
+		try := func() error { return m.TryRDo(t.Context(), func(context.Context) error { return nil }) }
+		for range 600 {
+			wantNoErr(t, try())
+			time.Sleep(100 * ms)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		writer := beginCall(ctx, newRW(t, threeVerbs{b}, nil).Hold)
+		time.Sleep(time.Minute)
+		wantErr(t, try(), mutex.ErrHeld)
+		reader := beginCall(t.Context(), m.RHold)
+		wantErr(t, try(), mutex.ErrHeld)
+		if time.Sleep(time.Minute); !reader.waits() {
+			t.Error("a reader got past the writer")
+		}
+		cancel()
+		<-writer.done
+		synctest.Wait()
+		wantFree(t, b, "k#turnstile")
+		reader.held(t)
+	})
+}
+
+func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newRW(t, n, nil)
+		for range 10 {
+			wantNoErr(t, m.RDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil }))
+		}
+		hold(t, m.Leased)
+		beginCall(t.Context(), newRW(t, n, nil).Hold)
+		time.Sleep(5 * time.Second)
+		for _, c := range n.Calls("acquire") {
+			if c.Lease.Key != "k" {
+				t.Fatalf("%q was asked for", c.Lease.Key)
+			}
+		}
+	})
+}
