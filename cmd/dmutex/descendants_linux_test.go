@@ -54,7 +54,6 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 	t.Run("dmutex is stopped", func(t *testing.T) {
 		t.Parallel()
 		p, pids := begin(t, at(server(t)))
-		time.Sleep(time.Second) // the guard has a deadline by then
 		p.signal(syscall.SIGSTOP)
 		await(t, "end of the job", func() bool { return !lives(t, pids[0]) && !lives(t, pids[1]) })
 		p.signal(syscall.SIGCONT)

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -64,6 +63,10 @@ func startShell(t *testing.T) *shell {
 		}
 	}()
 	t.Cleanup(func() {
+		if t.Failed() {
+			ps, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,args", "-s", fmt.Sprint(cmd.Process.Pid)).Output() // there may be none
+			t.Logf("its processes:\n%s", ps)
+		}
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		keys.Close()
@@ -88,19 +91,21 @@ func (s *shell) enter(keys string) {
 	}
 }
 
-// shows waits until the terminal shows a text, and forgets everything before it.
-func (s *shell) shows(text string) {
+// shows waits until the terminal shows a text, and returns and forgets everything before it.
+func (s *shell) shows(text string) (before string) {
 	s.t.Helper()
 	await(s.t, fmt.Sprintf("%q on the terminal", text), func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		_, rest, found := strings.Cut(s.screen.String(), text)
+		head, rest, found := strings.Cut(s.screen.String(), text)
 		if found {
+			before = head
 			s.screen.Reset()
 			s.screen.WriteString(rest)
 		}
 		return found
 	})
+	return before
 }
 
 // pidAfter waits until the terminal shows a text, a number and a full stop, and returns the number.
@@ -118,6 +123,17 @@ func (s *shell) pidAfter(text string) (pid string) {
 func awaitContinued(t *testing.T, pid string) {
 	t.Helper()
 	await(t, "continued job", func() bool { return stat(pid)[0] != "T" })
+}
+
+// awaitOwnGroups waits until each dmutex above a job has left the job's group, as it does right after
+// the start and after fg. Until then the job may get a key's signal twice.
+func awaitOwnGroups(t *testing.T, job string) {
+	t.Helper()
+	const group, session = 2, 3
+	shell := stat(job)[session]
+	for pid := parentOf(job); pid != shell; pid = parentOf(pid) {
+		await(t, "dmutex in another group", func() bool { return stat(pid)[group] != stat(job)[group] })
+	}
 }
 
 const (
@@ -140,10 +156,9 @@ func TestCommandHasTheTerminal(t *testing.T) {
 	sh.enter("sh -c 'dmutex run a -- sh -c \"echo be''gun; exec sleep 60\"; echo went on'\n")
 	sh.shows("begun")
 	sh.enter(ctrlC)
-	sh.shows("ready")
+	after := sh.shows("ready")
 	sh.enter("echo co''de $?\n")
-	sh.shows("code 130")
-	if strings.Contains(sh.text(), "went on") {
+	if strings.Contains(after+sh.shows("code 130"), "went on") {
 		t.Error("the script went on after Ctrl-C")
 	}
 }
@@ -190,16 +205,14 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 	s := server(t)
 	sh := startShell(t)
 	sh.enter("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
-	sh.enter("dmutex run --ttl 2s " + lateStop + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo more; done'\n")
+	sh.enter("dmutex run --ttl 2s " + lateStop + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo mo''re; done'\n")
 	sh.shows("begun")
 	sh.enter(ctrlZ)
 	sh.shows("Stopped")
 	start(t, run(at(s), "a", "--", "true")...).want(0, "") // after the term
-	time.Sleep(100 * time.Millisecond)                     // what it has written is on the screen
-	sh.enter("clear; fg; echo co''de $?\n")
-	sh.shows("clear; fg")
-	sh.shows("code 76")
-	if strings.Contains(sh.text(), "more") {
+	sh.enter("fg; echo co''de $?\n")
+	sh.shows("fg; echo")
+	if strings.Contains(sh.shows("code 76")+sh.text(), "more") {
 		t.Error("it went on without the lock")
 	}
 }
@@ -238,14 +251,14 @@ func TestCtrlCAndCtrlZInAPipeline(t *testing.T) {
 	sh.enter(`dmutex run a -- perl -e '$|=1; $SIG{INT}=sub{$n++}; print "be"."gun $$.\n"; $_=<STDIN>; print "it is $_"; ` +
 		`select(undef,undef,undef,.05) until $n; select(undef,undef,undef,.5); print "got $n times\n"' | (trap "" INT; cat)` + "\n")
 	job := sh.pidAfter("begun ")
+	awaitOwnGroups(t, job)
 	for range 2 {
 		sh.enter(ctrlZ)
 		sh.shows("Stopped")
 		sh.enter("fg\n")
 		awaitContinued(t, job)
-		await(t, "dmutex in another group", func() bool { return stat(parentOf(job))[2] != stat(job)[2] })
-		time.Sleep(300 * time.Millisecond) // it has sent its SIGCONT by then
 	}
+	awaitOwnGroups(t, job)
 	sh.enter("bob\n")
 	sh.shows("it is bob")
 	sh.enter(ctrlC)
@@ -263,7 +276,6 @@ func TestSuspendedPipelineDoesNothingWithoutItsLock(t *testing.T) {
 	sh := startShell(t)
 	sh.enter("dmutex run --backend redis://" + s.Addr + " --ttl 2s a -- sh -c 'timeout 600 sh -c \"echo \\$\\$ >" + file + "; exec sleep 600\"; true' | cat\n")
 	step := awaitFile(t, file)
-	time.Sleep(300 * time.Millisecond) // the guard has a deadline by then
 	sh.enter(ctrlZ)
 	sh.shows("Stopped")
 	await(t, "end of the step", func() bool { return !lives(t, step) })
@@ -354,21 +366,19 @@ func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sh := shellWithLocks(t)
-			job, jobPID := sleeper(t)
+			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
 			sh.enter(script(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
-			pid := jobPID()
+			pid := sh.pidAfter("begun ")
 			dmutex := parentOf(parentOf(pid))
-			reachable := func() bool {
-				const group, foreground = 2, 5
-				s := stat(pid)
-				return s[0] != "T" && (s[foreground] == s[group] || rest != "" && s[foreground] == stat(dmutex)[group])
-			}
-			await(t, "way from the terminal to the job", reachable)
+			await(t, "dmutex that has followed the job to its group", func() bool {
+				kill(dmutex, syscall.SIGWINCH)
+				return strings.Contains(sh.text(), "passed on")
+			})
 			sh.enter(ctrlZ)
 			sh.shows("Stopped")
 			await(t, "stopped dmutex", func() bool { return stat(pid)[0] == "T" && stat(dmutex)[0] == "T" })
 			sh.enter("fg\n")
-			await(t, "continued job", reachable)
+			awaitContinued(t, pid)
 			sh.enter(ctrlC)
 			await(t, "end of dmutex", func() bool { return !lives(t, pid) && !lives(t, dmutex) })
 			sh.enter("echo do''ne\n")
@@ -403,7 +413,6 @@ func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 	job, jobPID := sleeper(t)
 	sh.enter("dmutex run outer -- " + script(t, "dmutex run --backend redis://"+server(t).Addr+" --ttl 2s inner -- "+job+"; echo code $?") + "\n")
 	pid := jobPID()
-	time.Sleep(300 * time.Millisecond) // the guard has a deadline by then
 	sh.enter(ctrlZ)
 	sh.shows("Stopped")
 	await(t, "end of the inner job", func() bool { return !lives(t, pid) })
@@ -411,17 +420,23 @@ func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 	sh.shows("code 76")
 }
 
-func TestCtrlZStopsNestedDmutex(t *testing.T) {
+// The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run again.
+func TestCtrlZRightAfterFg(t *testing.T) {
 	long(t)
 	t.Parallel()
-	for name, rest := range map[string]string{"alone": "", "pipeline": " | cat"} {
+	for name, line := range map[string]string{
+		"alone":              "dmutex run a -- %s",
+		"pipeline":           "dmutex run a -- %s | cat",
+		"nested":             "dmutex run a -- dmutex run b -- %s",
+		"nested in pipeline": "dmutex run a -- dmutex run b -- %s | cat",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sh := shellWithLocks(t)
-			sh.enter("dmutex run a -- dmutex run b -- sh -c 'echo be''gun $$.; read x; echo it is $x'" + rest + "\n")
+			sh.enter(fmt.Sprintf(line, `sh -c 'echo be''gun $$.; read x; echo it is $x'`) + "\n")
 			job := sh.pidAfter("begun ")
-			for range 2 {
-				time.Sleep(500 * time.Millisecond) // both have sent their SIGCONT by then
+			awaitOwnGroups(t, job)
+			for range 5 {
 				sh.enter(ctrlZ)
 				sh.shows("Stopped")
 				sh.enter("fg\n")
@@ -431,4 +446,19 @@ func TestCtrlZStopsNestedDmutex(t *testing.T) {
 			sh.shows("it is bob")
 		})
 	}
+}
+
+// No shell continues the job here, although its group has the terminal.
+func TestSignalsToDmutexPauseAJobInAPipeline(t *testing.T) {
+	long(t)
+	t.Parallel()
+	sh := shellWithLocks(t)
+	sh.enter("dmutex run a -- sh -c 'echo be''gun $$.; read x; echo it is $x' | cat\n")
+	job := sh.pidAfter("begun ")
+	dmutex := parentOf(job)
+	kill(dmutex, syscall.SIGTSTP)
+	await(t, "stopped job and dmutex", func() bool { return stat(job)[0] == "T" && stat(dmutex)[0] == "T" })
+	kill(dmutex, syscall.SIGCONT)
+	sh.enter("bob\n")
+	sh.shows("it is bob")
 }

@@ -33,12 +33,15 @@ type Job struct {
 	Moved <-chan struct{}
 
 	tree   tree
-	group  int // the process group of the command
-	home   int // the process group in which this process was started
-	frozen bool
+	group  int  // the process group of the command
+	home   int  // the process group in which this process was started
 	relays bool // the terminal stays with the group home, and this process passes its signals on
 	tty    *terminal
 	guard  *guard
+
+	// Resume resets these.
+	leftToFg bool  // the command was stopped in the shared group, which fg continues
+	halted   []int // the processes that this one has stopped
 
 	deadline time.Duration // the last one that the guard was given
 }
@@ -182,13 +185,15 @@ func (j *Job) Signal(s os.Signal) (denied []Process) {
 	if !ok {
 		return nil
 	}
-	return j.tree.send(j.inGroup(j.tree.scan()), n)
+	group := slices.DeleteFunc(j.tree.scan(), j.outsideGroup)
+	if n == syscall.SIGTSTP {
+		return j.halt(group, n)
+	}
+	return j.tree.send(group, n)
 }
 
-// inGroup keeps the command and the processes of its group.
-func (j *Job) inGroup(all []process) []process {
-	return slices.DeleteFunc(all, func(p process) bool { return p.group != j.group && p.PID != j.tree.Command })
-}
+// outsideGroup reports whether p is neither the command nor in its group.
+func (j *Job) outsideGroup(p process) bool { return p.group != j.group && p.PID != j.tree.Command }
 
 // Stop asks all processes of the job to end.
 func (j *Job) Stop() (denied []Process) {
@@ -229,43 +234,71 @@ func (j *Job) Suspends(s syscall.Signal) bool {
 }
 
 // Suspend stops the rest of the job and then this process, after the terminal has stopped the
-// command with s. It returns true when a shell continues this process, or false at once.
-// The caller then calls Resume or Kill.
-func (j *Job) Suspend(s syscall.Signal) (continued bool) {
+// command with s. It returns when a shell continues this process, or at once if there is no need to
+// stop. The caller then calls Resume or Kill. The channel is the one that is notified of Signals.
+func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relays && j.tty.group() == j.home {
-		return false // the command wanted the terminal, and can have it now
+		return // the command wanted the terminal, and can have it now
 	}
 	if session, err := unix.Getsid(0); err != nil || session == j.home {
 		if j.shared() { // no shell has started this group, so none would continue it
 			_ = syscall.Kill(-j.home, syscall.SIGCONT)
 		}
-		return false
+		return
 	}
 	j.awaitInner()
 	// The terminal has stopped only one group of the job, and nothing renews the lock from now on.
 	// The guard of an inner dmutex has to stay awake, since its lock may end first.
-	j.tree.send(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
-	j.frozen = true
-	if canListProcesses() && !slices.ContainsFunc(j.tree.scan(), func(p process) bool { return p.PID == j.tree.Command && p.stopped }) {
-		return false // the command was continued or killed meanwhile
+	j.halt(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
+	command := slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.PID != j.tree.Command || !p.stopped })
+	j.leftToFg = j.shared() && (len(command) == 0 || command[0].group == j.home)
+	if canListProcesses() && len(command) == 0 {
+		return // it was continued or killed meanwhile
 	}
-	whom := 0 // this process's whole group, since a shell reports a job only when all of it has stopped
+	defer ignore(syscall.SIGCONT, signals)() // Resume answers it, and a second answer could undo the next Ctrl-Z
 	if j.shared() {
-		whom = os.Getpid() // the others got the signal from the terminal
+		defer ignore(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
 		j.joinSharedGroup()
+		stopSelf(os.Getpid()) // the others got the signal from the terminal
+		j.leaveSharedGroup()
 	} else {
 		j.tty.take(j.group)
+		stopSelf(0) // this process's whole group, since a shell reports a job only when all of it has stopped
 	}
+}
+
+// ignore discards a signal until restore is called. From then on, c is notified of it.
+func ignore(s os.Signal, c chan<- os.Signal) (restore func()) {
+	if signal.Ignored(s) {
+		return func() {}
+	}
+	signal.Ignore(s)
+	return func() {
+		signal.Ignore(s) // discards one that is pending, since a thread had blocked it
+		signal.Notify(c, s)
+	}
+}
+
+// stopSelf stops this process or its group, as kill names them, and returns when it is continued.
+func stopSelf(whom int) {
 	_ = syscall.Kill(whom, syscall.SIGSTOP)
-	time.Sleep(settled)
-	j.leaveSharedGroup()
-	return true
+	awaitDelivery()
+}
+
+// halt sends a signal that stops processes, and notes those that were running for Resume.
+func (j *Job) halt(all []process, s syscall.Signal) (denied []Process) {
+	for _, p := range all {
+		if !p.stopped {
+			j.halted = append(j.halted, p.PID)
+		}
+	}
+	return j.tree.send(all, s)
 }
 
 // awaitInner gives each dmutex in the job time to stop itself. If it were stopped on its way there,
 // it would stop again after fg. One that the terminal has not reached never stops itself.
 func (j *Job) awaitInner() {
-	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(settled) {
+	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		all := j.tree.scan()
 		if !slices.ContainsFunc(all, func(g process) bool {
 			return isGuard(g) && slices.ContainsFunc(all, func(p process) bool { return p.PID == g.parent && !p.stopped })
@@ -275,17 +308,22 @@ func (j *Job) awaitInner() {
 	}
 }
 
-// Resume continues the job, and gives it the terminal if this process has it.
+// Resume continues the command's group and the processes that this one has stopped, and gives the
+// job the terminal if this process has it.
+//
+// It leaves out the processes that fg or an inner dmutex continues. A second SIGCONT would undo a
+// Ctrl-Z that was typed since the first, but only for a part of the pipeline, and the shell would hang.
 func (j *Job) Resume() {
-	stopped := j.tree.scan() // first, since SIGCONT discards a Ctrl-Z that was typed before it
-	if !j.frozen {
-		stopped = j.inGroup(stopped)
-	}
+	afterFg := j.leftToFg && j.HasTerminal()
+	// The scan comes first, since SIGCONT discards a Ctrl-Z that was typed before it.
+	stopped := slices.DeleteFunc(j.tree.scan(), func(p process) bool {
+		return !slices.Contains(j.halted, p.PID) && (afterFg || j.outsideGroup(p))
+	})
 	if !j.shared() && !j.relays && j.tree.Command != 0 && j.tty.ours() {
 		j.tty.give(j.group)
 	}
 	j.tree.send(stopped, syscall.SIGCONT)
-	j.frozen = false
+	j.leftToFg, j.halted = false, nil
 }
 
 // HasTerminal reports whether what is typed goes to the command.
@@ -313,8 +351,6 @@ func Interrupt() { interrupt(os.Getpid()) }
 func interrupt(pid int) {
 	signal.Reset(syscall.SIGINT)
 	_ = syscall.Kill(pid, syscall.SIGINT)
-	time.Sleep(settled)
+	awaitDelivery()
+	time.Sleep(time.Second) // another thread may have taken the signal, and be about to end the process
 }
-
-// settled is how long a signal to this process may take to reach each of its threads.
-const settled = 10 * time.Millisecond

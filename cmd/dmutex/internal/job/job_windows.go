@@ -112,7 +112,7 @@ func (j *Job) Alive() bool {
 }
 
 // Suspend does nothing: a console does not stop programs.
-func (j *Job) Suspend(syscall.Signal) (continued bool) { return false }
+func (j *Job) Suspend(syscall.Signal, chan<- os.Signal) {}
 
 // Resume does nothing.
 func (j *Job) Resume() {}

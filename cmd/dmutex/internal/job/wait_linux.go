@@ -1,6 +1,7 @@
 package job
 
 import (
+	"runtime"
 	"syscall"
 	"time"
 	"unsafe"
@@ -32,6 +33,19 @@ func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 		if got, _ := syscall.Wait4(pid, status, syscall.WUNTRACED|syscall.WNOHANG, nil); got == pid {
 			return pid, nil
 		}
+	}
+}
+
+// awaitDelivery returns when a signal that this process has sent to itself has been delivered. The
+// kernel may have left it to a thread that gets no processor for a long time. But a thread that
+// unblocks signals takes the pending ones before it goes on.
+func awaitDelivery() {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	var some, before unix.Sigset_t
+	some.Val[0] = 1 << (unix.SIGURG - 1) // Go never blocks it, so the mask does change
+	if unix.PthreadSigmask(unix.SIG_BLOCK, &some, &before) == nil {
+		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	}
 }
 

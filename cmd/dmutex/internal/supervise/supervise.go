@@ -55,7 +55,7 @@ type Outcome struct {
 //
 // Run calls denied, which must not block, once for each process that it may not signal. It waits for
 // such a process while the lock lasts, or until another signal asks it to end.
-func Run(lock Lock, j *job.Job, signals <-chan os.Signal, killAfter time.Duration, denied func(job.Process)) Outcome {
+func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration, denied func(job.Process)) Outcome {
 	s := supervisor{lock: lock, job: j, killAfter: killAfter, onDenied: denied}
 	defer j.Leave()
 	lost, ended, moved := lock.Lost(), j.Ended, j.Moved
@@ -84,7 +84,10 @@ func Run(lock Lock, j *job.Job, signals <-chan os.Signal, killAfter time.Duratio
 			s.pass(sig)
 		case sig := <-j.Stopped:
 			if s.killed.IsZero() && j.Suspends(sig) {
-				s.resumed = j.Suspend(sig)
+				for len(signals) > 0 { // a SIGTSTP among them would stop the job again after fg
+					s.pass(<-signals)
+				}
+				j.Suspend(sig, signals)
 				s.resume()
 			}
 		case <-lost:
@@ -117,7 +120,6 @@ type supervisor struct {
 	told      bool      // the job got a signal that ends most programs
 	signalled bool      // dmutex got such a signal, and passed it on
 	impatient bool      // dmutex got one after the command had ended
-	resumed   bool      // the job was resumed for a SIGCONT that has yet to arrive here
 	expiring  bool      // the job is being stopped because the lock ends
 	killed    time.Time // when the job was first killed
 	denied    []int     // the processes that could not be signalled
@@ -207,13 +209,10 @@ func (s *supervisor) pass(sig os.Signal) {
 		s.relayed = sig == syscall.SIGINT && s.job.Relays()
 		s.report(s.job.Signal(sig))
 	default:
-		switch {
-		case !job.Continues(sig):
-			s.job.Signal(sig)
-		case s.resumed: // a second SIGCONT could undo the next Ctrl-Z
-			s.resumed = false
-		default:
+		if job.Continues(sig) {
 			s.resume()
+		} else {
+			s.job.Signal(sig)
 		}
 	}
 }
