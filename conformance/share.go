@@ -46,6 +46,14 @@ func (t *trial) reader(ttl time.Duration) backend.Lease {
 // backend leaves for writers.
 func (t *trial) read(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
+	got, _ := t.readShort(b, ttl)
+	return got
+}
+
+// readShort is read for a term that has to pass. It returns false if the call has failed after it
+// had taken half of that term, which a backend may find too little.
+func (t *trial) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
+	t.Helper()
 	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) {
 		want := t.reader(ttl)
 		switch got, err := t.tryAcquire(b, want); {
@@ -53,7 +61,9 @@ func (t *trial) read(b backend.Backend, ttl time.Duration) backend.Lease {
 			t.Fatalf("a reader's grant has Reader %v and Shared %v, want both", got.Reader, got.Shared)
 		case err == nil:
 			t.fits(want, got)
-			return got
+			return got, true
+		case ttl < t.long && t.unknown(err) && time.Since(want.Start) > ttl/2:
+			return got, false
 		case !errors.Is(err, backend.ErrHeld) || want.Start.After(deadline):
 			t.Fatalf("Acquire by a reader of a key that no writer holds or wants: %v, want a grant", err)
 		}
@@ -149,7 +159,11 @@ func shareTokens(t *trial) {
 
 func shareDeadReader(t *trial) {
 	t.timed(func(term time.Duration) string {
-		dead, live := t.read(t.b, term), t.read(t.peer, long)
+		dead, ok := t.readShort(t.b, term)
+		if !ok {
+			return stalled
+		}
+		live := t.read(t.peer, long)
 		t.look()
 		for end := surelyOver(time.Now(), term).Add(t.late + t.grace); time.Now().Before(end); time.Sleep(term / 4) {
 			t.renew(t.peer, live)
@@ -161,7 +175,10 @@ func shareDeadReader(t *trial) {
 		t.free()
 
 		// The key does not keep the term of a reader that has left.
-		live, _ = t.read(t.peer, long), t.read(t.b, term)
+		live = t.read(t.peer, long)
+		if _, ok := t.readShort(t.b, term); !ok {
+			return stalled
+		}
 		t.release(t.peer, live)
 		t.ends(term)
 		return judged
@@ -170,9 +187,18 @@ func shareDeadReader(t *trial) {
 
 func shareLiveReader(t *trial) {
 	t.timed(func(term time.Duration) string {
-		live := t.read(t.b, term)
+		anotherReads := func() bool {
+			_, ok := t.readShort(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
+			return ok
+		}
+		live, ok := t.readShort(t.b, term)
+		if !ok {
+			return stalled
+		}
 		for range 6 {
-			t.read(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
+			if !anotherReads() {
+				return stalled
+			}
 			valid := live.Until()
 			sleepUntil(live.Start.Add(term / 3))
 			live.Start = time.Now()
@@ -183,7 +209,9 @@ func shareLiveReader(t *trial) {
 				t.Fatalf("Renew by a reader within its term: %v, want nil", err)
 			}
 		}
-		t.read(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
+		if !anotherReads() {
+			return stalled
+		}
 		return t.lockedUntil(live.Until(), term)
 	})
 }

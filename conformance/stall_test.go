@@ -2,6 +2,7 @@ package conformance_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -58,6 +59,24 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 				t.Errorf("got %s after %d trials, want %s after %d\n%s", got, trials, tc.want, len(tc.stalls), r)
 			}
 		})
+	}
+}
+
+// A backend may give up a lease whose term has passed before the grant. The case then takes a longer term.
+func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			if want.Reader && want.TTL <= 200*time.Millisecond {
+				time.Sleep(want.TTL)
+				return backend.Lease{}, errors.New("too late")
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	})
+	for _, id := range []string{"share/dead-reader", "share/live-reader"} {
+		if r := record(t, h, id); r.failed || r.skipped {
+			t.Errorf("%s did not hold\n%s", id, r)
+		}
 	}
 }
 
