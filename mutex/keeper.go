@@ -493,9 +493,7 @@ func (k *keeper) schedule(now clock.Moment) {
 	if k.timerAt != 0 && k.timerAt <= at {
 		return
 	}
-	// Never at once: in a bubble of testing/synctest, Go 1.26 runs such a timer within Reset, and
-	// crashed there under -race.
-	wait := max(at-now.At, 1)
+	wait := sleep.Later(at - now.At)
 	k.timerAt = now.At + wait
 	if k.timer == nil {
 		k.timer = time.AfterFunc(wait, k.tick)

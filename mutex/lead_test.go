@@ -182,7 +182,7 @@ func TestCancelledLeadSaysSo(t *testing.T) {
 			n := newNetwork()
 			away(n, time.Hour)
 			ctx, cancel := context.WithCancel(t.Context())
-			time.AfterFunc(time.Duration(d)*700*ms, cancel)
+			time.AfterFunc(time.Duration(d)*700*ms+1, cancel)
 			m := newMutex(t, n, &mutex.Options{Patience: time.Second, Report: func(string, error) {}})
 			wantErr(t, m.Lead(ctx, leadUntilDone), context.Canceled)
 		})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 type shard struct {
@@ -125,9 +126,9 @@ func (b *Backend) termEnd(l backend.Lease) time.Duration { return l.Start.Sub(b.
 func (b *Backend) fireBy(s *shard, h *hold) {
 	switch {
 	case h.timer == nil:
-		h.timer = time.AfterFunc(h.until-b.now(), func() { b.fire(s, h) })
+		h.timer = time.AfterFunc(sleep.Later(h.until-b.now()), func() { b.fire(s, h) })
 	case h.fires == 0 || h.fires > h.until:
-		h.timer.Reset(h.until - b.now())
+		h.timer.Reset(sleep.Later(h.until - b.now()))
 	default:
 		return
 	}

@@ -35,7 +35,11 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		}
 		h.owner, h.token, h.by, h.revoked = crand.Text(), token, nil, true
 		h.park = 0
-		b.fireBy(s, h)
+		if left == 0 {
+			b.pass(s, h) // only the park had kept the key
+		} else {
+			b.fireBy(s, h)
+		}
 	}
 	return left, nil
 }

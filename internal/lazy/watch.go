@@ -17,7 +17,11 @@ type Watch struct {
 // The caller must call Stop once.
 func AfterFunc(ctx context.Context, f func()) Watch {
 	c, ok := ctx.(*Context)
-	if !ok || !c.setWatcher(f) {
+	if !ok {
+		return Watch{stop: context.AfterFunc(ctx, f)}
+	}
+	left := time.Until(c.deadline)
+	if !c.deadline.IsZero() && left <= 0 || !c.setWatcher(f) {
 		return Watch{stop: context.AfterFunc(ctx, f)}
 	}
 	w := Watch{lazy: c}
@@ -25,7 +29,7 @@ func AfterFunc(ctx context.Context, f func()) Watch {
 		w.stop = context.AfterFunc(c.parent, f)
 	}
 	if !c.deadline.IsZero() {
-		w.timer = time.AfterFunc(time.Until(c.deadline), f)
+		w.timer = time.AfterFunc(left, f)
 	}
 	return w
 }

@@ -8,6 +8,9 @@ import (
 
 // For waits for d, and reports whether it passed before ctx ended.
 func For(ctx context.Context, d time.Duration) bool {
+	if d <= 0 {
+		return ctx.Err() == nil
+	}
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -17,3 +20,8 @@ func For(ctx context.Context, d time.Duration) bool {
 		return false
 	}
 }
+
+// Later returns d, or the shortest time if d has passed. Give it to a timer that may be due at once:
+// in a bubble of testing/synctest, Go 1.26 runs such timers on their callers' threads with one
+// context of the race detector, which crashes when two meet (golang/go#78156).
+func Later(d time.Duration) time.Duration { return max(d, 1) }

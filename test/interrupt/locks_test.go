@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -109,7 +110,7 @@ func (r *run) begin(h handle) *claim {
 // work is the program's critical section. It stops early when ctx ends.
 func (r *run) work(ctx context.Context, c *claim, d time.Duration) {
 	defer r.leave(c)
-	sleep(ctx, d)
+	sleep.For(ctx, d)
 }
 
 // hold makes a call that returns a handle, works under it, and unlocks it.
@@ -135,7 +136,7 @@ func (r *run) do(name string, m manner, d time.Duration, call func(f func(contex
 		ran = true
 		c := r.begin(handleOf(ctx))
 		defer r.leave(c)
-		r.step(function, backend.Lease{}, func() error { sleep(ctx, d); return nil })
+		r.step(function, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
 		return nil
 	}
 	if err := r.call(name, m, func() error { return call(f) }); err == nil && !ran {

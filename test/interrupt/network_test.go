@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 const (
@@ -130,7 +131,7 @@ func send[T any](ctx context.Context, k link, op string, l backend.Lease, reques
 			return reply, err
 		}
 	}
-	if !sleep(ctx, readTimeout) {
+	if !sleep.For(ctx, readTimeout) {
 		return none, &backend.Error{Op: op, Key: l.Key, Err: ctx.Err()}
 	}
 	return none, &backend.Error{Op: op, Key: l.Key, Err: errNoAnswer}
@@ -199,16 +200,4 @@ func (k link) List(ctx context.Context, prefix string) ([]backend.Listing, error
 	return send(ctx, k, "list", backend.Lease{Key: prefix}, func(ctx context.Context, _ backend.Lease) ([]backend.Listing, error) {
 		return backend.Resolve(k.node).List(ctx, prefix)
 	})
-}
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -102,7 +103,7 @@ func (s *storm) carrier(dead *atomic.Bool) carrier {
 			roll = 400
 		}
 		err := errNoAnswer
-		sleep(ctx, time.Until(time.Unix(0, resumes.Load())))
+		sleep.For(ctx, time.Until(time.Unix(0, resumes.Load())))
 		if ctx.Err() == nil && roll >= 4 && !dead.Load() && !s.down.Load() {
 			time.Sleep(latency)
 			if answer := request(); roll >= 12 && !dead.Load() {
@@ -113,9 +114,9 @@ func (s *storm) carrier(dead *atomic.Bool) carrier {
 			resumes.Store(time.Now().Add(stormTTL * 3 / 2).UnixNano())
 		}
 		if err == errNoAnswer {
-			sleep(ctx, readTimeout/5)
+			sleep.For(ctx, readTimeout/5)
 		}
-		if sleep(ctx, time.Until(time.Unix(0, resumes.Load()))+latency) {
+		if sleep.For(ctx, time.Until(time.Unix(0, resumes.Load()))+latency) {
 			return err
 		}
 		return ctx.Err()
@@ -165,7 +166,7 @@ func (s *storm) process(ctx context.Context, connect func(carrier) backend.Backe
 			do = locks.RWMutex(key).Do
 		}
 		callers.Go(func() {
-			for turns := 0; turns < 3 && ctx.Err() == nil; sleep(ctx, rand.N(stormTTL/2)) {
+			for turns := 0; turns < 3 && ctx.Err() == nil; sleep.For(ctx, rand.N(stormTTL/2)) {
 				calm := s.calm.Load()
 				err := do(ctx, func(ctx context.Context) error {
 					defer s.enter(mutex.FromContext(ctx), writes)()
@@ -173,7 +174,7 @@ func (s *storm) process(ctx context.Context, connect func(carrier) backend.Backe
 					if rand.IntN(20) == 0 {
 						work = stormTTL * 3 / 2
 					}
-					sleep(ctx, work)
+					sleep.For(ctx, work)
 					return nil
 				})
 				if calm && err == nil {

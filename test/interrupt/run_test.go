@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -144,7 +145,7 @@ func (r *run) finishes(what string, f func()) bool {
 		defer finish()
 		f()
 	}()
-	if sleep(done, forever) {
+	if sleep.For(done, forever) {
 		r.failf("%s has not ended after %v", what, forever)
 		return false
 	}

@@ -15,7 +15,7 @@ const (
 var acceptLateGrant = edit{keeperGo, "	case min(k.term.validUntil(now), h.maxHoldEnd)-now.At <= lossMargin:\n", "	case false:\n"}
 
 // slowTimer keeps the timer from spinning when a planted fault leaves something due for ever.
-var slowTimer = edit{keeperGo, "max(at-now.At, 1)", "max(at-now.At, time.Millisecond)"}
+var slowTimer = edit{keeperGo, "sleep.Later(at - now.At)", "max(at-now.At, time.Millisecond)"}
 
 // holds are faults in how long a hold lasts.
 var holds = []fault{

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // Waiter waits for messages. Its methods are for one goroutine.
@@ -87,7 +89,7 @@ func (w *Waiter) Live() bool {
 // Wait returns the messages since the last call. It returns none after d, or when messages
 // may have been lost. After Close it fails with goredis.ErrClosed.
 func (w *Waiter) Wait(ctx context.Context, d time.Duration) ([]Message, error) {
-	timer := time.NewTimer(max(d, time.Microsecond)) // a timer that is due at once can crash a test in a synctest bubble
+	timer := time.NewTimer(sleep.Later(d))
 	defer timer.Stop()
 	select {
 	case <-w.woken:
