@@ -85,17 +85,15 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 // Revoke implements [backend.Revoker]. It takes the key from the hold in each store that has it.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	var left [2]time.Duration
-	seen, _ := b.inspect(ctx, key)
 	errs := b.both(func(i int, s side) (err error) {
-		own := token
-		if other := seen[1-i]; seen[i].Readers > 0 && other.Token == token && (other.Readers > 0 || other.Revoked) {
-			own = seen[i].Token // the stores don't agree on the tokens of readers
-		}
-		left[i], err = s.Revoke(ctx, key, own)
+		left[i], err = s.Revoke(ctx, key, token)
 		return err
 	})
-	for i, err := range errs {
-		if errors.Is(err, backend.ErrLost) && !errors.Is(errs[1-i], backend.ErrLost) {
+	for i, s := range b.sides {
+		if errors.Is(errs[i], backend.ErrLost) && errs[1-i] == nil {
+			left[i], errs[i] = s.revokeReaders(ctx, key)
+		}
+		if errors.Is(errs[i], backend.ErrLost) && !errors.Is(errs[1-i], backend.ErrLost) {
 			errs[i] = nil
 		}
 	}
@@ -103,4 +101,14 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	return max(left[0], left[1]), nil
+}
+
+// revokeReaders follows a Revoke that only the other store has accepted, since the two don't agree on
+// the tokens of readers. It returns ErrLost if it sees none.
+func (s side) revokeReaders(ctx context.Context, key string) (time.Duration, error) {
+	seen, err := s.Inspect(ctx, key)
+	if err != nil || seen.Readers == 0 {
+		return 0, backend.ErrLost
+	}
+	return s.Revoke(ctx, key, seen.Token)
 }

@@ -166,6 +166,32 @@ func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
 	})
 }
 
+func TestRevokeInspectsOnlyForReaders(t *testing.T) {
+	for _, reader := range []bool{false, true} {
+		var inspections atomic.Int64
+		count := func(op backend.Op) error {
+			if op == backend.OpInspect {
+				inspections.Add(1)
+			}
+			return nil
+		}
+		stores := []*memory.Backend{memory.New(nil), memory.New(&memory.Options{After: 1000})}
+		b := both(t, before(stores[0], count), before(stores[1], count))
+		got, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "o", TTL: time.Hour, Reader: reader})
+		is(t, err, nil)
+		_, err = b.Revoke(t.Context(), "k", got.Token)
+		is(t, err, nil)
+		for i, store := range stores {
+			if seen, err := store.Inspect(t.Context(), "k"); !seen.Revoked {
+				t.Errorf("reader: %v; store %d has %+v (%v), want it revoked", reader, i, seen, err)
+			}
+		}
+		if n := inspections.Load(); n > 0 && !reader {
+			t.Errorf("the Revoke of a writer made %d inspections", n)
+		}
+	}
+}
+
 func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
 	inBothPhases(t, func(t *testing.T, f fleet) {
 		for _, hosts := range [][2]*mutex.Session{{f.session(f.alone), f.moving()}, {f.moving(), f.session(f.alone)}} {
