@@ -724,7 +724,7 @@ func (k *keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 	}()
 	err = k.call(ctx, bound, OpRenew, k.hold, func(ctx context.Context) (parkErr error) {
 		if park > 0 {
-			parkErr = k.s.stack.Park(e.repeat.Context(bypass.WithReport(ctx, k.s.opts.Report)), t.lease, park, by)
+			parkErr = k.s.stack.Park(e.asked.Context(bypass.WithReport(ctx, k.s.opts.Report)), t.lease, park, by)
 			if errors.Is(parkErr, errors.ErrUnsupported) {
 				parkErr, e.term.lease.TTL = nil, min(park, k.opts.maxTTL)
 			} else if e.parked = e.note(park, parkErr); e.parked || !bridge || errors.Is(parkErr, ErrLost) || ctx.Err() != nil {
@@ -744,7 +744,7 @@ type extension struct {
 	park            time.Duration
 	parked, renewed bool
 	longest         time.Duration // of the requests that may have arrived
-	repeat          repair.Request
+	asked           repair.Request
 }
 
 // note takes the outcome of a request for the time d, and reports whether it has succeeded.
@@ -811,12 +811,12 @@ func (k *keeper) extended(e *extension, err error) {
 		k.planRetry(now, k.timeLeft(now))
 	case k.state == held:
 		k.planRenewal(now)
-	case e.parked && e.repeat.After() > 0:
-		k.renewAt = t.start.At + min(e.repeat.After(), backend.MaxPark/3)
+	case e.parked && e.asked.After() > 0:
+		k.renewAt = t.start.At + min(e.asked.After(), backend.MaxPark/3)
 	case k.lockedUntil(now) < k.hold.minHoldEnd:
 		every := validityOf(e.gained()) / 3
 		k.renewAt = t.start.At + every - k.jitter(every/10)
-	case e.parked && !k.outlastsMinHold():
+	case e.parked && !k.outlastsMinHold() && !e.asked.Release():
 		k.enter(done) // the park ends by itself
 	default:
 		k.renewAt = 0

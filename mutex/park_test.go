@@ -107,6 +107,27 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 	}
 }
 
+// endsLate asks for the release of each park, as etcd does.
+type endsLate struct{ parking }
+
+func (b endsLate) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
+	repair.ReleaseOnTime(ctx)
+	return b.parking.Park(ctx, l, d+time.Hour, by)
+}
+
+func TestSessionReleasesAParkThatWouldEndLate(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := endsLate{newParking()}
+		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 5 * time.Minute}).TryDo(t.Context(), doNothing))
+		time.Sleep(5*time.Minute - ms)
+		wantErr(t, newMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
+		time.Sleep(2 * ms)
+		if free(t, b.Inner); len(b.Calls(backendtest.Park)) != 1 {
+			t.Errorf("the requests were %v, want one park", b.Verbs())
+		}
+	})
+}
+
 // A node of a quorum that has lost the park gets it again from the next call.
 func TestSessionRepeatsItsPark(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -260,8 +260,8 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	})
 	switch {
 	case err != nil:
-	case endsLate: // the session then remembers the park, and releases it on time
-		repair.Ask(ctx, d)
+	case endsLate:
+		repair.ReleaseOnTime(ctx)
 	default: // a program may park millions of keys
 		b.seen.forget(held.Key)
 	}

@@ -233,7 +233,7 @@ func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
 			var r repair.Request
 			before := c.Tracked()
 			is(t, "Park", c.Park(r.Context(t.Context()), acquire(t, c, lease("k", "a", time.Second)), time.Hour, backend.Holder{}), nil)
-			if asked, kept := r.After() == time.Hour, c.Tracked() > before; asked != late || kept != late {
+			if asked, kept := r.Release(), c.Tracked() > before; asked != late || kept != late {
 				t.Errorf("the session was asked to remember it: %v, the backend does: %v; want %v", asked, kept, late)
 			}
 		})

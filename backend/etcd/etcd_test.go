@@ -86,7 +86,7 @@ func TestParkAsksToBeRememberedUntilItsEnd(t *testing.T) {
 	}
 	var asked repair.Request
 	_ = b.Park(asked.Context(t.Context()), backend.Lease{Key: "key", Owner: "owner", TTL: time.Second}, time.Hour, backend.Holder{})
-	equal(t, "the time asked for", asked.After(), time.Hour)
+	equal(t, "whether a release was asked for", asked.Release(), true)
 }
 
 func TestClassify(t *testing.T) {

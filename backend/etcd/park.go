@@ -15,7 +15,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
 		return err
 	}
-	repair.Ask(ctx, d) // so the session remembers the park, and releases one that an election has prolonged
+	repair.ReleaseOnTime(ctx) // an election may prolong it
 	a := b.begin(held)
 	defer a.end(held)
 	return b.fail(ctx, "park", held.Key, a.park(ctx, held, roundUp(d), by))

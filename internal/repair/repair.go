@@ -1,4 +1,4 @@
-// Package repair lets a backend ask a session to repeat a Park.
+// Package repair lets a backend ask a session to repeat a Park, or to end it.
 //
 // One server keeps a park by itself, so the session forgets it. A node of a quorum may restart without
 // its data, and gets the park again only from another call. The request travels in the context, so
@@ -14,9 +14,12 @@ import (
 type key struct{}
 
 // Request is what the backends below one call have asked for. The zero value asks for nothing.
-type Request struct{ after atomic.Int64 }
+type Request struct {
+	after   atomic.Int64
+	release atomic.Bool
+}
 
-// Context returns a copy of ctx through which Ask reaches r.
+// Context returns a copy of ctx through which Ask and ReleaseOnTime reach r.
 func (r *Request) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, key{}, r)
 }
@@ -24,10 +27,19 @@ func (r *Request) Context(ctx context.Context) context.Context {
 // After returns the shortest time that was asked for, or zero if no repetition was.
 func (r *Request) After() time.Duration { return time.Duration(r.after.Load()) }
 
-// Ask asks the caller of a Park to repeat it after d, which must be positive. The session then
-// also releases the lease when its MinHold ends, so a backend whose parks may end late asks with the
-// whole time of the park. Ask may be called concurrently, and does nothing if the caller is
-// not a session.
+// Release reports whether ReleaseOnTime was called.
+func (r *Request) Release() bool { return r.release.Load() }
+
+// ReleaseOnTime asks the caller of a Park to release the lease when its MinHold ends, since the park
+// may end late. Like Ask, it may be called concurrently, and does nothing if the caller is not a session.
+func ReleaseOnTime(ctx context.Context) {
+	if r, ok := ctx.Value(key{}).(*Request); ok {
+		r.release.Store(true)
+	}
+}
+
+// Ask asks the caller of a Park to repeat it after d, which must be positive. It may be called
+// concurrently, and does nothing if the caller is not a session.
 func Ask(ctx context.Context, d time.Duration) {
 	r, ok := ctx.Value(key{}).(*Request)
 	for ok {
