@@ -13,7 +13,7 @@ import (
 // mu may be locked after a keeper's mutex, and never before it.
 type asyncReleases struct {
 	mu    sync.Mutex
-	byKey map[string]*keeper
+	byKey map[string]*keeper // nil without AsyncUnlock, and then there is no room
 }
 
 // maxAsyncReleases is as many as the session sends at a time. More would only wait.
@@ -21,6 +21,9 @@ const maxAsyncReleases = parallel.Limit
 
 // add notes the lease of k, unless there is no room for it. A key has room for one.
 func (a *asyncReleases) add(k *keeper) bool {
+	if a.byKey == nil {
+		return false
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.byKey) == maxAsyncReleases || a.byKey[k.key] != nil {
@@ -31,6 +34,9 @@ func (a *asyncReleases) add(k *keeper) bool {
 }
 
 func (a *asyncReleases) remove(k *keeper) {
+	if a.byKey == nil {
+		return
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.byKey[k.key] == k {

@@ -57,7 +57,7 @@ type keeper struct {
 	returned      chan struct{}      // closed when that call returns; made by the first waiter
 	cancelRenewal context.CancelFunc // ends that call if it is a renewal
 	releaseSent   bool               // a Release may have arrived, so the next one repeats it
-	async         bool               // its Unlock has not waited for the release
+	unawaited     bool               // its Unlock has not waited for the release, so Options.Report learns of a failure
 	described     bool               // the backend may know who the holder is
 
 	draws    int     // random times drawn so far
@@ -131,9 +131,7 @@ func (k *keeper) enter(next leaseState) {
 	}
 	if next == done {
 		k.untrack()
-		if k.s.opts.AsyncUnlock {
-			k.s.async.remove(k)
-		}
+		k.s.async.remove(k)
 	}
 }
 
@@ -289,7 +287,7 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 // releasesAsync leaves the release to the session if Options.AsyncUnlock applies, and reports whether
 // it did so.
 func (k *keeper) releasesAsync(ctx context.Context) bool {
-	if k.async = k.opts.AsyncUnlock && k.opts.MinHold == 0 && k.s.async.add(k); k.async {
+	if k.unawaited = k.opts.MinHold == 0 && k.s.async.add(k); k.unawaited {
 		k.discard(ctx)
 	}
 	return k.state == discarded
@@ -456,9 +454,7 @@ func (k *keeper) discard(ctx context.Context) {
 		k.s.gates.forget(k.hold)
 	}
 	k.enter(discarded)
-	if k.s.opts.AsyncUnlock {
-		k.s.async.add(k)
-	}
+	k.s.async.add(k)
 	deadline := time.Now().Add(max(k.term.lease.TTL, k.lastEnd-k.s.clock.Elapsed()))
 	k.s.releases.Start(func() {
 		defer k.s.work.End()
@@ -889,7 +885,7 @@ func (k *keeper) releaseUntilAnswered(ctx context.Context) {
 
 // reportAsync tells Options.Report why a release has failed, if its Unlock has not waited for it.
 func (k *keeper) reportAsync(err error) {
-	if k.async && k.state == discarded && err != nil {
+	if k.unawaited && k.state == discarded && err != nil {
 		k.reports = append(k.reports, fmt.Errorf("the release after Unlock has failed: %w", err))
 	}
 }

@@ -79,7 +79,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	p.state = probeAnswered
 	for j, i := range slots {
 		switch stamp := stamps[j]; {
-		case stamp == 0 || p.s.gates.state(keys[j]).lingers || p.s.async.find(keys[j]) != nil:
+		case stamp == 0 || p.s.hasUnused(keys[j]):
 			free = append(free, i)
 		case p.stamps != nil:
 			p.overtaken = p.overtaken || p.stamps[i] != 0 && p.stamps[i] != stamp
@@ -108,6 +108,12 @@ func (p *prober) pause(waited time.Duration) time.Duration {
 
 func (p *prober) longestPause() time.Duration {
 	return probeEvery * min(time.Duration(1+p.n/probePage), lookAgainAfter/probeEvery)
+}
+
+// hasUnused reports whether the session has a lease of key that no hold uses. Its next Lock takes
+// that lease over or completes its release, so the key is as good as free.
+func (s *Session) hasUnused(key string) bool {
+	return s.gates.state(key).lingers || s.async.find(key) != nil
 }
 
 // probe calls the backend's Probe. The result is only a hint, so it does not wait long for it.
