@@ -131,21 +131,17 @@ const unlockTimeout = time.Second
 
 // withUnlockTimeout returns a context for work that has to be done even if ctx has ended. It has the values
 // of ctx. It ends when ctx has ended and unlockTimeout has passed since begun, or else at the deadline.
-func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (context.Context, context.CancelFunc) {
+// The caller must cancel it and call stop. One function for both would cost each Unlock an allocation.
+func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (_ *lazy.Context, stop func() bool) {
 	if ctx.Done() == nil {
-		c := lazy.WithDeadline(ctx, deadline)
-		return c, func() { c.Cancel(nil) }
+		return lazy.WithDeadline(ctx, deadline), func() bool { return true }
 	}
 	c := lazy.WithDeadline(context.WithoutCancel(ctx), deadline)
-	stop := context.AfterFunc(ctx, func() {
+	return c, context.AfterFunc(ctx, func() {
 		if left := unlockTimeout - time.Since(begun); left > 0 {
 			time.AfterFunc(left, func() { c.Cancel(nil) })
 		} else {
 			c.Cancel(nil)
 		}
 	})
-	return c, func() {
-		stop()
-		c.Cancel(nil)
-	}
 }

@@ -265,8 +265,9 @@ func (k *keeper) unlock(ctx context.Context, h *Hold, begun time.Time) (err erro
 	if left <= 0 {
 		left = unlockTimeout // a repeated Unlock
 	}
-	bound, cancel := withUnlockTimeout(ctx, begun, k.s.clock.Time(now.At+left))
-	defer cancel()
+	bound, stop := withUnlockTimeout(ctx, begun, k.s.clock.Time(now.At+left))
+	defer bound.Cancel(nil)
+	defer stop()
 	switch {
 	case k.state == releasePending || k.state == unconfirmed:
 		err = k.releaseAndWait(ctx, bound)

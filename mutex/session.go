@@ -120,8 +120,9 @@ func (s *Session) Close(ctx context.Context) error {
 		c.Cancel(ErrClosed)
 	}
 
-	bound, cancel := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+unlockTimeout))
-	defer cancel()
+	bound, stop := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+unlockTimeout))
+	defer bound.Cancel(nil)
+	defer stop()
 	err := closeAll(ctx, bound, keepers, min(closePatience, longestTTL))
 	if n := s.work.Wait(bound); n > 0 {
 		err = summarize([]error{err, fmt.Errorf("close session: %d calls under way: %w", n, cmp.Or(ctx.Err(), errUnknown))})
