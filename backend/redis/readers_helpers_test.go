@@ -185,8 +185,28 @@ func (l *library) polls() int {
 	return n["eval"] + n["evalsha"]
 }
 
+// pollLast makes the last waiter of the line or the queue, a writer, poll now.
+func (l *library) pollLast() {
+	waiters, sign := redis.LineKey(l.key), ""
+	if l.kind == "queue" {
+		waiters, sign = redis.QueueKey(l.key), "?"
+	}
+	before := l.polls()
+	for _, entry := range l.raw.ZRange(l.t.Context(), waiters, -1, -1).Val() {
+		words := strings.Fields(entry)
+		l.raw.Publish(l.t.Context(), words[1], sign+words[0])
+	}
+	l.soon("the last waiter polls", func() bool { return l.polls() > before })
+}
+
+// waitingBackend is one server, or a quorum.
+type waitingBackend interface {
+	backend.Backend
+	backend.Waiter
+}
+
 // waitAndAcquire returns a grant, or with an error the attempt that the caller has to release.
-func waitAndAcquire(ctx context.Context, b *redis.Backend, want backend.Lease) (backend.Lease, error) {
+func waitAndAcquire(ctx context.Context, b waitingBackend, want backend.Lease) (backend.Lease, error) {
 	for {
 		got, err := b.Wait(ctx, want)
 		if err == nil && got.TTL == 0 {

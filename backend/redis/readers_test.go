@@ -34,6 +34,7 @@ var readerScenarios = map[string]struct {
 	"writer":      {writerStopsReaders, waitingKinds},
 	"gave-up":     {writerGivesUp, waitingKinds},
 	"silent":      {writerFallsSilent, waitingKinds},
+	"between":     {readerBehindADeadWriter, []string{"line", "queue"}},
 	"set-back":    {clockIsSetBack, []string{"unordered"}},
 	"together":    {readersEnterTogether, waitingKinds},
 	"order":       {readersKeepTheOrder, []string{"line", "queue"}},
@@ -253,6 +254,70 @@ func writerFallsSilent(l *library) {
 	l.server.MoveClock(writerSilence)
 	l.check(l.admits(), "a writer that has stopped polling keeps readers out")
 	l.check(l.inspect().Waiting <= 0, "its entry stays")
+}
+
+// The first writer's process has ended, or has stopped with its connections open. A later writer polls.
+func readerBehindADeadWriter(l *library) {
+	l.setClockTo(0)
+	for _, ended := range []bool{false, true} {
+		l.key += "/next"
+		held := l.read()
+		dead, r, live := l.enter(l.writer()), l.enter(l.reader(readTerm)), l.enter(l.writer())
+		dead.hang()
+		l.want("renewal", l.renew(held), nil) // it notices the dead writer's last poll
+		for range 2 {
+			l.pollLast()
+			if ended {
+				closeWithin(l.t, dead.b)
+			} else {
+				l.release(l.writer()) // as a third writer that gives up
+			}
+			l.server.MoveClock(writerSilence / 2)
+		}
+		l.refused("a new reader while the second writer waits", l.reader(readTerm))
+		l.release(r.gets("the reader between the writers"), held)
+		l.release(live.gets("the second writer"))
+	}
+}
+
+// The nodes of a quorum each notice the dead writer by themselves.
+func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
+	trio(t, func(t *testing.T, s []*redistest.Server) {
+		p := join(t, longTerms, s...)
+		declare(t, p.Quorum)
+		held := mustAcquire(t, p, readerOf("k"))
+		for _, x := range s {
+			renewUntilOn(t, p, held, x)
+		}
+		var waiters sync.WaitGroup
+		t.Cleanup(waiters.Wait)
+		var entered int64
+		enter := func(ctx context.Context, want backend.Lease) <-chan backend.Lease {
+			own, granted := join(t, longTerms, s...), make(chan backend.Lease, 1)
+			waiters.Go(func() {
+				if got, err := waitAndAcquire(ctx, own, want); err == nil {
+					granted <- got
+				}
+			})
+			entered++
+			eventually(t, "all nodes have the waiter", func() bool {
+				return !slices.ContainsFunc(s, func(x *redistest.Server) bool { return x.Look().ZCard(ctx, redis.QueueKey("k")).Val() < entered })
+			})
+			return granted
+		}
+		alive, die := context.WithCancel(t.Context())
+		defer die()
+		enter(alive, lease("k", time.Minute))
+		reader, writer := enter(t.Context(), readerOf("k")), enter(t.Context(), lease("k", time.Minute))
+		die()
+		eventually(t, "the reader enters beside the first", func() bool { return len(reader) > 0 })
+		if _, err := p.Acquire(t.Context(), readerOf("k")); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("a new reader while the second writer waits: got %v, want ErrHeld", err)
+		}
+		mustRelease(t, p, <-reader)
+		mustRelease(t, p, held)
+		eventually(t, "the second writer enters", func() bool { return len(writer) > 0 })
+	})
 }
 
 func clockIsSetBack(l *library) {

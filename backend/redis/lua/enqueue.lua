@@ -35,7 +35,6 @@ if not holder then
   end
   left = redis.call('PTTL', KEYS[3])
 else
-  await(holder)
   left = redis.call('PTTL', KEYS[1])
 end
 
@@ -45,4 +44,7 @@ if not position then
   position = redis.call('ZRANK', KEYS[2], ARGV[2])
 end
 redis.call('PEXPIRE', KEYS[2], ARGV[4])
+if holder then
+  await(holder, position)
+end
 return {0, left, position}

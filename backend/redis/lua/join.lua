@@ -74,11 +74,12 @@ if came == '0' or tonumber(came) > now then -- this server's clock was set back
 end
 if ARGV[5] == '' then -- an entry from before stays, for when it can be notified again
   if string.find(holder, '\0readers\0', 1, true) then
-    await(holder) -- which stops new readers
+    await(holder, 0) -- which stops new readers
   end
   return {0, left, -1, came, stamp}
 end
-await(holder)
 redis.call('ZADD', KEYS[4], came, ARGV[5])
 redis.call('PEXPIRE', KEYS[4], ARGV[8])
-return {0, left, redis.call('ZRANK', KEYS[4], ARGV[5]), came, stamp}
+local position = redis.call('ZRANK', KEYS[4], ARGV[5])
+await(holder, position)
+return {0, left, position, came, stamp}

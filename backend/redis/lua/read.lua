@@ -59,7 +59,7 @@ local function refuse(left)
   if group and group.changed then
     store(group, ARGV[8], 0)
   elseif not group and value and (verb == 'wait' or ARGV[2] ~= '') then
-    await(value) -- never for a group, which would take the caller for a writer
+    await(value, 0) -- never for a group, which would take the caller for a writer
   end
   if came == 0 or came > micros() and ARGV[3] == '' then -- this server's clock was set back
     came = micros()

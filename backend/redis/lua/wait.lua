@@ -10,5 +10,5 @@ local holder = whose()
 if not holder or holder == ARGV[1] then
   return {1}
 end
-await(holder)
+await(holder, 0)
 return {0, redis.call('PTTL', KEYS[1])}

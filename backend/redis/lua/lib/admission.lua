@@ -62,15 +62,16 @@ end
 
 -- summon takes the readers that are ahead of the first writer out of the line and the queue, and
 -- notifies them. Those of the line get a short term, so the group lasts until they have asked. The
--- queue grants nothing, so its readers get in by the group's cut. With silent, no writer has polled
--- for too long: all lose their entries, and one that is alive gets its old place when it asks again.
+-- queue grants nothing, so its readers get in by the group's cut. With silent, the first waiter has
+-- not polled for too long and loses its entry. If it is alive, it gets its old place when it asks again.
 local function summon(group, silent)
   for _, waiters in ipairs({line, queue}) do
     local entry, came = first(waiters)
+    local overdue = silent and entry
     while entry do
       local reader, heard = readerIn(waiters, entry), nudge(waiters, entry)
       group.changed = true
-      if heard and not reader and not silent then
+      if heard and not reader and entry ~= overdue then
         group.cut, group.awaited = came - 1, ms() + silence
         break
       end

@@ -23,10 +23,11 @@ local function bare(value)
 end
 
 -- await removes the mark, since there is a waiter now. Without memory for that, the waiter
--- is not notified, and polls.
-local function await(value)
+-- is not notified, and polls. Readers take each removal for a sign that the first waiter is
+-- alive, so a waiter with others ahead of it leaves their mark.
+local function await(value, ahead)
   local owner = bare(value)
-  if owner ~= value then
+  if owner ~= value and not (ahead > 0 and string.find(owner, '\0readers\0', 1, true) == 1) then
     redis.pcall('SET', KEYS[1], owner, 'KEEPTTL')
   end
 end

@@ -12,7 +12,7 @@
 --   cut      readers that have waited since this time or longer pass a waiting writer, in microseconds
 --   awaited  the time until which a writer counts as waiting, in milliseconds
 --
--- Each poll of a waiting writer removes the mark, as from any lock, and the readers put it back.
+-- Each poll of a writer that is next removes the mark, as from any lock, and the readers put it back.
 -- So they notice the writers of every release, and also that one has stopped polling.
 --
 -- KEYS[1]  the lock
