@@ -100,7 +100,7 @@ var mutants = map[string]mutant{
 	"a placeholder that needs no set":       {"lib/readers", " or redis.call('PTTL', set) == -2", "", "readers-deleted"},
 	"readers revoked by any token":          {"revoke", "if group.token ~= ARGV[3] then", "if false then", "readers-operator"},
 	"readers revoked without tombstones":    {"revoke", "addTombstone(KEYS[4], id, ARGV[4])", "", "readers-operator"},
-	"described by a reader that has left":   {"describe_reader", "not (group and reads(group, id))", "not group", "readers-operator"},
+	"described by a reader that has left":   {"lib/reading", "not (group and reads(group, id))", "not group", "readers-operator"},
 	"no renewal on a full server":           {"renew_reader", "prune(group) --", "--", "readers-full"},
 	"a waiting writer that is not noticed":  {"lib/readers", "if text == value or ", "if ", "readers-writer"},
 	"a writer that waits for ever":          {"lib/admission", "if group.awaited > ms() then", "if group.awaited > 0 then", "readers-silent"},

@@ -55,8 +55,8 @@ var (
 	})
 	leaveScript          = newScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
 	reopenScript         = newScript(admission+lua("reopen"), forms{1: means(succeeded)})
-	renewReaderScript    = newScript(lua("lib/holder", "lib/readers", "renew_reader"), doneIfOwned)
-	describeReaderScript = newScript(lua("lib/holder", "lib/readers", "describe_reader"), doneIfOwned)
+	renewReaderScript    = newScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
+	describeReaderScript = newScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
 
 	// Many locks at once: see many.go. The forms are those of one lock's answer.
 	acquireManyScript = newScript(lua("lib/many", "acquire_many"), acquireScript.forms)

@@ -1,4 +1,4 @@
--- Notes who one of the readers is, in place of any other. It is appended to lib/readers.lua.
+-- Notes who one of the readers is, in place of any other. It is appended to lib/reading.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the holder's description: the reader's ID, 0, and a text. With the group's token in place
@@ -10,11 +10,5 @@
 --
 -- Returns  as renew_reader.lua
 
-local id = redis.sha1hex(ARGV[1])
-local value = redis.call('GET', KEYS[1])
-local group = groupOf(value, KEYS[3])
-if not (group and reads(group, id)) then
-  return {value and -1 or 0}
-end
 redis.call('SET', KEYS[2], id .. ' 0 ' .. ARGV[2], 'PX', ARGV[3])
 return {1}

@@ -1,4 +1,4 @@
--- Starts the term of one reader anew, and asserts its token. It is appended to lib/readers.lua.
+-- Starts the term of one reader anew, and asserts its token. It is appended to lib/reading.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter
@@ -10,12 +10,6 @@
 --
 -- Returns  {1} renewed, {0} the lock is gone, {-1} it is held without this reader
 
-local id = redis.sha1hex(ARGV[1])
-local value = redis.call('GET', KEYS[1])
-local group = groupOf(value, KEYS[3])
-if not (group and reads(group, id)) then
-  return {value and -1 or 0}
-end
 prune(group) -- first, so that a server without memory renews
 admit(group, id, ARGV[2])
 store(group, ARGV[4], ARGV[3])
