@@ -10,8 +10,8 @@ import (
 )
 
 // nodeLog logs when a server of a quorum is set aside and when it is in use again. A server
-// that changes often, as under load, gets two lines a minute. Only the good news is ever
-// delayed, since an operator who reads it restarts the next server.
+// that changes often, as under load, gets one warning a minute, and is in use again only after a
+// minute without a change: an operator who reads that restarts the next server.
 type nodeLog struct {
 	log  *slog.Logger
 	next func(backend.NodeState) // gets each change; nil: nobody does
@@ -23,8 +23,8 @@ type nodeLog struct {
 
 // nodeLines counts the lines and changes of one server.
 type nodeLines struct {
-	minute  *time.Timer // ends the minute after the first line; nil: it has ended
-	lines   int         // in that minute
+	minute  *time.Timer // ends the minute after the last line
+	lines   int         // since the last minute without one
 	changes int         // since the last line
 	last    backend.NodeState
 	inUse   bool // the last line says so
@@ -58,12 +58,13 @@ func (l *nodeLog) record(s backend.NodeState) {
 	n.last = s
 	n.changes++
 	if n.lines < linesAtOnce || s.Aside && n.inUse {
-		l.write(n)
+		l.write(n, true)
 	}
 }
 
-// write is called with l.mu held.
-func (l *nodeLog) write(n *nodeLines) {
+// write logs the last state of a server. Unless that is settled, a server that is in use gets a
+// warning too. The caller holds l.mu.
+func (l *nodeLog) write(n *nodeLines, settled bool) {
 	text, level, args := "distmutex: a lock server is in use again", slog.LevelInfo, []any{"server", n.last.Name}
 	if n.last.Aside {
 		text, level = "distmutex: a lock server is set aside", slog.LevelWarn
@@ -72,26 +73,36 @@ func (l *nodeLog) write(n *nodeLines) {
 		} else {
 			args = append(args, "error", n.last.Err)
 		}
+	} else if !settled {
+		text, level = "distmutex: a lock server is set aside now and then", slog.LevelWarn
 	}
 	if n.changes > 1 {
 		args = append(args, "changes", n.changes)
 	}
 	l.log.Log(context.Background(), level, text, args...)
 	n.lines++
-	n.changes, n.inUse = 0, !n.last.Aside
-	if n.minute == nil && !l.closed {
+	n.changes, n.inUse = 0, settled && !n.last.Aside
+	switch {
+	case l.closed:
+	case n.minute == nil:
 		n.minute = time.AfterFunc(time.Minute, func() { l.endMinute(n) })
+	default:
+		n.minute.Reset(time.Minute)
 	}
 }
 
-// endMinute logs what has changed since the last line.
+// endMinute logs what has changed since the last line, or that the changes have ended.
 func (l *nodeLog) endMinute(n *nodeLines) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n.minute, n.lines = nil, 0
-	if n.changes > 0 && !l.closed {
-		n.lines = linesAtOnce - 1 // it keeps changing, so further changes wait for the next minute
-		l.write(n)
+	switch {
+	case l.closed:
+	case n.changes > 0:
+		l.write(n, false)
+	case !n.last.Aside && !n.inUse:
+		l.write(n, true)
+	default:
+		n.lines = 0
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// A server that fails once is logged at once, and so is its return. One that flaps gets two
-// lines a minute, and is never said to be in use while it is not.
-func TestServerThatFlapsIsTwoLinesAMinute(t *testing.T) {
+// A server that fails once is logged at once, and so is its return. One that flaps gets one
+// line a minute, and is never said to be in use while it is not.
+func TestServerThatFlapsIsOneLineAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text logs
 		told := 0
@@ -36,7 +36,7 @@ func TestServerThatFlapsIsTwoLinesAMinute(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 			note(backend.NodeState{Name: "a"})
 		}
-		if got := lines() - 2; got < minutes-1 || got > 2*minutes+1 {
+		if got := lines() - 2; got < minutes-1 || got > minutes {
 			t.Errorf("%d lines in %d minutes: %s", got, minutes, text.String())
 		}
 		note(backend.NodeState{Name: "a", Aside: true})
@@ -45,7 +45,13 @@ func TestServerThatFlapsIsTwoLinesAMinute(t *testing.T) {
 		if all := strings.Split(strings.TrimSpace(text.String()), "\n"); !strings.Contains(all[len(all)-1], "set aside") {
 			t.Errorf("it is set aside, and the log ends with %s", all[len(all)-1])
 		}
-		if want := 3 + 2*60*minutes; told != want {
+		note(backend.NodeState{Name: "a"})
+		time.Sleep(2 * time.Minute)
+		synctest.Wait()
+		if all := strings.Split(strings.TrimSpace(text.String()), "\n"); !strings.Contains(all[len(all)-1], "in use again") {
+			t.Errorf("it has been in use for two minutes, and the log ends with %s", all[len(all)-1])
+		}
+		if want := 4 + 2*60*minutes; told != want {
 			t.Errorf("the caller was told of %d changes, want %d", told, want)
 		}
 	})
