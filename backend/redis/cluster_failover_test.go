@@ -3,6 +3,7 @@ package redis_test
 import (
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -32,16 +33,23 @@ func TestClusterFailover(t *testing.T) {
 
 // forgets checks what becomes of two locks when their primary dies: one that the
 // replica was told of, and one that it was not. The latter is lost, its holder
-// hears of it, and its tokens go on all the same: the clock is their floor.
+// hears of it, and its tokens go on all the same: the clock is their floor. The same goes
+// for two readers of a third lock.
 func forgets(t *testing.T, b *redis.Backend, kept, lost string, primary, replica *redistest.Server, failover func()) {
 	ctx := t.Context()
 	keeps := mustAcquire(t, b, lease(kept, 30*time.Second))
-	eventually(t, "the replica has it", func() bool { return slices.Contains(locks(t, replica.Look()), kept) })
+	read := kept + "/read"
+	reads := mustAcquire(t, b, readerFor(read, 30*time.Second))
+	eventually(t, "the replica has them", func() bool {
+		has := locks(t, replica.Look())
+		return slices.Contains(has, kept) && slices.Contains(has, read)
+	})
 	replica.Freeze()
 	if err := primary.Client().ClientKillByFilter(ctx, "type", "replica").Err(); err != nil {
 		t.Fatal(err)
 	}
 	loses := mustAcquire(t, b, lease(lost, 30*time.Second))
+	forgotten := joinReaders(t, b, read)
 	primary.Kill()
 	replica.Thaw()
 	failover()
@@ -67,4 +75,75 @@ func forgets(t *testing.T, b *redis.Backend, kept, lost string, primary, replica
 	if after := mustInsist(t, b, lease(kept, time.Second)); after.Token <= keeps.Token {
 		t.Errorf("token %d came after %d", after.Token, keeps.Token)
 	}
+
+	if err := insist(t, func() error { return b.Renew(ctx, reads) }); err != nil {
+		t.Errorf("renew the reader that was replicated: %v", err)
+	}
+	if err := insist(t, func() error { return b.Renew(ctx, forgotten) }); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("renew the reader that was lost: got %v, want ErrLost", err)
+	}
+	mustRelease(t, b, forgotten)
+	takesTurnsWithReaders(t, b, b, reads)
+}
+
+// joinReaders adds a reader. Where waiters have no order, an old group refuses readers now and then.
+func joinReaders(t *testing.T, b *redis.Backend, key string) (got backend.Lease) {
+	t.Helper()
+	want := readerFor(key, 30*time.Second)
+	eventually(t, "a further reader enters", func() bool {
+		var err error
+		got, err = b.Acquire(t.Context(), want)
+		return err == nil
+	})
+	return got
+}
+
+// takesTurnsWithReaders begins with the only reader of a key. A second one joins it, a writer waits
+// for both, and two more readers wait for the writer. The waiters use other.
+func takesTurnsWithReaders(t *testing.T, b, other *redis.Backend, first backend.Lease) {
+	t.Helper()
+	ctx, key := t.Context(), first.Key
+	var waiters sync.WaitGroup
+	t.Cleanup(waiters.Wait)
+	granted := make(chan backend.Lease, 2)
+	enter := func(want backend.Lease) {
+		waiters.Go(func() {
+			got, err := waitAndAcquire(ctx, other, want)
+			if err != nil {
+				t.Errorf("wait (reader: %v): %v", want.Reader, err)
+			}
+			granted <- got
+		})
+	}
+	second := joinReaders(t, b, key)
+	if seen, err := b.Inspect(ctx, key); err != nil || seen.Readers != 2 || !first.Shared || !second.Shared {
+		t.Fatalf("Inspect: got %+v, %v; want two readers", seen, err)
+	}
+	enter(lease(key, 30*time.Second))
+	eventually(t, "the writer stops new readers", func() bool {
+		late, err := b.Acquire(ctx, readerFor(key, 30*time.Second))
+		if err == nil {
+			mustRelease(t, b, late)
+		}
+		return errors.Is(err, backend.ErrHeld)
+	})
+	mustRelease(t, b, first)
+	if err := b.Renew(ctx, second); err != nil || len(granted) > 0 {
+		t.Fatalf("the last reader's renewal: %v; %d writers have entered", err, len(granted))
+	}
+	mustRelease(t, b, second)
+	eventually(t, "the writer enters", func() bool { return len(granted) == 1 })
+	writer := <-granted
+	if writer.Token <= max(first.Token, second.Token) {
+		t.Errorf("the writer has token %d after the readers' %d and %d", writer.Token, first.Token, second.Token)
+	}
+	if _, err := b.Acquire(ctx, readerFor(key, 30*time.Second)); !errors.Is(err, backend.ErrHeld) {
+		t.Errorf("a reader beside the writer: got %v, want ErrHeld", err)
+	}
+	enter(readerFor(key, 30*time.Second))
+	enter(readerFor(key, 30*time.Second))
+	mustRelease(t, other, writer)
+	eventually(t, "both readers enter", func() bool { return len(granted) == 2 })
+	mustRelease(t, other, <-granted)
+	mustRelease(t, other, <-granted)
 }

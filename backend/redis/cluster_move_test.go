@@ -26,10 +26,11 @@ func movesASlot(t *testing.T, c *redistest.Cluster) {
 	b := overCluster(t, c)
 	held := mustAcquire(t, b, lease("{s}held", 20*time.Second))
 	given := mustAcquire(t, b, lease("{s}given", 20*time.Second))
+	reads := mustAcquire(t, b, readerFor("{s}read", 30*time.Second))
 	m := c.Migrate("{s}")
-	load := startLoad(t, b, held)
+	load := startLoad(t, b, held, reads)
 	load.round(t)
-	m.Keys(func(key string) bool { return key == held.Key }) // and not its counter
+	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key }) // and not their other keys
 	load.round(t)
 	m.Keys(func(key string) bool { return key == given.Key })
 	released := make(chan error, 1)
@@ -37,6 +38,9 @@ func movesASlot(t *testing.T, c *redistest.Cluster) {
 	load.round(t)
 	m.Keys(nil)
 	load.round(t)
+	if err := b.Renew(t.Context(), reads); err != nil {
+		t.Errorf("renew a reader whose keys have all moved: %v", err)
+	}
 	m.End()
 	if err := <-released; err != nil {
 		t.Errorf("release: %v", err)
@@ -44,6 +48,7 @@ func movesASlot(t *testing.T, c *redistest.Cluster) {
 	load.round(t)
 	load.stop()
 	mustRelease(t, b, held)
+	takesTurnsWithReaders(t, b, b, reads)
 	for _, l := range []backend.Lease{held, given} { // an attempt that was canceled may have a key for a moment
 		if v := m.To.Client().Get(t.Context(), l.Key).Val(); strings.HasSuffix(v, l.Owner) {
 			t.Errorf("%s is still held", l.Key)
@@ -61,7 +66,8 @@ func movesASlotAtonce(t *testing.T, c *redistest.Cluster) {
 	}
 	b, other := overCluster(t, c), overCluster(t, c)
 	held := mustAcquire(t, b, lease("{s}held", 30*time.Second))
-	load := startLoad(t, b, held)
+	reads := mustAcquire(t, b, readerFor("{s}read", 30*time.Second))
+	load := startLoad(t, b, held, reads)
 	for range c.Masters {
 		awaited := mustAcquire(t, b, lease("{s}awaited", 20*time.Second))
 		next := make(chan backend.Lease, 1)
@@ -82,6 +88,7 @@ func movesASlotAtonce(t *testing.T, c *redistest.Cluster) {
 	load.stop()
 	mustRelease(t, b, held)
 	wakes(t, b, other, held.Key)
+	takesTurnsWithReaders(t, b, other, reads)
 	if n := load.again.Load(); n > 0 {
 		t.Errorf("%d calls had to be repeated", n)
 	}
@@ -109,11 +116,11 @@ func queue(t *testing.T, b *redis.Backend, key string) backend.Lease {
 type load struct {
 	cancel                           context.CancelFunc
 	wg                               sync.WaitGroup
-	rounds                           [3]atomic.Int64
+	rounds                           [4]atomic.Int64
 	renewed, refused, granted, again atomic.Int64
 }
 
-func startLoad(t *testing.T, b *redis.Backend, held backend.Lease) *load {
+func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *load {
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &load{cancel: cancel}
 	var last backend.Token
@@ -126,6 +133,7 @@ func startLoad(t *testing.T, b *redis.Backend, held backend.Lease) *load {
 	})
 	for i, step := range []func(){
 		func() { l.expect(t, "renew", b.Renew(ctx, held), nil, &l.renewed) },
+		func() { l.expect(t, "renew a reader", b.Renew(ctx, reads), nil, &l.renewed) },
 		func() {
 			want := lease(held.Key, time.Second)
 			_, err := b.Acquire(ctx, want)

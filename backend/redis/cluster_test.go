@@ -100,7 +100,9 @@ func hashTags(t *testing.T, b *redis.Backend) {
 func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	b, other := overCluster(t, c), overCluster(t, c)
 	for _, master := range c.Masters {
-		wakes(t, b, other, keyOn(t, c, master))
+		key := keyOn(t, c, master)
+		wakes(t, b, other, key)
+		takesTurnsWithReaders(t, b, other, mustAcquire(t, b, readerFor(key, 30*time.Second)))
 	}
 }
 

@@ -12,8 +12,10 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-func readerOf(key string) backend.Lease {
-	l := lease(key, 5*time.Minute)
+func readerOf(key string) backend.Lease { return readerFor(key, 5*time.Minute) }
+
+func readerFor(key string, ttl time.Duration) backend.Lease {
+	l := lease(key, ttl)
 	l.Reader = true
 	return l
 }

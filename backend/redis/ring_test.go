@@ -23,7 +23,9 @@ func TestRingAsOneNode(t *testing.T) {
 		ring := ringOf(servers, time.Minute)
 		b, other := over(t, ring), over(t, ringOf(servers, time.Minute))
 		for _, s := range servers {
-			wakes(t, b, other, keyOnShard(t, ring, s))
+			key := keyOnShard(t, ring, s)
+			wakes(t, b, other, key)
+			takesTurnsWithReaders(t, b, other, mustAcquire(t, b, readerFor(key, 30*time.Second)))
 		}
 	})
 }
@@ -57,6 +59,7 @@ func TestRingOneServerOfWhichIsDown(t *testing.T) {
 		key, elsewhere := keyOnShard(t, ring, servers[0]), keyOnShard(t, ring, servers[1])
 		loses := mustAcquire(t, b, lease(key, 30*time.Second))
 		keeps := mustAcquire(t, b, lease(elsewhere, 30*time.Second))
+		forgotten := mustAcquire(t, b, readerFor("{"+key+"}read", 30*time.Second))
 
 		servers[0].Kill()
 		next := mustInsist(t, other, lease(key, 30*time.Second))
@@ -74,6 +77,10 @@ func TestRingOneServerOfWhichIsDown(t *testing.T) {
 		}
 		mustRelease(t, other, next)
 		wakes(t, b, other, key)
+		if err := b.Renew(ctx, forgotten); !errors.Is(err, backend.ErrLost) {
+			t.Errorf("renew a reader that was lost: got %v, want ErrLost", err)
+		}
+		takesTurnsWithReaders(t, b, other, mustAcquire(t, b, readerFor(forgotten.Key, 30*time.Second)))
 
 		servers[0].Restart()
 		eventually(t, "the ring is whole", func() bool { return ring.Len() == 3 })

@@ -97,7 +97,8 @@ func hasNoLine(t *testing.T, s *redistest.Server, b *redis.Backend) {
 func isDemoted(t *testing.T, s *redistest.Sentinels) {
 	b, ctx := behind(t, s), t.Context()
 	held := mustAcquire(t, b, lease("held", 30*time.Second))
-	eventually(t, "the replica has the lock", func() bool { return slices.Contains(locks(t, s.Replicas[0].Look()), "held") })
+	reads := mustAcquire(t, b, readerFor("read", 30*time.Second))
+	eventually(t, "the replica has both locks", func() bool { return slices.Contains(locks(t, s.Replicas[0].Look()), "read") })
 	old, sentinel := s.Primary.Client(), s.Sentinels[0].Client()
 	eventually(t, "the sentinels begin", func() bool { return sentinel.Do(ctx, "sentinel", "failover", redistest.Watched).Err() == nil })
 	demoted := func() bool {
@@ -121,6 +122,7 @@ func isDemoted(t *testing.T, s *redistest.Sentinels) {
 		t.Errorf("the new primary has %q", got)
 	}
 	mustRelease(t, b, last)
+	takesTurnsWithReaders(t, b, behind(t, s), reads)
 	if _, err := b.Identity(ctx); err != nil {
 		t.Errorf("identity: %v", err)
 	}
