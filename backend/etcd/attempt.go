@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -26,6 +25,7 @@ type attempt struct {
 	lease   lease  // for the owner's term
 	entry   *entry // as last seen; nil if there was none
 	granted int64  // the revision of creation of the entry whose token the caller was told
+	reading *elder // that grant, if it is a reader's
 
 	// clock is a floor for the next new token: the time before the entry was made, or zero. Revisions
 	// pass more slowly than microseconds, so the offset that it leads to keeps tokens behind the clock.
@@ -78,10 +78,21 @@ func (a *attempt) end(l backend.Lease) {
 		s.all = make(map[digest]*attempt)
 	}
 	if len(s.all) >= s.sweepAt {
-		maps.DeleteFunc(s.all, func(_ digest, a *attempt) bool { return now.After(a.forgetAt) })
+		for owner, old := range s.all {
+			if now.After(old.forgetAt) {
+				old.stopReading()
+				delete(s.all, owner)
+			}
+		}
 		s.sweepAt = 2*len(s.all) + 64
 	}
 	s.all[a.owner] = a
+}
+
+// stopReading keeps later readers from asking for the owner's token.
+func (a *attempt) stopReading() {
+	a.b.elders.remove(a.keys, a.reading)
+	a.reading = nil
 }
 
 // newLease makes an etcd lease for the owner's term. The previous one expires by itself.
@@ -106,6 +117,7 @@ func (a *attempt) distrustLease() {
 func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	left := a.leftovers(holder)
 	a.entry, a.mustWrite = nil, false
+	a.stopReading()
 	if !left.spareTerm {
 		a.lease = lease{}
 	}

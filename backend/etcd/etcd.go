@@ -63,6 +63,7 @@ type Backend struct {
 	cluster  *cluster
 	spare    spareLeases
 	slots    slots
+	elders   elders
 	attempts attempts
 	offset   lastOffset
 

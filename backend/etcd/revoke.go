@@ -15,7 +15,7 @@ import (
 // lock stays taken for as long as the holder can rely on it, even if a renewal is under way. left
 // is rounded up to whole seconds.
 //
-// Each reader has a token of its own. That of any reader which still holds the lock ends them all.
+// Readers may have different tokens. That of any reader which still holds the lock ends them all.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
@@ -88,23 +88,64 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 		case len(rest) == 0:
 			return l.b.longestTerm(ctx, readers, raftTerm)
 		}
-		longest := slices.MaxFunc(rest, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
-		spent, err := l.b.cluster.grant(ctx, longest.TTL+spentFor)
+		marked, err := l.markReaders(ctx, rest)
 		if err != nil {
 			return 0, err
 		}
-		for some := range slices.Chunk(rest, revokeAtOnce) {
-			resp, inFlight, err := l.b.cluster.txn(ctx, l.readersRevocation(some, spent))
-			if isLeaseGone(err) {
-				err = errUnsettled
-			}
-			if err != nil {
-				return 0, err
-			}
-			begun = begun || inFlight || slices.ContainsFunc(resp.Responses, func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() })
-		}
+		begun = begun || marked
 	}
 	return 0, errUnsettled
+}
+
+// markReaders revokes those of the readers that are unchanged, and reports whether there may have been any.
+func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ error) {
+	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
+	spent, err := l.b.cluster.grant(ctx, longest.TTL+spentFor)
+	if err != nil {
+		return false, err
+	}
+	for some := range slices.Chunk(readers, revokeAtOnce) {
+		resp, inFlight, err := l.b.cluster.txn(ctx, l.readersRevocation(some, spent))
+		if isLeaseGone(err) {
+			err = errUnsettled
+		}
+		if err != nil {
+			return false, err
+		}
+		marked = marked || inFlight || slices.ContainsFunc(resp.Responses, func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() })
+	}
+	return marked, nil
+}
+
+// unrevokedSince is true if no owner was marked as spent after the revision. Every release writes
+// that mark together with a holder's entry. So while a reader holds the lock, a new one means that a
+// reader beside it was revoked.
+func (l lock) unrevokedSince(revision int64) *pb.Compare {
+	return unwrittenSince(withPrefix(l.keys.spent("")), revision)
+}
+
+// read is lock.read, but a reader first revokes itself if one beside it was revoked. That completes
+// a Revoke that has failed halfway, or whose client knows no readers and has marked only the oldest.
+func (a *attempt) read(ctx context.Context) (*view, error) {
+	if a.reading == nil {
+		return a.lock.read(ctx)
+	}
+	// etcd stops at the first false condition, so a revoked reader does not load the marks of all others.
+	unrevoked := []*pb.Compare{absent(a.keys.spent(a.owner)), a.unrevokedSince(a.reading.since)}
+	for range maxRounds {
+		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: a.look(), Failure: a.look()})
+		if err != nil {
+			return nil, err
+		}
+		v, err := a.view(resp)
+		if err != nil || resp.Succeeded || v.own == nil || v.own.created != a.reading.created {
+			return v, err
+		}
+		if _, err := a.markReaders(ctx, queue{v.own}); err != nil {
+			return nil, err
+		}
+	}
+	return nil, errUnsettled
 }
 
 // readersRevocation marks each reader that is unchanged, and its owner as spent on the given lease.

@@ -63,9 +63,11 @@ func deleteRange(prefix string) *pb.RequestOp {
 	return op
 }
 
-func absent(key string) *pb.Compare {
-	return &pb.Compare{Key: []byte(key), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}
+func createdAt(key string, revision int64) *pb.Compare {
+	return &pb.Compare{Key: []byte(key), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: revision}}
 }
+
+func absent(key string) *pb.Compare { return createdAt(key, 0) }
 
 func empty(keys span) *pb.Compare {
 	c := absent(keys.from)
@@ -75,6 +77,14 @@ func empty(keys span) *pb.Compare {
 
 func unchanged(e *entry) []*pb.Compare {
 	return []*pb.Compare{{Key: []byte(e.key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: e.modified}}}
+}
+
+// unwrittenSince is true if no key that exists was written after the revision.
+func unwrittenSince(keys span, revision int64) *pb.Compare {
+	return &pb.Compare{
+		Key: []byte(keys.from), RangeEnd: []byte(keys.to),
+		Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision + 1},
+	}
 }
 
 // found returns the first key that the i-th operation has read, or nil.

@@ -120,13 +120,22 @@ func (a *attempt) create(ctx context.Context, join bool) (place, error) {
 	}
 	r := record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Offset: a.b.offset.Load()}
 	key, conditions := a.admission(join)
+	write := put(key, r.encode(), a.lease.id)
+	var older *elder
+	if a.reader {
+		older = a.b.elders.oldest(a.keys)
+	}
+	if older != nil {
+		r.Token = older.token
+		write = nested(&pb.TxnRequest{Compare: a.inheritance(older), Success: ops(put(key, r.encode(), a.lease.id)), Failure: ops(write)})
+	}
 	look := a.look()
 	if join {
 		look = append(ops(a.lookAhead(0)), look...)
 	}
 	resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{
 		Compare: conditions,
-		Success: append(ops(put(key, r.encode(), a.lease.id)), look...),
+		Success: append(ops(write), look...),
 		Failure: look,
 	})
 	if inFlight {
@@ -146,6 +155,9 @@ func (a *attempt) create(ctx context.Context, join bool) (place, error) {
 	if resp.Succeeded && p.own != nil && p.own.key != key { // the holder has joined its own queue
 		a.distrustLease()
 	}
+	if resp.Succeeded && p.holds() && p.own.Token == 0 { // no writer is the reason, so that reader is gone or revoked
+		a.b.elders.remove(a.keys, older)
+	}
 	a.entry = p.own
 	return p, nil
 }
@@ -160,6 +172,12 @@ func (l lock) admission(join bool) (key string, conditions []*pb.Compare) {
 		return key, []*pb.Compare{empty(l.rivals()), absent(key), unspent}
 	}
 	return l.keys.entry(firstSlot), []*pb.Compare{empty(l.rivals()), unspent}
+}
+
+// inheritance returns the conditions on which a new reader gets the token of older: it holds the lock
+// at once, and older still does. So no writer comes between two grants with the same token.
+func (l lock) inheritance(older *elder) []*pb.Compare {
+	return []*pb.Compare{empty(l.rivals()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
 
 // refuse ends the attempt of an owner that is not the holder.
@@ -184,6 +202,11 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 	after, err := a.extend(ctx, v, want, !renewed.IsZero())
 	if err != nil {
 		return backend.Lease{}, err
+	}
+	if a.reader && a.granted != e.created {
+		a.stopReading()
+		a.reading = &elder{key: e.key, created: e.created, since: v.revision, token: after.token()}
+		a.b.elders.add(a.keys, a.reading)
 	}
 	if a.granted = e.created; a.clock != 0 && after.token() >= a.clock {
 		a.b.wantsClock.Store(false)

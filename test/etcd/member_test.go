@@ -49,6 +49,7 @@ func TestOneMember(t *testing.T) {
 		"ReleasedClients": testReleasedClients, "ThousandReaders": testThousandReaders, "ReadersEnterTogether": testReadersEnterTogether,
 		"RevokedReadersKeepNewOnesOut": testRevokedReadersKeepNewOnesOut, "DeletedReaderIsNotGranted": testDeletedReaderIsNotGranted,
 		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
+		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testEarlierRevokeEndsNoReader,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 func newReader() backend.Lease {
@@ -87,13 +88,13 @@ func endReadersTerms(t *testing.T, s scene) {
 }
 
 func testRevokedReadersKeepNewOnesOut(t *testing.T, s scene) {
-	first, second := acquire(t, s.b, newReader()), acquire(t, s.b, newReader())
+	first, second := acquire(t, s.peer, newReader()), acquire(t, s.b, newReader())
 	s.loseReply.Store(true)
 	_, err := s.b.Revoke(t.Context(), "key", second.Token)
 	wantError(t, "a Revoke without an answer", err, backend.ErrUnavailable)
 	_, err = s.b.Revoke(t.Context(), "key", second.Token)
 	must(t, err)
-	wantError(t, "a revoked reader's Release", s.b.Release(t.Context(), first), backend.ErrLost)
+	wantError(t, "a revoked reader's Release", s.peer.Release(t.Context(), first), backend.ErrLost)
 	_, err = s.b.Acquire(t.Context(), newReader())
 	wantError(t, "a new reader", err, backend.ErrHeld)
 	next := queue(t.Context(), t, s.peer, newLease("key", long))
@@ -193,21 +194,105 @@ func testReaderCostsWhatAWriterDoes(t *testing.T, s scene) {
 	}
 }
 
+func testSessionReadsUnderOneLease(t *testing.T, s scene) {
+	wantOneLeaseForReaders(t, s.b)
+	s.wantNoKeys(t)
+}
+
+// wantOneLeaseForReaders lets the readers of a session come and go, so that each overlaps the next.
+func wantOneLeaseForReaders(t *testing.T, b *etcd.Backend) {
+	t.Helper()
+	rw := newSession(t, b, &mutex.Options{TTL: long}).RWMutex("key")
+	previous, err := rw.RHold(t.Context())
+	must(t, err)
+	for range 3 {
+		next, err := rw.RHold(t.Context())
+		must(t, err)
+		eventually(t, "the second lease is given back", func() error {
+			seen, err := b.Inspect(t.Context(), "key")
+			if err == nil && seen.Readers != 1 {
+				err = fmt.Errorf("%d leases", seen.Readers)
+			}
+			return err
+		})
+		must(t, previous.Unlock(t.Context()))
+		previous = next
+	}
+	must(t, previous.Unlock(t.Context()))
+}
+
+// A session takes an equal token as proof that no writer has come between two readers.
+func testReadersTokens(t *testing.T, s scene) {
+	ctx := t.Context()
+	wantToken := func(what string, got, of backend.Lease, same bool) {
+		t.Helper()
+		if got.Token == of.Token != same || got.Token < of.Token {
+			t.Errorf("%s: got token %d after %d, want the same: %t", what, got.Token, of.Token, same)
+		}
+	}
+	first := acquire(t, s.b, newReader())
+	second, err := s.b.Wait(ctx, newReader())
+	must(t, err)
+	wantToken("beside a reader", second, first, true)
+	must(t, s.b.Release(ctx, first))
+	third := acquire(t, s.b, newReader())
+	wantToken("when the first has left", third, first, true)
+	wantToken("Inspect", backend.Lease{Token: wantCounts(t, s.peer, 2, 0).Token}, first, true)
+
+	writer := queue(ctx, t, s.peer, newLease("key", long))
+	waiting := queue(ctx, t, s.b, newReader())
+	must(t, errors.Join(s.b.Release(ctx, second), s.b.Release(ctx, third)))
+	written := served(t, writer)
+	wantToken("a writer", written, first, false)
+	must(t, s.peer.Release(ctx, written))
+	lost := served(t, waiting)
+	wantToken("a reader that has waited for it", lost, written, false)
+
+	endReadersTerms(t, s)
+	next := acquire(t, s.b, newReader())
+	wantToken("after a reader that is gone, and does not know it", next, lost, false)
+	wantToken("beside that one", acquire(t, s.b, newReader()), next, true)
+}
+
+// Only a Revoke during its own hold ends a reader.
+func testEarlierRevokeEndsNoReader(t *testing.T, s scene) {
+	ctx := t.Context()
+	writer := acquire(t, s.peer, newLease("key", long))
+	waiting := queue(ctx, t, s.b, newReader())
+	_, err := s.peer.Revoke(ctx, "key", writer.Token)
+	must(t, err)
+	_, err = s.client.Revoke(ctx, s.leaseOfOldest(t))
+	must(t, err)
+	first, second := served(t, waiting), acquire(t, s.b, newReader())
+	must(t, errors.Join(s.b.Renew(ctx, first), s.b.Renew(ctx, second)))
+	if second.Token != first.Token {
+		t.Errorf("got the tokens %d and %d, want the same", first.Token, second.Token)
+	}
+}
+
+// leaseOfOldest returns the etcd lease of the oldest entry.
+func (s scene) leaseOfOldest(t *testing.T) clientv3.LeaseID {
+	t.Helper()
+	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/", clientv3.WithFirstCreate()...)
+	must(t, err)
+	return clientv3.LeaseID(resp.Kvs[0].Lease)
+}
+
 func testOldestReaderIsDescribed(t *testing.T, s scene) {
 	readers := []backend.Lease{acquire(t, s.b, newReader()), acquire(t, s.b, newReader())}
 	for len(readers) > 0 {
 		for _, r := range readers {
-			must(t, s.b.Describe(t.Context(), r, backend.Holder{Label: fmt.Sprint(r.Token)}))
+			must(t, s.b.Describe(t.Context(), r, backend.Holder{Label: r.Owner}))
 		}
-		if seen := wantCounts(t, s.peer, len(readers), 0); seen.Holder == nil || seen.Holder.Label != fmt.Sprint(readers[0].Token) || seen.Token != readers[0].Token {
-			t.Errorf("got %+v, want the reader with token %d", seen, readers[0].Token)
+		if seen := wantCounts(t, s.peer, len(readers), 0); seen.Holder == nil || seen.Holder.Label != readers[0].Owner || seen.Token != readers[0].Token {
+			t.Errorf("got %+v, want the reader %s with token %d", seen, readers[0].Owner, readers[0].Token)
 		}
 		must(t, s.b.Release(t.Context(), readers[0]))
 		readers = readers[1:]
 	}
 }
 
-// The released client's Revoke writes a reader's entry anew, and ends only that reader.
+// The released client's Revoke marks only the oldest reader. The others follow when they renew.
 func testReleasedOperator(t *testing.T, s scene, operate func(verb string) string) {
 	wantAnswer := func(verb, want string) {
 		t.Helper()
@@ -215,17 +300,27 @@ func testReleasedOperator(t *testing.T, s scene, operate func(verb string) strin
 			t.Errorf("%s by the released client: got %q, want %q", verb, got, want)
 		}
 	}
-	first, second := acquire(t, s.b, newReader()), acquire(t, s.b, newReader())
+	first, second, third := acquire(t, s.b, newReader()), acquire(t, s.b, newReader()), acquire(t, s.peer, newReader())
 	wantAnswer("try", "held")
 	wantAnswer("list", fmt.Sprint("key ", first.Token, " revoked=false"))
 	wantAnswer("revoke", "done")
 	wantError(t, "the oldest reader's Renew", s.b.Renew(t.Context(), first), backend.ErrLost)
-	must(t, s.b.Renew(t.Context(), second))
-	_, err := s.b.Revoke(t.Context(), "key", wantCounts(t, s.b, 1, 0).Token)
+	late := acquire(t, s.b, newReader())
+	if late.Token == second.Token {
+		t.Error("a later reader has got the token of revoked ones")
+	}
+	must(t, errors.Join(s.b.Renew(t.Context(), late), s.b.Release(t.Context(), late)))
+	wantError(t, "the second's Renew", s.b.Renew(t.Context(), second), backend.ErrLost)
+	third.Shared = false
+	_, err := s.peer.Acquire(t.Context(), third)
+	wantError(t, "the third's repeated Acquire", err, backend.ErrHeld)
+	_, err = s.b.Acquire(t.Context(), newReader())
+	wantError(t, "a new reader", err, backend.ErrHeld)
+	wantCounts(t, s.b, 0, 0)
+	_, err = s.client.Revoke(t.Context(), s.leaseOfOldest(t))
 	must(t, err)
-	wantError(t, "the other's Renew", s.b.Renew(t.Context(), second), backend.ErrLost)
-	wantAnswer("list", fmt.Sprint("key ", first.Token, " revoked=true"))
-	wantAnswer("try", "held")
+	wantAnswer("try", "held") // for the terms of the others
+	wantAnswer("list", fmt.Sprint("key ", second.Token, " revoked=true"))
 	endReadersTerms(t, s)
 	wantAnswer("try", "granted")
 }
