@@ -188,7 +188,7 @@ func (a *attempt) refuse(ctx context.Context, p place, want backend.Lease) (back
 	if p.first == nil || a.reader { // the owner is spent, or may have seen a waiter
 		return backend.Lease{}, backend.ErrHeld
 	}
-	return backend.Lease{Key: want.Key, Token: p.first.token()}, backend.ErrHeld
+	return backend.Lease{Key: want.Key, Token: p.first.token(), Shared: p.first.isReader() && !p.first.Revoked}, backend.ErrHeld
 }
 
 // grant returns the lease of the holder in v, with the term that is left of it at start. renewed is

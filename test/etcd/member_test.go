@@ -50,6 +50,7 @@ func TestOneMember(t *testing.T) {
 		"RevokedReadersKeepNewOnesOut": testRevokedReadersKeepNewOnesOut, "DeletedReaderIsNotGranted": testDeletedReaderIsNotGranted,
 		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
 		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testEarlierRevokeEndsNoReader,
+		"RefusalSaysThatReadersHold": testRefusalSaysThatReadersHold,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -194,22 +194,16 @@ func testReaderCostsWhatAWriterDoes(t *testing.T, s scene) {
 	}
 }
 
+// The readers come and go, so that each overlaps the next.
 func testSessionReadsUnderOneLease(t *testing.T, s scene) {
-	wantOneLeaseForReaders(t, s.b)
-	s.wantNoKeys(t)
-}
-
-// wantOneLeaseForReaders lets the readers of a session come and go, so that each overlaps the next.
-func wantOneLeaseForReaders(t *testing.T, b *etcd.Backend) {
-	t.Helper()
-	rw := newSession(t, b, &mutex.Options{TTL: long}).RWMutex("key")
+	rw := newSession(t, s.b, &mutex.Options{TTL: long}).RWMutex("key")
 	previous, err := rw.RHold(t.Context())
 	must(t, err)
 	for range 3 {
 		next, err := rw.RHold(t.Context())
 		must(t, err)
 		eventually(t, "the second lease is given back", func() error {
-			seen, err := b.Inspect(t.Context(), "key")
+			seen, err := s.peer.Inspect(t.Context(), "key")
 			if err == nil && seen.Readers != 1 {
 				err = fmt.Errorf("%d leases", seen.Readers)
 			}
@@ -252,6 +246,23 @@ func testReadersTokens(t *testing.T, s scene) {
 	next := acquire(t, s.b, newReader())
 	wantToken("after a reader that is gone, and does not know it", next, lost, false)
 	wantToken("beside that one", acquire(t, s.b, newReader()), next, true)
+}
+
+func testRefusalSaysThatReadersHold(t *testing.T, s scene) {
+	wantRefusal := func(by string, shared bool) {
+		t.Helper()
+		if got, err := s.peer.Acquire(t.Context(), newLease("key", long)); !errors.Is(err, backend.ErrHeld) || got.Shared != shared {
+			t.Errorf("with %s: got %v and Shared = %t, want ErrHeld and %t", by, err, got.Shared, shared)
+		}
+	}
+	writer := acquire(t, s.b, newLease("key", long))
+	wantRefusal("a writer", false)
+	must(t, s.b.Release(t.Context(), writer))
+	reader := acquire(t, s.b, newReader())
+	wantRefusal("a reader", true)
+	_, err := s.b.Revoke(t.Context(), "key", reader.Token)
+	must(t, err)
+	wantRefusal("a revoked reader", false)
 }
 
 // Only a Revoke during its own hold ends a reader.
