@@ -43,7 +43,7 @@ var libraries = []struct {
 // in short rounds, so that a change in the machine's load hits both. round returns a time, and the
 // benchmark reports each library's median and how many times as fast distmutex is.
 func compare(b *testing.B, clients int, round func(locks []lockFunc) time.Duration) {
-	c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true, Direct: true})
+	c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true})
 	locks := make([][]lockFunc, len(libraries))
 	times := make([][]time.Duration, len(libraries))
 	members := make([]*clientv3.Client, clients)

@@ -22,42 +22,39 @@ import (
 func TestSickMinority(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3})
-	kill := func(t *testing.T, m *etcdtest.Member) func() {
-		m.Kill()
-		return func() { m.Restart(t) }
-	}
-	freeze := func(t *testing.T, m *etcdtest.Member) func() { return m.Freeze(t) }
-	cutOff := func(_ *testing.T, m *etcdtest.Member) func() { return m.CutOff() }
-	for _, f := range []struct {
-		name   string
-		member func(testing.TB) *etcdtest.Member
-		begin  func(*testing.T, *etcdtest.Member) (end func())
-	}{
-		{"LeaderKilled", c.Leader, kill},
-		{"LeaderFrozen", c.Leader, freeze},
-		{"LeaderCutOff", c.Leader, cutOff},
-		{"FollowerCutOff", c.Follower, cutOff},
-	} {
-		t.Run(f.name, func(t *testing.T) {
-			if f.name != "LeaderKilled" {
-				effort.Long(t, "locks beside a member that is frozen or cut off")
-			}
-			m := f.member(t)
-			defer m.Await(t)
-			testLocksWorkDuring(t, c, func() func() { return f.begin(t, m) })
+	t.Run("LeaderKilled", func(t *testing.T) {
+		testLocksWorkDuring(t, c, c.Leader, func(m *etcdtest.Member) func() {
+			m.Kill()
+			return func() { m.Restart(t) }
 		})
-	}
-	t.Run("HolderWithTheMinority", func(t *testing.T) { testHolderWithTheMinority(t, c) })
+	})
+	t.Run("LeaderFrozen", func(t *testing.T) {
+		effort.Long(t, "locks beside a member that is frozen")
+		testLocksWorkDuring(t, c, c.Leader, func(m *etcdtest.Member) func() { return m.Freeze(t) })
+	})
 	t.Run("ElectionProlongsAPark", func(t *testing.T) { testElectionProlongsAPark(t, c) })
 }
 
-// testLocksWorkDuring checks that during a fault a holder can renew, waiters keep their places, and
-// sessions go on taking turns with rising tokens.
-func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, fault func() (end func())) {
-	ctx := t.Context()
-	open := func() *etcd.Backend { return newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name()}) }
-	b := open()
-	held := acquireInCluster(t, c, b, "held")
+// TestMinorityCutOff does not run in parallel, since this process carries the members' messages.
+func TestMinorityCutOff(t *testing.T) {
+	effort.Long(t, "locks beside a member that is cut off")
+	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Separable: true})
+	t.Run("Leader", func(t *testing.T) { testLocksWorkDuring(t, c, c.Leader, (*etcdtest.Member).CutOff) })
+	t.Run("Follower", func(t *testing.T) { testLocksWorkDuring(t, c, c.Follower, (*etcdtest.Member).CutOff) })
+	t.Run("HolderWithTheMinority", func(t *testing.T) { testHolderWithTheMinority(t, c) })
+}
+
+// clusterBackend returns a backend of all members. Its first try of a request outlasts a stall of
+// three seconds.
+func clusterBackend(t *testing.T, c *etcdtest.Cluster) *etcd.Backend {
+	return newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name(), Timeout: 30 * time.Second})
+}
+
+// testLocksWorkDuring checks that during a fault of one member a holder and readers can renew, waiters
+// keep their places, and sessions go on taking turns with rising tokens.
+func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB) *etcdtest.Member, fault func(*etcdtest.Member) (end func())) {
+	ctx, b := t.Context(), clusterBackend(t, c)
+	held, reader := acquireInCluster(t, c, b, newLease("held", long)), acquireInCluster(t, c, b, newReader())
 	turns := []<-chan result{queue(ctx, t, b, newLease("held", long)), queue(ctx, t, b, newLease("held", long))}
 
 	var inside, token atomic.Int64
@@ -67,7 +64,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, fault func() (end fu
 	defer wg.Wait()
 	defer stop.Store(true)
 	for i := range cycles {
-		m := newSession(t, open(), &mutex.Options{TTL: long}).Mutex("busy")
+		m := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: long, Patience: long}).Mutex("busy")
 		wg.Go(func() {
 			for !stop.Load() {
 				h, err := m.Hold(ctx)
@@ -93,31 +90,44 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, fault func() (end fu
 	progress := func() {
 		t.Helper()
 		for i := range cycles {
-			before := cycles[i].Load()
-			eventually(t, "each session gets turns", func() error {
-				if n := cycles[i].Load() - before; n < 2 {
-					return fmt.Errorf("%d turns of session %d", n, i)
-				}
-				return nil
-			})
+			awaitTurns(t, fmt.Sprint("session ", i), &cycles[i], 2)
 		}
 	}
 	progress()
-	end := sync.OnceFunc(fault())
+	m := sick(t)
+	defer m.Await(t)
+	end := sync.OnceFunc(fault(m))
 	defer end()
 	progress()
 	call := betweenElections(t, c)
 	for range 3 { // so that each member is asked
 		call(func(bool) error { return b.Renew(ctx, held) })
 	}
-	for _, turn := range turns {
+	release := func(l backend.Lease) {
+		t.Helper()
 		call(func(again bool) error {
-			if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || !again && !sentAgain(err) {
+			if err := b.Release(ctx, l); !errors.Is(err, backend.ErrLost) || !again && !sentAgain(err) {
 				return err
 			}
 			return nil // an earlier request has let the waiter in
 		})
+	}
+	for _, turn := range turns {
+		release(held)
 		held = served(t, turn)
+	}
+
+	second := acquireInCluster(t, c, b, newReader())
+	writer := queue(ctx, t, b, newLease("key", long))
+	for _, r := range []backend.Lease{reader, second} {
+		call(func(bool) error { return b.Renew(ctx, r) })
+		if len(writer) > 0 {
+			t.Fatalf("a writer's Wait has returned %+v beside a reader", <-writer)
+		}
+		release(r)
+	}
+	if written := served(t, writer); second.Token != reader.Token || written.Token <= reader.Token {
+		t.Errorf("got the tokens %d and %d for readers and then %d, want the same and a larger one", reader.Token, second.Token, written.Token)
 	}
 	end()
 	progress()
@@ -142,26 +152,24 @@ func betweenElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bo
 	}
 }
 
-func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, key string) (held backend.Lease) {
+func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, want backend.Lease) (held backend.Lease) {
 	t.Helper()
-	want := newLease(key, long)
 	betweenElections(t, c)(func(bool) (err error) { held, err = b.Acquire(t.Context(), want); return err })
 	return held
 }
 
 // A holder that reaches only a leader which is cut off learns of its loss before another has the lock.
 func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
-	effort.Long(t, "a holder that reaches only a minority")
 	ctx, leader := t.Context(), c.Leader(t)
-	alone := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: []string{leader.Addr}}), etcd.Options{})
+	alone := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: []string{leader.Addr}}), etcd.Options{Prefix: t.Name()})
 	m := newSession(t, alone, &mutex.Options{TTL: 3 * time.Second}).Mutex("key")
 	var first *mutex.Hold
 	eventually(t, "a short term is granted", func() (err error) { first, err = m.Hold(ctx); return err })
 	defer leader.Await(t)
 	defer leader.CutOff()()
-	patient, cancel := context.WithTimeout(ctx, time.Minute)
+	patient, cancel := context.WithTimeout(ctx, long)
 	defer cancel()
-	second, err := newSession(t, newBackend(t, c.Client(t), etcd.Options{}), nil).Mutex("key").Hold(patient)
+	second, err := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: long}).Mutex("key").Hold(patient)
 	must(t, err)
 	wantError(t, "the first hold", first.Err(), mutex.ErrLost)
 	if second.Token() <= first.Token() {
@@ -173,8 +181,8 @@ func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 // This is the limit that doc/stores/etcd.md warns of.
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "that an election prolongs a park")
-	ctx, b := t.Context(), newBackend(t, c.Client(t), etcd.Options{})
-	held, call := acquireInCluster(t, c, b, "parked"), betweenElections(t, c)
+	ctx, b := t.Context(), clusterBackend(t, c)
+	held, call := acquireInCluster(t, c, b, newLease("parked", long)), betweenElections(t, c)
 	call(func(bool) error { return b.Park(ctx, held, time.Hour, backend.Holder{}) })
 	time.Sleep(2 * time.Second)
 	leader := c.Leader(t)

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,6 +60,20 @@ func eventually(t testing.TB, what string, try func() error) {
 	}
 }
 
+// awaitTurns waits until turns has risen by n. Each turn has the whole patience, since machines differ.
+func awaitTurns(t testing.TB, who string, turns *atomic.Int64, n int64) {
+	t.Helper()
+	before := turns.Load()
+	for turn := range n {
+		eventually(t, who+" can take turns", func() error {
+			if got := turns.Load() - before; got <= turn {
+				return fmt.Errorf("%d turns", got)
+			}
+			return nil
+		})
+	}
+}
+
 func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	t.Helper()
 	s, err := mutex.NewSession(b, o)
@@ -71,7 +86,7 @@ func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Sessio
 	return s
 }
 
-const long = time.Minute // a term that does not end during a test
+const long = 5 * time.Minute // a term that does not end during a test, even on a busy machine
 
 func acquire(t testing.TB, b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
@@ -132,7 +147,7 @@ func served(t testing.TB, done <-chan result) backend.Lease {
 			t.Fatal("Wait returned a hint, want a grant")
 		}
 		return r.Lease
-	case <-time.After(30 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the waiter did not get the lock")
 		return backend.Lease{}
 	}

@@ -409,8 +409,8 @@ func testShorterTerm(t *testing.T, s scene) {
 		s.wantLeft(t, shorter)
 	}
 	must(t, s.b.Renew(t.Context(), shorter))
-	if resp, err := s.client.TimeToLive(t.Context(), s.leaseOf(t)); err != nil || resp.GrantedTTL != 60 {
-		t.Errorf("got %+v and %v, want a lease of 60 s", resp, err)
+	if resp, err := s.client.TimeToLive(t.Context(), s.leaseOf(t)); err != nil || resp.GrantedTTL != int64(long.Seconds()) {
+		t.Errorf("got %+v and %v, want a lease of %v", resp, err, long)
 	}
 }
 
@@ -504,7 +504,7 @@ func testSilentWatch(t *testing.T, s scene) {
 
 // A waiter outlasts its own term. If the machine stalls for that long, it gets a longer one.
 func testLongWait(t *testing.T, s scene) {
-	for ttl := 4 * time.Second; ttl < long; ttl *= 3 {
+	for ttl := 4 * time.Second; ttl < time.Minute; ttl *= 3 {
 		held := acquire(t, s.peer, newLease(ttl.String(), 2*long))
 		turn := make(chan result, 1)
 		go func() {
@@ -590,8 +590,8 @@ func testFormat(t *testing.T, s scene) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
-	from := acquire(t, s.b, backend.Lease{Key: "a/b c", Owner: "secret-1", TTL: 59500 * time.Millisecond})
-	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":60,"term":"%x"}`, first, s.leaseOf(t))})
+	from := acquire(t, s.b, backend.Lease{Key: "a/b c", Owner: "secret-1", TTL: 299500 * time.Millisecond})
+	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x"}`, first, s.leaseOf(t))})
 
 	held, err := s.b.Transfer(t.Context(), from, backend.Lease{Key: "a/b c", Owner: "secret-2", TTL: long, Token: from.Token + 500})
 	must(t, err)
@@ -602,7 +602,7 @@ func testFormat(t *testing.T, s scene) {
 	resp, err = s.client.Get(t.Context(), s.prefix+entry)
 	must(t, err)
 	check(map[string]string{
-		entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":60,"term":"%x","park":"%x","token":%d,"shown":%[4]d,"holder":{"host":"host"}}`,
+		entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x","park":"%x","token":%d,"shown":%[4]d,"holder":{"host":"host"}}`,
 			second, term, resp.Kvs[0].Lease, held.Token),
 		"locks/a%2Fb%20c/spent/" + first: "",
 		"offset":                         "1:0000000000000500",

@@ -96,19 +96,13 @@ func testContention(t *testing.T, s scene, program string) {
 			fmt.Fprintln(goOn)
 		}
 	})
-	bothGetTurns := func(released, todays int64) {
+	bothGetTurns := func(n int64) {
 		t.Helper()
-		released += releasedTurns.Load()
-		for turn := range max(released, todays) + 1 { // each turn has the whole patience, since machines differ
-			eventually(t, "both sides get turns", func() error {
-				if r, n := releasedTurns.Load(), todaysTurns.Load(); r < min(turn, released) || n < min(turn, todays) {
-					return fmt.Errorf("%d turns of released clients, and %d of today's", r, n)
-				}
-				return nil
-			})
-		}
+		todays := todaysTurns.Load()
+		awaitTurns(t, "released clients", &releasedTurns, n)
+		awaitTurns(t, "today's clients", &todaysTurns, todays+n-todaysTurns.Load())
 	}
-	bothGetTurns(5, 0) // with tokens that are revisions
+	awaitTurns(t, "released clients", &releasedTurns, 5) // with tokens that are revisions
 
 	runProcess := func() error {
 		b, err := etcd.New(s.client, &etcd.Options{Prefix: s.prefix, Timeout: time.Minute})
@@ -143,8 +137,8 @@ func testContention(t *testing.T, s scene, program string) {
 			}
 		})
 	}
-	bothGetTurns(0, 6)
-	bothGetTurns(60, 60)
+	awaitTurns(t, "today's clients", &todaysTurns, 6)
+	bothGetTurns(60)
 
 	read := func() error {
 		want := newReader()
@@ -174,11 +168,6 @@ func testContention(t *testing.T, s scene, program string) {
 			}
 		})
 	}
-	eventually(t, "readers get turns", func() error {
-		if n := readersTurns.Load(); n < 60 {
-			return fmt.Errorf("%d turns", n)
-		}
-		return nil
-	})
-	bothGetTurns(30, todaysTurns.Load()+30)
+	awaitTurns(t, "readers", &readersTurns, 60)
+	bothGetTurns(30)
 }

@@ -1,5 +1,5 @@
 // Package etcdtest starts real etcd clusters for a test. Each member is a process that listens on
-// loopback, has a folder of its own, and ends with the test.
+// loopback, has a folder of its own, and ends with the test. A test that fails shows the end of its log.
 //
 // Under -short the test is skipped. If the program etcd is missing, the test is skipped too, or
 // fails if DISTMUTEX_REQUIRE_SERVERS is set. DISTMUTEX_ETCD names another program, such as an older
@@ -36,10 +36,14 @@ type Options struct {
 	Members int
 	Flags   []string // more flags for each member
 	Fsync   bool     // wait for the disk, as in production; without it, members still survive Kill
-	Direct  bool     // connect the members without proxies, so that CutOff is impossible
+
+	// Separable allows CutOff. The members then talk through proxies in the test's process, and have
+	// no leader while that is too busy to pass votes on within an election timeout. So the timeout
+	// is longer, and with it the shortest lease, and the test should not run in parallel.
+	Separable bool
 }
 
-// Cluster is a running cluster without data. Its shortest lease is one second.
+// Cluster is a running cluster without data. Its shortest lease is one second, or five if it is Separable.
 type Cluster struct {
 	Members []*Member
 	Version string // as "etcd 3.7.4"
@@ -67,7 +71,7 @@ type Member struct {
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{program: find(t), options: o}
-	if o.Members > 1 && !o.Direct {
+	if o.Separable {
 		c.network = newNetwork(t)
 	}
 	for i := range cmp.Or(o.Members, 1) {
@@ -76,7 +80,7 @@ func Start(t testing.TB, o Options) *Cluster {
 			m.peerURL = c.network.proxy(t, m.listens)
 		}
 		c.Members = append(c.Members, m)
-		t.Cleanup(m.Kill)
+		m.endWith(t)
 	}
 	for _, m := range c.Members {
 		m.launch(t, "new")
@@ -127,8 +131,8 @@ func (c *Cluster) Endpoints() []string {
 // Proxy starts "etcd grpc-proxy" in front of the cluster, and returns its address when it serves.
 func (c *Cluster) Proxy(t testing.TB) string {
 	t.Helper()
-	m := &Member{cluster: c, dir: t.TempDir(), Addr: ports.Reserve(t)}
-	t.Cleanup(m.Kill)
+	m := &Member{cluster: c, name: "proxy", dir: t.TempDir(), Addr: ports.Reserve(t)}
+	m.endWith(t)
 	m.run(t, "grpc-proxy", "start", "--endpoints="+strings.Join(c.Endpoints(), ","),
 		"--listen-addr="+m.Addr, "--advertise-client-url="+m.Addr, "--data-dir="+filepath.Join(m.dir, "data"))
 	m.Await(t)
@@ -186,20 +190,28 @@ func (c *Cluster) leader(t testing.TB) (_ *Member, term uint64) {
 	t.Helper()
 	client := c.Client(t)
 	defer client.Close()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		for _, m := range c.Members {
+	answers := make([]error, len(c.Members))
+	for began := time.Now(); time.Since(began) < patience; time.Sleep(50 * time.Millisecond) {
+		for i, m := range c.Members {
 			if m.process == nil {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			ctx, cancel := context.WithTimeout(context.Background(), tryLimit(began))
 			s, err := client.Status(ctx, m.Addr)
 			cancel()
-			if err == nil && s.Leader == s.Header.MemberId && m.serves(t) == nil {
+			if err == nil && s.Leader != s.Header.MemberId {
+				err = fmt.Errorf("in term %d its leader is %x", s.RaftTerm, s.Leader)
+			}
+			if err == nil {
+				err = m.serves(t, tryLimit(began))
+			}
+			if err == nil {
 				return m, s.RaftTerm
 			}
+			answers[i] = fmt.Errorf("%s: %w", m.name, err)
 		}
 	}
-	t.Fatalf("the cluster has no leader after %v", patience)
+	t.Fatalf("found no leader within %v:\n%v", patience, errors.Join(answers...))
 	return nil, 0
 }
 
@@ -211,6 +223,10 @@ func (c *Cluster) Follower(t testing.TB) *Member {
 
 const patience = time.Minute
 
+// tryLimit limits one request of a wait. It is short at first, since a frozen member never answers,
+// and grows, since on a busy machine every answer is slow.
+func tryLimit(began time.Time) time.Duration { return time.Second + time.Since(began)/2 }
+
 func (m *Member) launch(t testing.TB, state string) {
 	t.Helper()
 	c := m.cluster
@@ -218,12 +234,16 @@ func (m *Member) launch(t testing.TB, state string) {
 	for _, peer := range c.Members {
 		peers = append(peers, peer.name+"="+peer.peerURL)
 	}
+	election := "650" // etcd's shortest lease is half as long again
+	if c.options.Separable {
+		election = "3000"
+	}
 	m.run(t, append([]string{
-		"--name=" + m.name, "--data-dir=" + filepath.Join(m.dir, "data"), "--log-level=warn",
+		"--name=" + m.name, "--data-dir=" + filepath.Join(m.dir, "data"), "--log-level=info",
 		"--listen-client-urls=http://" + m.Addr, "--advertise-client-urls=http://" + m.Addr,
 		"--listen-peer-urls=http://" + m.listens, "--initial-advertise-peer-urls=" + m.peerURL,
 		"--initial-cluster=" + strings.Join(peers, ","), "--initial-cluster-state=" + state,
-		"--heartbeat-interval=50", "--election-timeout=650", "--strict-reconfig-check=false",
+		"--heartbeat-interval=50", "--election-timeout=" + election, "--strict-reconfig-check=false",
 		fmt.Sprint("--unsafe-no-fsync=", !c.options.Fsync),
 	}, c.options.Flags...)...)
 }
@@ -231,7 +251,7 @@ func (m *Member) launch(t testing.TB, state string) {
 func (m *Member) run(t testing.TB, args ...string) {
 	t.Helper()
 	cmd := exec.Command(m.cluster.program, args...)
-	log, err := os.Create(filepath.Join(m.dir, "log"))
+	log, err := os.OpenFile(filepath.Join(m.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -243,11 +263,40 @@ func (m *Member) run(t testing.TB, args ...string) {
 	m.process, m.started = cmd.Process, time.Now()
 }
 
+// endWith kills m when the test ends, and shows its log if the test has failed.
+func (m *Member) endWith(t testing.TB) {
+	t.Cleanup(func() {
+		if m.Kill(); t.Failed() {
+			log, _ := os.ReadFile(filepath.Join(m.dir, "log"))
+			t.Logf("the log of %s at %s ends with:\n%s", m.name, m.Addr, lastLines(string(log)))
+		}
+	})
+}
+
+// lastLines returns the last lines of a log and those of Raft, which warnings of slow requests
+// would push out.
+func lastLines(log string) string {
+	const most = 15
+	var kept []string
+	ofRaft := 0
+	for _, line := range slices.Backward(strings.Split(strings.TrimSpace(log), "\n")) {
+		isRaft := strings.Contains(line, `"logger":"raft"`)
+		if isRaft {
+			ofRaft++
+		}
+		if len(kept) < most || isRaft && ofRaft <= most {
+			kept = append(kept, line[:min(len(line), 400)])
+		}
+	}
+	slices.Reverse(kept)
+	return strings.Join(kept, "\n")
+}
+
 // serves makes a linearizable read through m. A refusal for lack of a user is an answer too.
-func (m *Member) serves(t testing.TB) error {
+func (m *Member) serves(t testing.TB, limit time.Duration) error {
 	client := Connect(t, clientv3.Config{Endpoints: []string{m.Addr}})
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if _, err := client.Get(ctx, "ready"); err != nil && !strings.Contains(err.Error(), "user name is empty") {
 		return err
@@ -258,20 +307,19 @@ func (m *Member) serves(t testing.TB) error {
 // Await waits until m is part of a majority and has caught up.
 func (m *Member) Await(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		err := m.serves(t)
+	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+		err := m.serves(t, tryLimit(began))
 		if err == nil {
 			return
 		}
 		select {
 		case <-m.exited:
 		default:
-			if time.Now().Before(deadline) {
+			if time.Since(began) < patience {
 				continue
 			}
 		}
-		log, _ := os.ReadFile(filepath.Join(m.dir, "log"))
-		t.Fatalf("etcd does not serve: %v\n%s", err, log[max(0, len(log)-4000):])
+		t.Fatalf("etcd's %s does not serve: %v", m.name, err)
 	}
 }
 
@@ -344,5 +392,6 @@ func (m *Member) Replace(t testing.TB) {
 	m.Await(t)
 }
 
-// CutOff separates the member from its peers until heal is called. Clients still reach it.
+// CutOff separates the member from its peers until heal is called. Clients still reach it. The
+// cluster has to be Separable.
 func (m *Member) CutOff() (heal func()) { return m.cluster.network.cutOff(m.peerURL) }

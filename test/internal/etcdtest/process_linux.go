@@ -1,10 +1,14 @@
 package etcdtest
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // start starts a server that ends with this process, even if a test panics.
@@ -27,6 +31,16 @@ func (m *Member) Freeze(t testing.TB) (thaw func()) {
 	process := m.process
 	if err := process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
+	}
+	for { // until one of its threads has taken the signal, the others go on answering
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", process.Pid))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(string(status), "State:\tT") {
+			break
+		}
+		time.Sleep(time.Millisecond)
 	}
 	return func() { _ = process.Signal(syscall.SIGCONT) }
 }
