@@ -348,6 +348,23 @@ func testEtcdProxy(t *testing.T, s *site) {
 	must(t, b.Release(ctx, held))
 	turn()
 
+	// Readers share a token, and each renews by moving its entry.
+	readers := []backend.Lease{etcdLease("read"), etcdLease("read")}
+	for i, r := range readers {
+		r.Reader = true
+		readers[i], err = b.Acquire(ctx, r)
+		must(t, err)
+	}
+	turn = e.queue(b, etcdLease("read"))
+	for i, r := range readers {
+		must(t, b.Renew(ctx, r))
+		if seen, err := b.Inspect(ctx, "read"); err != nil || seen.Readers != len(readers)-i || seen.Token != readers[0].Token {
+			t.Errorf("got %+v and %v, want %d readers with token %d", seen, err, len(readers)-i, readers[0].Token)
+		}
+		must(t, b.Release(ctx, r))
+	}
+	turn()
+
 	// A holder hangs, and its connection stays open.
 	short := backend.Lease{Key: "hung", TTL: 2 * time.Second}
 	await(t, "a renewal of a short term", func() bool {
