@@ -1,7 +1,8 @@
 package quorum
 
 import (
-	"container/list"
+	"cmp"
+	"container/heap"
 	"context"
 	"slices"
 	"sync"
@@ -22,9 +23,9 @@ type pendingReleases struct {
 	node *node
 
 	mu      sync.Mutex
-	queue   list.List                // of *pendingRelease, the next to be sent first
-	byOwner map[string]*list.Element // of queue
-	timer   *time.Timer              // the next attempt to send them; nil if none is planned
+	queue   releaseQueue
+	byOwner map[string]*pendingRelease // of queue
+	timer   *time.Timer                // the next attempt to send them; nil if none is planned
 	sending bool
 	closed  bool
 }
@@ -35,6 +36,35 @@ type pendingRelease struct {
 	lease backend.Lease
 	call  *call
 	ends  time.Time // when a term that the node had granted before the release is over
+	since time.Time // when the lease was first requested, or this release was last sent in vain
+	index int       // in the queue
+}
+
+// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a
+// release that waits behind a silent request is missed no earlier than those that were made after it.
+type releaseQueue []*pendingRelease
+
+func (q releaseQueue) Len() int { return len(q) }
+
+func (q releaseQueue) Less(i, j int) bool {
+	return cmp.Or(q[i].since.Compare(q[j].since), cmp.Compare(q[i].lease.Owner, q[j].lease.Owner)) < 0
+}
+
+func (q releaseQueue) Swap(i, j int) {
+	q[i], q[j] = q[j], q[i]
+	q[i].index, q[j].index = i, j
+}
+
+func (q *releaseQueue) Push(x any) {
+	r := x.(*pendingRelease)
+	r.index, *q = len(*q), append(*q, r)
+}
+
+func (q *releaseQueue) Pop() any {
+	last := len(*q) - 1
+	r := (*q)[last]
+	*q = slices.Delete(*q, last, last+1)
+	return r
 }
 
 // add remembers a release that did not reach the node.
@@ -53,7 +83,7 @@ func (p *pendingReleases) add(l backend.Lease, c *call) {
 	if p.closed || old == nil && p.queue.Len() >= maxPending {
 		return // the lease ends with its term
 	}
-	r := &pendingRelease{l, p.node.q.order.begin(l.Key, l.Owner), time.Now().Add(l.TTL)}
+	r := &pendingRelease{lease: l, call: p.node.q.order.begin(l.Key, l.Owner), ends: time.Now().Add(l.TTL), since: owner.askedAt}
 	if old != nil {
 		p.removeLocked(old).call.end()
 	}
@@ -63,15 +93,16 @@ func (p *pendingReleases) add(l backend.Lease, c *call) {
 
 func (p *pendingReleases) pushLocked(r *pendingRelease) {
 	if p.byOwner == nil {
-		p.byOwner = make(map[string]*list.Element)
+		p.byOwner = make(map[string]*pendingRelease)
 	}
-	p.byOwner[r.lease.Owner] = p.queue.PushBack(r)
+	p.byOwner[r.lease.Owner] = r
+	heap.Push(&p.queue, r)
 }
 
-func (p *pendingReleases) removeLocked(e *list.Element) *pendingRelease {
-	r := p.queue.Remove(e).(*pendingRelease)
+func (p *pendingReleases) removeLocked(r *pendingRelease) *pendingRelease {
+	heap.Remove(&p.queue, r.index)
 	if delete(p.byOwner, r.lease.Owner); p.queue.Len() == 0 {
-		p.byOwner = nil // a map does not shrink
+		p.queue, p.byOwner = nil, nil // they do not shrink
 	}
 	return r
 }
@@ -143,7 +174,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for now := time.Now(); p.queue.Len() > 0 && len(batch) < n; {
-		r := p.removeLocked(p.queue.Front())
+		r := p.removeLocked(p.queue[0])
 		if now.Before(r.call.on(p.node.index).mayHoldUntil(r.ends)) {
 			batch = append(batch, r)
 		} else {
@@ -168,6 +199,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	if isAnswer(err) || p.closed || p.byOwner[r.lease.Owner] != nil {
 		r.call.end()
 	} else {
+		r.since = time.Now() // the others get their turn
 		p.pushLocked(r)
 	}
 	return isAnswer(err) || p.closed && alive // one lost request must not end the last attempt

@@ -3,6 +3,7 @@ package quorum_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
 )
 
 // A frozen server grants an old Acquire when it wakes, for a whole term. It can't be reached
@@ -160,4 +162,47 @@ func TestBurstOfReleases(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first release waits behind a request that the node does not answer. The second is made when
+// the node is set aside, so it is missed sooner.
+func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		var sent []string
+		watched := backendtest.Through(nodes[2], func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+			got, err := next(ctx, c.Lease)
+			if c.Verb == backendtest.Release && err == nil {
+				nodes[2].locked(func() { sent = append(sent, c.Lease.Key) })
+			}
+			return got, err
+		})
+		q, err := quorum.New([]backend.Backend{nodes[0], nodes[1], watched}, &quorum.Options{NodeTimeout: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer q.Close(context.Background())
+		older, newer := holdOnAll(t, q, leaseOf("b")), holdOnAll(t, q, leaseOf("a"))
+		nodes[2].freeze()
+		if err := q.Renew(t.Context(), older); err != nil {
+			t.Fatal(err)
+		}
+		if err := q.Release(t.Context(), older); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(990 * ms)
+		nodes[2].setDown(true)
+		if err := q.Release(t.Context(), newer); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(20 * ms) // the renewal times out, and neither release is tried again yet
+		nodes[2].thaw()
+		nodes[2].setDown(false)
+		time.Sleep(2 * time.Second)
+		nodes[2].locked(func() {
+			if want := []string{"b", "a"}; !slices.Equal(sent, want) {
+				t.Errorf("the node got the releases of %q, want %q", sent, want)
+			}
+		})
+	})
 }
