@@ -28,7 +28,7 @@ func TestKubernetes(t *testing.T) {
 		c.candidate = buildCandidate(t)
 		for name, test := range map[string]func(*testing.T, cluster){
 			"leader-first": testLeaderKeepsUsOut, "leader-second": testWeKeepTheLeaderOut, "leader-dead": testDeadLeader,
-			"leader-parked": testParkKeepsTheLeaderOut, "leader-mixed": testMixedFleet,
+			"leader-parked": testParkKeepsTheLeaderOut, "leader-readers": testReadersKeepTheLeaderOut, "leader-mixed": testMixedFleet,
 			"kubectl": testKubectlShowsTheHolder, "metadata": testMetadataIsKept, "recreated": testRecreatedLease,
 			"sweep": testListAndSweep, "watch": testWatchWakes,
 			"rights": testEachRightIsNeeded, "refusals": testRefusals, "quota": testQuota, "throttled": testThrottled,

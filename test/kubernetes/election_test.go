@@ -85,6 +85,9 @@ func testLeaderKeepsUsOut(t *testing.T, c cluster) {
 	_, err = b.Revoke(t.Context(), election, 0)
 	is(t, err, errors.ErrUnsupported)
 
+	_, err = b.Acquire(t.Context(), reader(election, "try"))
+	is(t, err, backend.ErrHeld)
+
 	served := queue(t, b, election, "new-pod")
 	for range 3 {
 		before := c.stored(t, election).Spec
@@ -129,6 +132,49 @@ func testWeKeepTheLeaderOut(t *testing.T, c cluster) {
 	if next := acquire(t, b, election, "next"); next.Token <= held.Token {
 		t.Errorf("token %d after %d, want a larger one", next.Token, held.Token)
 	}
+}
+
+func reader(key, owner string) backend.Lease {
+	l := lease(key, owner)
+	l.Reader = true
+	return l
+}
+
+// To leader election, readers are one holder, whose term lasts as long as the longest of theirs.
+func testReadersKeepTheLeaderOut(t *testing.T, c cluster) {
+	b := c.backend(t, kubernetes.Options{})
+	read := func(owner string, term time.Duration) backend.Lease {
+		want := reader(election, owner)
+		want.TTL = term
+		held, err := b.Acquire(t.Context(), want)
+		if must(t, err); !held.Shared {
+			t.Fatalf("%s has no shared lease", owner)
+		}
+		return held
+	}
+	first, second := read("first", time.Hour), read("second", time.Hour)
+	if all, err := b.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Readers != 2 {
+		t.Errorf("List: %+v, %v; want one key with two readers", all, err)
+	}
+	rival := c.campaign(t, "old-pod", time.Hour)
+	must(t, b.Release(t.Context(), first))
+	read("dies", time.Second) // the last write is that of the shortest term
+	time.Sleep(4 * time.Second)
+	if seen, err := b.Inspect(t.Context(), election); err != nil || !seen.Held || seen.Readers == 0 {
+		t.Errorf("Inspect: %+v, %v; want readers", seen, err)
+	}
+	released := time.Now()
+	must(t, b.Release(t.Context(), second))
+	if rival.awaitElection(t).Before(released) {
+		t.Error("the candidate was elected beside a reader")
+	}
+	_, err := b.Acquire(t.Context(), reader(election, "late"))
+	is(t, err, backend.ErrHeld)
+	if seen, err := b.Inspect(t.Context(), election); err != nil || seen.Readers != 0 || seen.Holder == nil || seen.Holder.Label != "old-pod" {
+		t.Errorf("Inspect: %+v, %v; want old-pod without readers", seen, err)
+	}
+	rival.resign()
+	read("next", time.Hour)
 }
 
 func testDeadLeader(t *testing.T, c cluster) {
