@@ -187,26 +187,34 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 	return next, nil
 }
 
-func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (next string, _ error) {
+func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
+	var written cas.Entry
 	err := s.send(ctx, "SwapEntry", func() {
 		e := s.entry(key)
+		now := min(max(time.Now().UnixMicro(), e.Earliest.UnixMicro()), e.Latest.UnixMicro())
 		for m, differs := range map[mistake]bool{
 			"SwapEntry ignores the version": e.Version != old.Version,
 			"SwapEntry ignores the data":    !bytes.Equal(e.Data, old.Data),
-			"SwapEntry ignores Earliest":    e.Earliest.Before(old.Earliest),
+			"SwapEntry ignores Earliest":    now < old.Earliest.UnixMicro(),
 			"SwapEntry ignores Latest":      e.Latest.After(old.Latest),
 		} {
 			if differs && s.mistake != m || s.mistake == "SwapEntry creates nothing" && old.Version == "" {
 				return
 			}
 		}
-		next = rand.Text()
-		s.rows[s.name(key)] = cas.Entry{Data: data, Version: next}
+		switch s.mistake {
+		case "SwapEntry writes Earliest":
+			now = old.Earliest.UnixMicro()
+		case "SwapEntry writes Latest":
+			now = old.Latest.UnixMicro()
+		}
+		written = cas.Entry{Data: bytes.Join(parts, strconv.AppendInt(nil, now, 10)), Version: rand.Text()}
+		s.rows[s.name(key)] = written
 	})
-	if err == nil && next == "" {
+	if err == nil && written.Version == "" {
 		err = cas.ErrConflict
 	}
-	return next, err
+	return written, err
 }
 
 // remove returns whether the record had the version, and whether there was one.

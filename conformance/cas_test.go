@@ -29,7 +29,7 @@ var storeMistakes = map[string][]mistake{
 	"store/clock-bounds":  {"forgets the tick of its clock", "forgets Latest", "has a clock only with a record"},
 	"store/clock-source":  {"reads the client's clock first", "reads the client's clock last", "reads the client's clock twice"},
 	"store/clock-moves":   {"reads the client's clock last"},
-	"store/entry-writes":  {"SwapEntry creates nothing"},
+	"store/entry-writes":  {"SwapEntry creates nothing", "SwapEntry writes Earliest", "SwapEntry writes Latest"},
 	"store/entry-refuses": {"SwapEntry ignores the version", "SwapEntry ignores the data", "SwapEntry ignores Earliest", "SwapEntry ignores Latest"},
 	"store/context": {"Get ignores its context", "Swap ignores its context", "Scan ignores its context", "Page ignores its context",
 		"Delete ignores its context", "DeleteBatch ignores its context", "SwapEntry ignores its context"},

@@ -1,14 +1,19 @@
 package conformance
 
 import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
 var entryChecks = []check{
-	ofStore("entry-writes", 15, "SwapEntry writes any record at any key, if Get could have returned the Entry.", entrySwapping|storeClock, entryWrites),
+	ofStore("entry-writes", 15, "SwapEntry writes any record at any key, with the store's time in it, if Get could have returned the Entry.", entrySwapping|storeClock, entryWrites),
 	ofStore("entry-refuses", 1, "SwapEntry returns ErrConflict if the record has another version or other data, or the store's clock is out of bounds.", entrySwapping|storeClock, entryRefuses),
 }
 
@@ -20,27 +25,43 @@ func (t *storeTrial) possible(key string) cas.Entry {
 	return e
 }
 
-func (t *storeTrial) swapEntry(key string, old cas.Entry, data []byte) (next string, repeated bool, err error) {
+// parts returns a record with these further fields, without its two tokens.
+func (t *storeTrial) parts(fields string) [][]byte {
+	return [][]byte{
+		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text()),
+		fmt.Appendf(nil, `,"owner":%q,"first":`, rand.Text()[:22]),
+		fmt.Appendf(nil, `,"term":%s%s}`, t.period(), fields),
+	}
+}
+
+func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (written cas.Entry, repeated bool, err error) {
 	repeated, err = t.request(func() (err error) {
-		next, err = t.mine.(cas.EntrySwapper).SwapEntry(t.ctx, key, old, data)
+		written, err = t.mine.(cas.EntrySwapper).SwapEntry(t.ctx, key, old, parts)
 		return err
 	})
-	return next, repeated, err
+	return written, repeated, err
 }
 
 func entryWrites(t *storeTrial) {
 	t.create(t.key + "'") // a store may leave it to Swap to set itself up
 	for _, key := range t.oddKeys() {
 		for range 2 { // without a record, and with one
-			old, data := t.possible(key), t.record(`,"retired":["' \\ ? ä 🔒"]`)
-			next, repeated, err := t.swapEntry(key, old, data)
+			old, parts := t.possible(key), t.parts(`,"retired":["' \\ ? ä 🔒"]`)
+			before := t.get(t.mine, key).Earliest.UnixMicro()
+			written, repeated, err := t.swapEntry(key, old, parts)
 			if repeated && errors.Is(err, cas.ErrConflict) {
 				continue
 			}
-			if err != nil || next == "" {
-				t.Fatalf("SwapEntry at %s, with the version %q that Get has returned: %q and %v, want the new version", t.named(key), old.Version, next, err)
+			if err != nil || written.Version == "" {
+				t.Fatalf("SwapEntry at %s, with the version %q that Get has returned: %q and %v, want the new version", t.named(key), old.Version, written.Version, err)
 			}
-			t.expect("after a SwapEntry", key, cas.Entry{Data: data, Version: next})
+			after := t.get(t.mine, key).Latest.UnixMicro()
+			var r struct{ Token int64 }
+			err = json.Unmarshal(written.Data, &r)
+			if err != nil || r.Token < before || r.Token > after || !bytes.Equal(written.Data, bytes.Join(parts, strconv.AppendInt(nil, r.Token, 10))) {
+				t.Fatalf("SwapEntry at %s returned %q, want the parts %q joined by one time from %d to %d", t.named(key), written.Data, parts, before, after)
+			}
+			t.expect("after a SwapEntry", key, written)
 		}
 	}
 }
@@ -53,7 +74,7 @@ func entryRefuses(t *storeTrial) {
 		refuses := func(what string, change func(*cas.Entry)) {
 			old := present
 			change(&old)
-			if _, _, err := t.swapEntry(key, old, t.record("")); !errors.Is(err, cas.ErrConflict) {
+			if _, _, err := t.swapEntry(key, old, t.parts("")); !errors.Is(err, cas.ErrConflict) {
 				t.Fatalf("SwapEntry at %s with %s: %v, want cas.ErrConflict", t.named(key), what, err)
 			}
 			t.expect("after a SwapEntry with "+what, key, present)

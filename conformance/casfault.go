@@ -39,7 +39,7 @@ func (t *storeTrial) methods() []method {
 	if s, ok := t.mine.(cas.EntrySwapper); ok {
 		absent := t.possible(t.key + "e")
 		all = append(all, method{"SwapEntry", func(ctx context.Context) error {
-			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.record(""))
+			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.parts(""))
 			return err
 		}})
 	}

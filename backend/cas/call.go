@@ -161,7 +161,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	err = c.request(ctx, func(ctx context.Context) (err error) {
 		c.sent = true
 		if s.guessed {
-			next, err = c.guesser.store.SwapEntry(ctx, c.key, Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}, data)
+			next, data, err = c.swapGuessed(ctx, s, data)
 		} else {
 			next, err = c.store.Swap(ctx, c.key, s.version, data)
 		}

@@ -203,13 +203,16 @@ func (l fullLink) Watch(ctx context.Context, key, version, waiter string) error 
 
 type entryLink struct{ fullLink }
 
-func (l entryLink) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (string, error) {
-	return send(ctx, l.link, "swap", key, func(s *server) (string, error) {
+func (l entryLink) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
+	local := time.Now().UnixMicro()
+	return send(ctx, l.link, "swap", key, func(s *server) (cas.Entry, error) {
 		e := s.entry(key)
-		if e.Version != old.Version || !bytes.Equal(e.Data, old.Data) || e.Earliest.Before(old.Earliest) || e.Latest.After(old.Latest) {
-			return "", cas.ErrConflict
+		now := min(max(local, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
+		if e.Version != old.Version || !bytes.Equal(e.Data, old.Data) || now < old.Earliest.UnixMicro() || e.Latest.After(old.Latest) {
+			return cas.Entry{}, cas.ErrConflict
 		}
-		return s.put(key, data), nil
+		s.put(key, bytes.Join(parts, strconv.AppendInt(nil, now, 10)))
+		return s.rows[key], nil
 	})
 }
 

@@ -1,8 +1,10 @@
 package cas
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"strconv"
 	"sync"
 	"time"
 
@@ -91,15 +93,27 @@ func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (
 	if !ok {
 		return got, false, nil
 	}
-	// The token comes from the lower bound, so that it is never ahead of the store's clock.
 	s, err := c.stateOf(c.key, Entry{Data: e.Data, Version: e.Version, Earliest: e.Earliest, Latest: e.Earliest})
-	if err != nil {
+	if err != nil || s.isRetired(me) {
 		return got, false, nil
 	}
-	s.asked, s.latest, s.guessed = time.Now(), e.Latest, true
-	if s.isRetired(me) || s.lookIsDue(want.TTL) {
+	// The store's time is the token that a read would lead to, if it reaches the counter and the floor.
+	s.clock = max(s.clock, s.Token+1, want.Token)
+	s.asked, s.earliest, s.latest, s.guessed = time.Now(), time.UnixMicro(int64(s.clock)), e.Latest, true
+	if s.lookIsDue(want.TTL) {
 		return got, false, nil
 	}
+	// A look may be due in the next second, so a write that arrives then has to fail.
+	if next := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second); s.version != "" && next.After(s.earliest) && next.Before(s.latest) {
+		if likely := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2); !likely.Before(next) {
+			return got, false, nil
+		}
+		s.latest = next
+	}
+	if latest := s.latest.UnixMicro(); latest < int64(s.clock) || latest != int64(tokenAt(latest)) {
+		return got, false, nil
+	}
+	s.clock = pendingToken
 	if got, err = s.grant(me, want); err != nil {
 		return got, false, nil
 	}
@@ -107,5 +121,29 @@ func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (
 	if c.guesser.tried(c.key, err); err != nil {
 		return backend.Lease{}, !errors.Is(err, ErrConflict), c.fail(ctx, err)
 	}
+	got.Token, got.First = s.Token, s.First
 	return got, true, nil
+}
+
+// pendingToken stands for the token until the store has filled it in. An estimate would not do: after
+// a lost record, one that is behind the store's clock is below the last token, and one that is ahead
+// is above the next.
+const pendingToken = backend.MaxToken
+
+var pendingText = strconv.AppendInt(nil, int64(pendingToken), 10)
+
+// swapGuessed writes data, which encode s, and gives s the token that the store has filled in. It
+// returns the new version and data.
+func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, []byte, error) {
+	parts := bytes.Split(data, pendingText) // a new lease has no text of a user's
+	e, err := c.guesser.store.SwapEntry(ctx, c.key, Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}, parts)
+	if err != nil {
+		return "", nil, err
+	}
+	written, err := parse(e.Data)
+	if err != nil {
+		return "", nil, err
+	}
+	s.clock, s.Token, s.First, s.Holder = written.Token, written.Token, written.First, written.Holder
+	return e.Version, e.Data, nil
 }

@@ -3,6 +3,8 @@ package cas_test
 import (
 	"context"
 	"fmt"
+	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -84,14 +86,73 @@ func TestGuessedTermIsNeverShort(t *testing.T) {
 	}
 }
 
+// The store loses another client's grant, long after the guesser has last read its clock.
+func TestGuessedTokenRisesAfterALoss(t *testing.T) {
+	for _, key := range []string{"k", "new"} {
+		for _, leap := range []time.Duration{-10 * ms, 0, 40 * ms} {
+			bubble(t, fmt.Sprint(key, " ", leap), func(t *testing.T) {
+				s := newServer(exact)
+				c, other := guessing(t, s), checked(t, s)
+				time.Sleep(20*time.Second + 500*ms)
+				var before map[string]cas.Entry
+				s.with(func() { before, s.offset = maps.Clone(s.rows), leap })
+				var last backend.Token
+				for _, by := range []*client{other, c, other} {
+					var got backend.Lease
+					if n := by.count(func() { got = acquire(t, by, lease(key, "b", time.Minute)) }); by == c && n != 1 {
+						t.Errorf("the guessed grant took %d requests", n)
+					}
+					if got.Token <= last {
+						t.Errorf("the token %d came after %d", got.Token, last)
+					}
+					last = got.Token
+					time.Sleep(10 * time.Microsecond)
+					s.with(func() { s.rows = maps.Clone(before) })
+				}
+			})
+		}
+	}
+}
+
 func TestGuessKeepsTheRulesOfARead(t *testing.T) {
-	bubble(t, "a token is not ahead of the clock", func(t *testing.T) {
-		s := newServer(exact)
-		first := acquire(t, guessing(t, s), lease("new", "a", time.Minute))
-		time.Sleep(ms)
-		s.with(func() { delete(s.rows, "new") })
-		if next := acquire(t, checked(t, s), lease("new", "b", time.Minute)); next.Token <= first.Token {
-			t.Errorf("the token %d came after %d", next.Token, first.Token)
+	for _, ahead := range []time.Duration{-time.Hour, 10 * ms, time.Hour} {
+		bubble(t, fmt.Sprint("a floor of ", ahead), func(t *testing.T) {
+			c, want := guessing(t, newServer(exact)), lease("new", "a", time.Minute)
+			time.Sleep(ms)
+			want.Token = backend.Token(time.Now().Add(ahead).UnixMicro())
+			if got := acquire(t, c, want); got.Token < want.Token {
+				t.Errorf("got the token %d, want at least %d", got.Token, want.Token)
+			}
+		})
+	}
+	for _, reader := range []bool{false, true} {
+		bubble(t, fmt.Sprint("others see the token, reader ", reader), func(t *testing.T) {
+			s := newServer(exact)
+			c, want := guessing(t, s), lease("new", "a", time.Minute)
+			want.Reader = reader
+			time.Sleep(ms)
+			var got backend.Lease
+			requests := c.count(func() { got = acquire(t, c, want) })
+			seen, err := checked(t, s).Inspect(t.Context(), "new")
+			if err != nil || requests != 1 || seen.Token != got.Token || got.First != got.Token || int64(got.Token) != time.Now().UnixMicro() {
+				t.Errorf("%d requests got %+v, and others see %+v, %v", requests, got, seen, err)
+			}
+		})
+	}
+	bubble(t, "a write that arrives in the next second does not skip the look", func(t *testing.T) {
+		c := guessing(t, newServer(exact))
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(990 * ms)))
+		cycle(t, c, "k")
+		var keys []string
+		c.setRoute(func(_ context.Context, r request) error {
+			time.Sleep(20 * ms)
+			keys = append(keys, r.key)
+			r.apply()
+			return nil
+		})
+		acquire(t, c, lease("k", "a", time.Minute))
+		if !strings.Contains(fmt.Sprint(keys), "distmutex-line/") {
+			t.Errorf("the grant asked for %q, and not for the line", keys)
 		}
 	})
 	bubble(t, "an edited record stays", func(t *testing.T) {

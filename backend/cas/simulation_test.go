@@ -194,9 +194,6 @@ func (w *world) deleteFreeRecords(firstSeen map[string]time.Time) {
 			e := s.entry(key)
 			_, rest, _ := strings.Cut(string(e.Data), `"token":`)
 			_, _ = fmt.Sscanf(rest, "%d", &token)
-			if s.swapsEntries { // the token of a grant without a read may be so far behind the clock
-				token += (time.Second / 3).Microseconds()
-			}
 			if key != cas.ControlKey && !strings.Contains(rest, `"owner"`) && e.Earliest.UnixMicro() > token {
 				delete(s.rows, key)
 				delete(firstSeen, key)

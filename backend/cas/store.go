@@ -73,16 +73,21 @@ type Entry struct {
 	Foreign *Foreign
 }
 
-// EntrySwapper is an optional interface of a Store that has a clock, and can test it in the
-// condition of a write. The backend then guesses what the read before a grant would return.
+// EntrySwapper is an optional interface of a Store that has a clock, and can use it in a write. The
+// backend then guesses what the read before a grant would return, and the store fills in the token.
 type EntrySwapper interface {
-	// SwapEntry is Swap with old.Version, but writes only if Get could have returned old at some
-	// moment during the call: the record has old.Data or is missing too, the store's clock is from
-	// old.Earliest to old.Latest, and there is no foreign holder. Otherwise it returns ErrConflict,
-	// which it may also do in any case of doubt, since the backend then calls Get and Swap.
+	// SwapEntry is Swap with old.Version. Its data are the parts, joined by the store's time at one
+	// moment during the call, as a decimal number of µs since 1970. That time is within the bounds
+	// that Get would return then, and as near to the client's clock as they allow if they are more
+	// than a few µs apart. It returns the new Data and Version.
+	//
+	// It writes only if the record has old.Data or is missing too, there is no foreign holder, that
+	// time is not before old.Earliest, and Get's Latest would not be after old.Latest. Otherwise it
+	// returns ErrConflict, which it may also do in any case of doubt, since the backend then calls
+	// Get and Swap.
 	//
 	// No Get comes before it, so it has to make any other check that the store makes there.
-	SwapEntry(ctx context.Context, key string, old Entry, data []byte) (next string, err error)
+	SwapEntry(ctx context.Context, key string, old Entry, parts [][]byte) (Entry, error)
 }
 
 // Watcher is an optional interface of a Store, which spares waiters from polling.

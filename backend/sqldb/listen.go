@@ -27,7 +27,7 @@ var (
 
 // listeningStore is a store whose waiters PostgreSQL wakes. One listener serves all of them.
 type listeningStore struct {
-	*store
+	entryStore
 	listen ListenFunc
 
 	mu         sync.Mutex
@@ -47,7 +47,7 @@ type listeningStore struct {
 var _ cas.Watcher = (*listeningStore)(nil)
 
 func newListeningStore(s *store, listen ListenFunc) *listeningStore {
-	return &listeningStore{store: s, listen: listen, waiters: make(map[string]chan struct{})}
+	return &listeningStore{entryStore: entryStore{s}, listen: listen, waiters: make(map[string]chan struct{})}
 }
 
 func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {

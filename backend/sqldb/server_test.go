@@ -324,7 +324,7 @@ func TestWriteWithoutAReadChecksItsServer(t *testing.T) {
 		inBubble(t, MySQL, func(t *testing.T, r *rig) {
 			r.is(r.get(time.Second), nil)
 			r.server.change(b)
-			_, err := r.SwapEntry(t.Context(), "k", cas.Entry{}, []byte("{}"))
+			_, err := r.Swap(t.Context(), "k", "v", []byte("{}"))
 			r.is(err, want)
 			if _, open := r.server.count(); open == idle {
 				t.Errorf("%+v: the connection is still open", b)

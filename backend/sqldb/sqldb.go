@@ -99,8 +99,10 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	var records cas.Store = s
-	if opts.Listen != nil {
+	var records cas.Store = entryStore{s}
+	if d == MySQL {
+		records = s
+	} else if opts.Listen != nil {
 		records = newListeningStore(s, opts.Listen)
 	}
 	return cas.New(records, &cas.Options{

@@ -31,7 +31,6 @@ type store struct {
 var (
 	_ cas.Pager        = (*store)(nil)
 	_ cas.BatchDeleter = (*store)(nil)
-	_ cas.EntrySwapper = (*store)(nil)
 	_ backend.Closer   = (*store)(nil)
 )
 
@@ -105,7 +104,10 @@ func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	next := rand.Text() // a counter would start again after a deletion
-	record := s.recordArg(data)
+	var record any = string(data)
+	if s.dialect == MySQL {
+		record = data // whatever the connection's character set is
+	}
 	if version == "" {
 		return next, s.insert(ctx, record, next, []byte(key))
 	}
@@ -115,36 +117,6 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	}
 	err := s.update(ctx, waiter, record, next, []byte(key), version)
 	if s.notCreatedYet(err) { // the row was dropped with the table
-		return "", cas.ErrConflict
-	}
-	return next, err
-}
-
-func (s *store) recordArg(data []byte) any {
-	if s.dialect == MySQL {
-		return data // whatever the connection's character set is
-	}
-	return string(data)
-}
-
-// SwapEntry makes the checks of read in the write itself, except those of primaryCheck. It leaves a
-// missing table and a refused statement to Get and Swap, which create the one and explain the other.
-func (s *store) SwapEntry(ctx context.Context, key string, old cas.Entry, data []byte) (string, error) {
-	db, next := dialects[s.dialect], rand.Text()
-	text, args := "INSERT INTO {table} (record, version, name) SELECT ?, ?, ? FROM (SELECT 1 AS one) one WHERE ", []any{s.recordArg(data), next, []byte(key)}
-	if old.Version != "" {
-		text, args = updateRow+" AND record = ? AND ", append(args, old.Version, s.recordArg(old.Data))
-	}
-	text, args = text+db.clock+" BETWEEN ? AND ?", append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
-	returning := s.returning()
-	if s.dialect == PostgreSQL && returning == "" {
-		text += " AND NOT " + db.lazy
-	}
-	if old.Version == "" {
-		text += db.ifAbsent
-	}
-	err := s.changeRow(ctx, text+returning, args...)
-	if _, refused := errors.AsType[refusal](err); refused || errors.Is(err, ErrNoTable) {
 		return "", cas.ErrConflict
 	}
 	return next, err
@@ -189,12 +161,14 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	return err
 }
 
-// returning returns the clause with which a write to PostgreSQL calls functions, if it has to call
-// any. Without synchronous_commit a crash would lose a lock that was granted, so the write turns
-// that on for its own transaction.
+const commitDurably = "set_config('synchronous_commit', 'on', true)"
+
+// returning returns the clause with which a write returns columns or calls functions, if it has
+// any. Without synchronous_commit a crash of PostgreSQL would lose a lock that was granted, so the
+// write turns that on for its own transaction.
 func (s *store) returning(calls ...string) string {
 	if s.lazyCommits.Load() {
-		calls = append(calls, "set_config('synchronous_commit', 'on', true)")
+		calls = append(calls, commitDurably)
 	}
 	if len(calls) == 0 {
 		return ""

@@ -56,7 +56,7 @@ func TestPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pg := sqltest.PostgreSQL(t)
 	d := served(sqldb.PostgreSQL, pg, pg)
-	d.run(t, "statements", testStatements)
+	d.direct(t)
 	d.run(t, "lazy commits", testLazyCommitsBegin)
 	d.run(t, "listen", testListen)
 	d.run(t, "errors", testPostgreSQLErrors)
@@ -87,6 +87,7 @@ func TestPq(t *testing.T) {
 	pooler := sqltest.PgBouncer(t, pg, "ignore_startup_parameters = extra_float_digits")
 	pooler.UsePq()
 	d := served(sqldb.PostgreSQL, pooler, pg)
+	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)
 	d.run(t, "list and sweep", testListAndSweep)
@@ -98,6 +99,7 @@ func TestMySQL(t *testing.T) {
 	t.Parallel()
 	my := sqltest.MySQL(t)
 	d := served(sqldb.MySQL, my, my)
+	d.direct(t)
 	d.run(t, "errors", testMySQLErrors)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
@@ -110,6 +112,7 @@ func TestSQLite(t *testing.T) {
 	if err := d.open(t, "").QueryRow("SELECT 'SQLite ' || sqlite_version()").Scan(&d.version); err != nil {
 		t.Fatal(err)
 	}
+	d.direct(t)
 	d.run(t, "errors", testSQLiteErrors)
 	d.run(t, "deleted file", testDeletedFile)
 	d.common(t)
@@ -117,7 +120,14 @@ func TestSQLite(t *testing.T) {
 	d.full(t, "conformance", testConformance)
 }
 
+// direct has the tests that need a connection without a pooler.
+func (d *database) direct(t *testing.T) {
+	d.run(t, "statements", testStatements)
+	d.run(t, "connection changes", testConnectionChanges)
+}
+
 func (d *database) common(t *testing.T) {
+	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)
 	d.run(t, "isolation", testIsolation)

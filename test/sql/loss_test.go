@@ -51,11 +51,11 @@ func testLazyCommitsBegin(t *testing.T, d *database) {
 	must(t, b.Check(t.Context()))
 	execute(t, db, "SET synchronous_commit = off")
 	absent := cas.Entry{Earliest: time.Now().Add(-time.Hour), Latest: time.Now().Add(time.Hour)}
-	_, err := b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, []byte("{}"))
+	_, err := b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, [][]byte{[]byte("{"), []byte("}")})
 	is(t, err, cas.ErrConflict)
 	_, err = b.Store().Get(t.Context(), "k")
 	must(t, err)
-	_, err = b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, []byte("{}"))
+	_, err = b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, [][]byte{[]byte("{"), []byte("}")})
 	must(t, err)
 }
 

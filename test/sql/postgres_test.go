@@ -2,7 +2,6 @@ package sql_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"strings"
 	"sync"
@@ -10,63 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/stdlib"
-
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/internal/effort"
 )
-
-// counter counts the statements that pgx sends.
-type counter struct{ atomic.Int64 }
-
-func (c *counter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	c.Add(1)
-	return ctx
-}
-
-func (*counter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
-
-func (c *counter) open(t testing.TB, dsn string) *sql.DB {
-	config, err := pgx.ParseConfig(dsn)
-	must(t, err)
-	config.Tracer = c
-	db := stdlib.OpenDB(*config)
-	t.Cleanup(func() { db.Close() })
-	return db
-}
-
-func testStatements(t *testing.T, d *database) {
-	var c counter
-	b, ctx := d.backend(t, c.open(t, d.dsn), sqldb.Options{Table: newTable()}), t.Context()
-	must(t, b.Check(ctx))
-	expect := func(what string, want int64, f func()) {
-		c.Store(0)
-		if f(); c.Load() != want {
-			t.Errorf("%s took %d statements, want %d", what, c.Load(), want)
-		}
-	}
-	cycle := func(key string) { must(t, b.Release(ctx, acquire(t, b, key, "a"))) }
-	expect("the first Acquire and Release", 3, func() { cycle("k") })
-	// After a stall the guess of the server's clock is wrong, and the grant reads.
-	for _, key := range []func() string{newTable, func() string { return "k" }} {
-		eventually(t, "ten cycles of two statements", func() bool {
-			c.Store(0)
-			for range 10 {
-				cycle(key())
-			}
-			return c.Load() == 20
-		})
-	}
-	held := acquire(t, b, "k", "b")
-	expect("Renew", 2, func() { must(t, b.Renew(ctx, held)) })
-	expect("a refusal", 1, func() {
-		_, err := b.Acquire(ctx, lease("k", "c"))
-		is(t, err, backend.ErrHeld)
-	})
-}
 
 // handOver has a waiter of b get a key that holder releases after before has returned.
 func handOver(t *testing.T, holder, b *cas.Backend, before func()) {

@@ -1,0 +1,74 @@
+package sqldb
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// entryStore is a store that grants a free key with one statement. MySQL has none: its writes can't
+// return the record, nor make the checks of primaryCheck.
+type entryStore struct{ *store }
+
+var _ cas.EntrySwapper = entryStore{}
+
+// SwapEntry makes the checks of read in the write itself. It leaves a missing table and a refused
+// statement to Get and Swap, which create the one and explain the other.
+func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
+	db, next := dialects[s.dialect], rand.Text()
+	var args []any
+	for _, part := range parts {
+		args = append(args, string(part))
+	}
+	args = append(args, next)
+	record := "?" + strings.Repeat(" || CAST(c.micros AS text) || ?", len(parts)-1)
+
+	var text string
+	if old.Version == "" {
+		text, args = "INSERT INTO {table} (record, version, name) SELECT "+record+", ?, ?", append(args, []byte(key))
+	} else {
+		text = "UPDATE {table} SET record = " + record + ", version = ?"
+	}
+	now := db.clock
+	if s.dialect == SQLite { // within its millisecond, the client's clock chooses
+		now, args = "max("+now+", min(?, "+now+" + 1000))", append(args, time.Now().UnixMicro())
+	}
+	text += " FROM (SELECT " + now + " AS micros) c WHERE c.micros BETWEEN ? AND ?"
+	args = append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
+	returning := s.returning("record")
+	if s.dialect == PostgreSQL && !strings.Contains(returning, commitDurably) {
+		text += " AND NOT " + db.lazy
+	}
+	if old.Version == "" {
+		text += db.ifAbsent
+	} else {
+		text, args = text+" AND name = ? AND version = ? AND record = ?", append(args, []byte(key), old.Version, string(old.Data))
+	}
+
+	written, err := query(ctx, s.store, firstColumn, text+returning, args...)
+	if _, refused := errors.AsType[refusal](err); refused || errors.Is(err, ErrNoTable) || err == nil && len(written) == 0 {
+		return cas.Entry{}, cas.ErrConflict
+	}
+	if err != nil {
+		return cas.Entry{}, err
+	}
+	return cas.Entry{Data: written[0], Version: next}, nil
+}
+
+func firstColumn(rows *sql.Rows) (first []byte, _ error) {
+	columns, err := rows.Columns()
+	if err != nil {
+		return nil, err
+	}
+	into := []any{&first}
+	for range columns[1:] {
+		into = append(into, new([]byte))
+	}
+	err = rows.Scan(into...)
+	return first, err
+}

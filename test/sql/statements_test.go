@@ -1,0 +1,145 @@
+package sql_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/sqldb"
+)
+
+// counter counts the statements that a driver sends.
+type counter struct{ atomic.Int64 }
+
+func (c *counter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	c.Add(1)
+	return ctx
+}
+
+func (*counter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func (c *counter) open(t testing.TB, dsn string) *sql.DB {
+	config, err := pgx.ParseConfig(dsn)
+	must(t, err)
+	config.Tracer = c
+	db := stdlib.OpenDB(*config)
+	t.Cleanup(func() { db.Close() })
+	return db
+}
+
+// counted is a connector for a driver without a tracer. Its connections can only prepare, so
+// database/sql does that once for each statement.
+type (
+	counted struct {
+		*counter
+		driver driver.Driver
+		dsn    string
+	}
+	countedConn struct {
+		driver.Conn
+		*counter
+	}
+)
+
+func (c counted) Driver() driver.Driver { return c.driver }
+
+func (c counted) Connect(context.Context) (driver.Conn, error) {
+	conn, err := c.driver.Open(c.dsn)
+	return countedConn{conn, c.counter}, err
+}
+
+func (c countedConn) Prepare(text string) (driver.Stmt, error) {
+	c.Add(1)
+	return c.Conn.Prepare(text)
+}
+
+func testStatements(t *testing.T, d *database) {
+	var c counter
+	var db *sql.DB
+	if d.dialect == sqldb.PostgreSQL {
+		db = c.open(t, d.dsn)
+	} else {
+		db = sql.OpenDB(counted{&c, d.open(t, "").Driver(), d.dsn})
+		t.Cleanup(func() { db.Close() })
+	}
+	b, ctx := d.backend(t, db, sqldb.Options{Table: newTable()}), t.Context()
+	must(t, b.Check(ctx))
+	// A stall adds statements: the guess of the server's clock is wrong then, and MySQL is asked again
+	// whether it is writable.
+	expect := func(what string, want int64, f func()) {
+		t.Helper()
+		for deadline := time.Now().Add(patience); ; {
+			c.Store(0)
+			for range 10 {
+				f()
+			}
+			if got := c.Load(); got == 10*want {
+				return
+			} else if got < 10*want || time.Now().After(deadline) {
+				t.Fatalf("ten times %s took %d statements, want %d", what, got, 10*want)
+			}
+		}
+	}
+	cycle, renewal := int64(2), int64(2)
+	if d.dialect == sqldb.MySQL { // a grant reads, and a question follows each write
+		cycle, renewal = 5, 3
+	}
+	expect("a cycle on a new key", cycle, func() { must(t, b.Release(ctx, acquire(t, b, newTable(), "a"))) })
+	expect("a cycle on one key", cycle, func() { must(t, b.Release(ctx, acquire(t, b, "k", "a"))) })
+	held := acquire(t, b, "k", "b")
+	expect("Renew", renewal, func() { must(t, b.Renew(ctx, held)) })
+	expect("a refusal", 1, func() {
+		_, err := b.Acquire(ctx, lease("k", "c"))
+		is(t, err, backend.ErrHeld)
+	})
+}
+
+// A client whose guesses were right gets no lock from a connection that stops writing or committing.
+func testConnectionChanges(t *testing.T, d *database) {
+	changes := map[sqldb.Dialect][][2]string{
+		sqldb.PostgreSQL: {{"SET default_transaction_read_only = on", "SELECT 1"}},
+		sqldb.MySQL:      {{"SET autocommit = 0", "SELECT 1"}, {"SET GLOBAL read_only = 1", "SET GLOBAL read_only = 0"}},
+		sqldb.SQLite:     {{"PRAGMA query_only = 1", "SELECT 1"}},
+	}
+	for _, change := range changes[d.dialect] {
+		for _, key := range []string{"k", "new"} {
+			db, admin, o := d.open(t, ""), d.open(t, ""), sqldb.Options{Table: newTable()}
+			db.SetMaxOpenConns(1)
+			b := d.backend(t, db, o)
+			must(t, b.Release(t.Context(), acquire(t, b, "k", "a")))
+			execute(t, db, change[0])
+			_, err := b.Acquire(t.Context(), lease(key, "b"))
+			execute(t, admin, change[1])
+			if err == nil || errors.Is(err, backend.ErrHeld) {
+				t.Errorf("Acquire of %s after %s: got %v, want a failure", key, change[0], err)
+			}
+			db.Close()
+		}
+	}
+}
+
+// Tokens follow the database's clock, whether a grant reads it or not.
+func testTokensAfterDeletions(t *testing.T, d *database) {
+	db, o := d.open(t, ""), sqldb.Options{Table: newTable()}
+	clients := []backend.Backend{d.backend(t, db, o), d.backend(t, db, o)}
+	var last backend.Token
+	for i := range 20 {
+		key := newTable() // a client reads a key that it has last seen taken
+		for _, b := range []backend.Backend{clients[i%2], clients[1-i%2]} {
+			held := acquire(t, b, key, "a")
+			if held.Token <= last {
+				t.Fatalf("the token %d came after %d", held.Token, last)
+			}
+			last = held.Token
+			execute(t, db, "DELETE FROM "+o.Table)
+		}
+	}
+}
