@@ -130,6 +130,7 @@ func (d *database) common(t *testing.T) {
 	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)
+	d.run(t, "readers", testInspectCountsReaders)
 	d.run(t, "isolation", testIsolation)
 	d.run(t, "close", testClose)
 	d.full(t, "list and sweep", testListAndSweep)

@@ -137,3 +137,35 @@ func testClose(t *testing.T, d *database) {
 	needsAction(t, <-waited, "closed")
 	must(t, db.Ping())
 }
+
+// Another client sees how many read, since the count is in the row.
+func testInspectCountsReaders(t *testing.T, d *database) {
+	db, o := d.open(t, ""), sqldb.Options{Table: newTable()}
+	b, observer, ctx := d.backend(t, db, o), d.backend(t, db, o), t.Context()
+	expect := func(held bool, readers int) {
+		t.Helper()
+		if seen, err := observer.Inspect(ctx, "k"); err != nil || seen.Held != held || seen.Readers != readers {
+			t.Fatalf("Inspect: %+v, %v; want Held %v with %d readers", seen, err, held, readers)
+		}
+	}
+	must(t, b.Release(ctx, acquire(t, b, "k", "writer"))) // so the first reader's grant needs no read
+	var readers []backend.Lease
+	for _, owner := range []string{"a", "b", "c"} {
+		want := lease("k", owner)
+		want.Reader = true
+		held, err := b.Acquire(ctx, want)
+		must(t, err)
+		readers = append(readers, held)
+		expect(true, len(readers))
+	}
+	if all, err := observer.List(ctx, ""); err != nil || len(all) != 1 || all[0].Readers != len(readers) {
+		t.Errorf("List: %+v, %v; want one key with %d readers", all, err, len(readers))
+	}
+	for i, held := range readers {
+		must(t, b.Release(ctx, held))
+		rest := len(readers) - 1 - i
+		expect(rest > 0, rest)
+	}
+	acquire(t, b, "k", "writer")
+	expect(true, 0)
+}
