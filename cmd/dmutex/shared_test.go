@@ -3,10 +3,16 @@
 package main
 
 import (
+	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
 )
 
 func TestReadersShareALock(t *testing.T) {
@@ -35,6 +41,41 @@ func TestReadersShareALock(t *testing.T) {
 
 	start(t, run(flags, "-s", "--min-hold", "1m", "a", "--", "true")...).want(64, "choose one")
 	start(t, run(flags, "-s", "--slots", "2", "a", "--", "true")...).want(64, "choose one")
+}
+
+func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	b := filelock.In(dir)
+	defer b.Close(t.Context())
+	if _, err := b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Hour, Reader: true}); err != nil {
+		t.Fatal(err)
+	}
+	// Readers have overlapped for 16 hours, and a gap is due for another hour.
+	files, _ := filepath.Glob(filepath.Join(dir, "*.reader0"))
+	if len(files) != 1 {
+		t.Fatalf("got the files %q, want one for the reader", files)
+	}
+	note := fmt.Appendf(nil, "%20d %20d\n{\"run\":%q}\n", 1, 0, time.Now().Add(-16*time.Hour).Format(time.RFC3339))
+	if err := os.WriteFile(files[0], note, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	flags := []string{"--backend", "file://" + dir, "-s"}
+	patient := start(t, run(flags, "a", "--", "echo", "ran")...)
+	await(t, "gap", func() bool {
+		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
+		return len(gaps) > 0
+	})
+	start(t, run(flags, "-n", "a", "--", "true")...).want(0, "")
+	start(t, run(flags, "-n", "a", "--", program, "run", "--backend", "file://"+dir, "-s", "a", "--", "true")...).want(0, "")
+	if !testing.Short() {
+		start(t, run(flags, "-w", "16", "a", "--", "true")...).want(0, "")
+	}
+	if patient.stdout.String() != "" {
+		t.Error("a reader that can wait has left no gap")
+	}
+	b.Close(t.Context())
+	patient.want(0, "")
 }
 
 func TestNestedReadersNeverWaitForThemselves(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/supervise"
 	"github.com/distmutex/distmutex/mutex"
@@ -227,7 +228,9 @@ func (r *request) lock(ctx context.Context, s *session, f func(grant)) error {
 	// What keeps a reader out waits for the readers that are in, and so for an outer dmutex too.
 	nested := r.shared && outerHolds().reads(r.name)
 	if r.onlyTries() || nested {
-		do = try
+		do, ctx = try, filelock.WithGapLimit(ctx, 0)
+	} else if r.wait > 0 {
+		ctx = filelock.WithGapLimit(ctx, r.wait/2)
 	}
 	err := do(ctx, func(ctx context.Context) error {
 		h := mutex.FromContext(ctx)

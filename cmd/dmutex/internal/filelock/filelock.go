@@ -117,7 +117,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			case b.excludes(want):
 				return backend.ErrHeld
 			case want.Reader:
-				h, err = lockToRead(b.path(want.Key), want.Key, time.Now())
+				h, err = lockToRead(ctx, b.path(want.Key), want.Key, time.Now())
 			default:
 				h, err = lockToWrite(b.path(want.Key))
 			}

@@ -1,6 +1,7 @@
 package filelock
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,7 +14,7 @@ import (
 )
 
 // A reader has a shared lock on the key's file, and that alone excludes writers. Its own file only
-// tells others of it, and the door only lets writers have their turn.
+// tells others of it, and the doors only let writers have their turn.
 
 // readerFile returns the name of the nth file for the readers of the lock in path. The files are
 // used again and never deleted, so the first one that is missing is the end.
@@ -40,7 +41,7 @@ func hasReaders(path string) bool {
 }
 
 // lockToRead joins the readers of the lock in path, or returns ErrHeld.
-func lockToRead(path, key string, now time.Time) (_ *hold, err error) {
+func lockToRead(ctx context.Context, path, key string, now time.Time) (_ *hold, err error) {
 	others, err := readersOf(path)
 	if err != nil {
 		return nil, err
@@ -51,12 +52,17 @@ func lockToRead(path, key string, now time.Time) (_ *hold, err error) {
 			h.about.Run, h.about.First = other.Run, false
 		}
 	}
-	door := doorOf(path)
-	if gapIsDue(now.Sub(h.about.Run)) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }) {
-		door.closeUntil(now.Add(closedFor)) // for a writer that can't, and so until after the last reader has left
-		return nil, backend.ErrHeld
+	if limit, ok := ctx.Value(gapLimit{}).(time.Time); !ok || now.Before(limit) {
+		gap := gapOf(path)
+		if gapIsDue(now.Sub(h.about.Run)) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }) {
+			gap.closeUntil(now.Add(closedFor)) // and so until after the last reader has left
+			return nil, backend.ErrHeld
+		}
+		if gap.isClosed(now) {
+			return nil, backend.ErrHeld
+		}
 	}
-	if door.isClosed(now) {
+	if doorOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
 
@@ -101,6 +107,14 @@ func gapIsDue(run time.Duration) bool {
 	return run >= period-period/10
 }
 
+// WithGapLimit returns a context in which a reader leaves gaps for at most d from now. After that
+// only a writer keeps it out. There may be no writer to use a gap, so none should make a reader give up.
+func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, gapLimit{}, time.Now().Add(d))
+}
+
+type gapLimit struct{}
+
 // door is the path of a file with the time until which new readers stay out. Exclusion does not
 // depend on it, so a door that can't be read or written is open.
 type door string
@@ -109,7 +123,11 @@ type door string
 // several times the longest pause between two tries of a writer.
 const closedFor = time.Second
 
+// doorOf returns the door that waiting writers close.
 func doorOf(path string) door { return door(path + ".v1.door") }
+
+// gapOf returns the door that readers close for writers that can't.
+func gapOf(path string) door { return door(path + ".v1.gap") }
 
 func (d door) closeUntil(t time.Time) {
 	if f, err := openOrCreate(string(d)); err == nil {
