@@ -4,9 +4,13 @@ package main
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
@@ -35,6 +39,28 @@ func TestListOfFileLocks(t *testing.T) {
 	long(t)
 	t.Parallel()
 	checkList(t, []string{"--backend", "file://" + t.TempDir()})
+}
+
+func TestListShowsAnAuxiliaryLockOnlyByItsName(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	b := filelock.In(dir)
+	defer b.Close(t.Context())
+	for _, key := range []string{"a#0", "a#door", "a#n1", "a#n2", "a#turnstile"} {
+		held, err := b.Acquire(t.Context(), backend.Lease{Key: key, Owner: "me", TTL: time.Hour})
+		if err == nil {
+			err = b.Describe(t.Context(), held, backend.Holder{Label: "report"})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for prefix, want := range map[string]string{"a": "a#0", "a#turnstile": "a#turnstile"} {
+		got := printed(t, "list", "--backend", "file://"+dir, prefix)
+		if names := regexp.MustCompile(`(?m)^a\S+`).FindAllString(got, -1); !slices.Equal(names, []string{want}) {
+			t.Errorf("the list of %q has %q, want only %q", prefix, names, want)
+		}
+	}
 }
 
 func TestListOnServers(t *testing.T) {

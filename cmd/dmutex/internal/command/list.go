@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -45,7 +46,7 @@ func listCommand() *cli.Command {
 				}
 				var all []status
 				for _, l := range found {
-					if !servesSlots(l.Key) || l.Key == c.Args().First() {
+					if !isAuxiliary(l.Key) || l.Key == c.Args().First() {
 						all = append(all, newStatus(l.Key, l.Inspection))
 					}
 				}
@@ -63,10 +64,12 @@ func listCommand() *cli.Command {
 	}
 }
 
-// servesSlots reports whether key is one of the locks with which a mutex.Semaphore orders its
-// waiters and compares its size. They guard no job.
-func servesSlots(key string) bool {
-	return strings.HasSuffix(key, "#door") || strings.HasSuffix(key, "#n1") || strings.HasSuffix(key, "#n2")
+// isAuxiliary reports whether key is one of the locks with which a mutex.Semaphore orders its waiters
+// and compares its size, or with which a waiting writer stops new readers. They guard no job.
+func isAuxiliary(key string) bool {
+	return slices.ContainsFunc([]string{"#door", "#n1", "#n2", "#turnstile"}, func(suffix string) bool {
+		return strings.HasSuffix(key, suffix)
+	})
 }
 
 func printTable(w io.Writer, all []status) error {
