@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // scattered is a job with a step in another process group, and an orphan in another session. await
@@ -61,8 +60,18 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 	})
 	t.Run("dmutex is killed", func(t *testing.T) {
 		t.Parallel()
-		p, pids := begin(t, at(server(t)))
-		time.Sleep(3 * time.Second) // the guard learns of orphans after each renewal
+		s := server(t)
+		p, pids := begin(t, at(s))
+		// The guard learns of orphans after each renewal, and so before the next one.
+		client := s.Client()
+		for range 2 {
+			last := client.PTTL(t.Context(), "a").Val()
+			await(t, "renewal", func() bool {
+				before := last
+				last = client.PTTL(t.Context(), "a").Val()
+				return last > before
+			})
+		}
 		p.signal(syscall.SIGKILL)
 		await(t, "end of the job", func() bool { return !lives(t, pids[0]) && !lives(t, pids[1]) })
 	})

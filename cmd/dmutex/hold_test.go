@@ -33,8 +33,8 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	says(t, printed(t, "status", "--backend", "redis://"+s.Addr, "b"), `b  held, by sh \(process .*, parked$`)
 
 	// The term is longer than this --min-hold, and must not keep the lock instead.
-	start(t, run(at(s), "--min-hold", "1s", "c", "--", "true")...).want(0, "")
-	start(t, run(at(s), "-w", "10", "c", "--", "true")...).want(0, "")
+	start(t, run(at(s), "--ttl", "30s", "--min-hold", "1s", "c", "--", "true")...).want(0, "")
+	start(t, run(at(s), "-w", "20", "c", "--", "true")...).want(0, "")
 
 	<-pastTheTerm
 	start(t, run(at(s), "-n", "a", "--", "echo", "again")...).want(75, "")

@@ -5,10 +5,10 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
@@ -64,15 +64,14 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 		}
 		hosts = append(hosts, host{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
 	}
-	tick := func(job string) (all []*process) {
+	// A host may be late by any time, so --min-hold outlasts the test, and each finished job has its own lock.
+	tick := func(lock, job string) (all []*process) {
 		t.Helper()
 		if err := os.WriteFile(runs, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		// Cron's next tick comes when the last one's --min-hold is over.
-		start(t, "run", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").want(0, "")
 		for _, h := range hosts {
-			all = append(all, h.cron(t, program+` run -n --ttl 3s --min-hold 3s --config `+dir+`/$LOGNAME.conf nightly -- sh -c 'echo $LOGNAME >>`+runs+`; `+job+`'`))
+			all = append(all, h.cron(t, program+` run -n --ttl 3s --min-hold 1h --config `+dir+`/$LOGNAME.conf `+lock+` -- sh -c 'echo $LOGNAME >>`+runs+`; `+job+`'`))
 		}
 		return all
 	}
@@ -91,29 +90,23 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 		}
 	}
 
-	single(tick("true"), "all servers are healthy")
+	single(tick("daily", "true"), "all servers are healthy")
 	servers[0].Kill()
-	single(tick("true"), "one server is dead")
+	single(tick("weekly", "true"), "one server is dead")
 
-	all := tick("sleep 600")
+	all := tick("nightly", "sleep 600")
 	name := awaitFile(t, runs)
-	for i, h := range hosts {
-		if h.env[1] == "LOGNAME="+name {
-			h.die(t)
-			hosts = append(hosts[:i:i], hosts[i+1:]...)
-			break
+	winner := slices.IndexFunc(hosts, func(h host) bool { return h.env[1] == "LOGNAME="+name })
+	for i, p := range all {
+		if i != winner {
+			p.want(75, "")
 		}
 	}
-	for _, p := range all {
-		p.code()
-	}
-	died := time.Now()
-	for start(t, "run", "-n", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").code() != 0 {
-		if time.Since(died) > 30*time.Second {
-			t.Fatal("the dead host blocks the job")
-		}
-	}
-	single(tick("true"), "one host is dead too")
+	hosts[winner].die(t)
+	hosts = slices.Delete(hosts, winner, winner+1)
+	// Cron's next tick comes when the dead host's term is over.
+	start(t, "run", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").want(0, "")
+	single(tick("nightly", "true"), "one host is dead too")
 }
 
 // declareNew spares a test the quarantine of brand-new servers.

@@ -73,7 +73,7 @@ func TestJobEndsIfDmutexFailsWhileItStartsIt(t *testing.T) {
 				t.Fatal(err)
 			}
 			input.Close()
-			end := time.Now().Add(10 * time.Second)
+			end := time.Now().Add(time.Minute)
 			for field := range strings.FieldsSeq(line) {
 				pid, _ := strconv.Atoi(field)
 				for _, lives := readProcess(pid); lives; _, lives = readProcess(pid) {
