@@ -139,6 +139,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		want.Token, want.Shared = h.token, h.shared != nil
 		return err
 	})
+	if errors.Is(err, backend.ErrHeld) {
+		want.Shared = !want.Reader && hasReaders(b.path(want.Key))
+	}
 	return want, err
 }
 
@@ -179,7 +182,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		} else if !errors.Is(err, backend.ErrHeld) {
 			return seen, err
 		}
-		if seen.Key = want.Key; !want.Reader && hasReaders(b.path(want.Key)) {
+		if seen.Key = want.Key; got.Shared {
 			door.closeUntil(time.Now().Add(closedFor))
 			closed = true
 		}
