@@ -36,6 +36,14 @@ var shareFaults = []planted{
 			return f.Backend.Release(ctx, l)
 		}
 	}},
+	{fault: "a refusal that does not tell of the readers", id: "share/together", plant: func(f *faulty) {
+		acquire := f.acquire
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			got, err := acquire(ctx, want)
+			got.Shared = got.Shared && err == nil
+			return got, err
+		}
+	}},
 	{fault: "readers that are only counted", id: "share/own-lease", plant: countReaders},
 	{fault: "a Release only for readers that were told", id: "share/lost", plant: func(f *faulty) {
 		f.release = func(ctx context.Context, l backend.Lease) error {

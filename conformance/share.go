@@ -125,6 +125,9 @@ func shareTogether(t *trial) {
 	t.holds(third)
 	t.release(t.b, third)
 	t.refused(t.b)
+	if seen, err := t.tryAcquire(t.b, t.lease(long)); errors.Is(err, backend.ErrHeld) && !seen.Shared {
+		t.Errorf("the ErrHeld of a writer that readers keep out came without Shared, want it set")
+	}
 	t.renew(t.peer, second)
 	t.release(t.peer, second)
 	t.free()
