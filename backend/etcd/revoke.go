@@ -132,14 +132,22 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 	}
 	// etcd stops at the first false condition, so a revoked reader does not load the marks of all others.
 	unrevoked := []*pb.Compare{absent(a.keys.spent(a.owner)), a.unrevokedSince(a.reading.since)}
+	// No entry can come before a granted one. So the reader leaves out its rivals, which after a
+	// Revoke include a barrier for each other reader.
+	look := a.lookAt(get(a.keys.queue()))
 	for range maxRounds {
-		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: a.look(), Failure: a.look()})
+		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
 		if err != nil {
 			return nil, err
 		}
 		v, err := a.view(resp)
-		if err != nil || resp.Succeeded || v.own == nil || v.own.created != a.reading.created {
-			return v, err
+		switch {
+		case err != nil:
+			return nil, err
+		case v.first == nil || v.first.created != a.reading.created: // the granted entry is gone
+			return a.lock.read(ctx)
+		case resp.Succeeded || v.own == nil:
+			return v, nil
 		}
 		if _, err := a.markReaders(ctx, queue{v.own}); err != nil {
 			return nil, err

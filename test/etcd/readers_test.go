@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distmutex/distmutex/backend"
@@ -58,19 +61,34 @@ func each(t *testing.T, n int, f func(i int) error) {
 // That is more than one page of a scan, and more than one transaction of Revoke.
 func testThousandReaders(t *testing.T, s scene) {
 	readers := make([]backend.Lease, 1000)
-	each(t, len(readers), func(i int) (err error) { readers[i], err = s.b.Acquire(t.Context(), newReader()); return err })
+	each(t, len(readers), func(i int) (err error) {
+		want := newReader()
+		want.TTL = time.Hour // nobody renews them, and a busy machine takes minutes for these requests
+		readers[i], err = s.b.Acquire(t.Context(), want)
+		return err
+	})
 	writer := queue(t.Context(), t, s.peer, newLease("key", long))
 	_, err := s.peer.Revoke(t.Context(), "key", wantCounts(t, s.peer, len(readers), 1).Token)
 	must(t, err)
 	if seen := wantCounts(t, s.peer, 0, 1); !seen.Revoked {
 		t.Errorf("got %+v, want a revoked lock", seen)
 	}
+	var loaded atomic.Int64
+	s.onReceive(func(m any) {
+		txn, _ := m.(*pb.TxnResponse)
+		for _, op := range txn.GetResponses() {
+			loaded.Add(op.GetResponseRange().GetCount())
+		}
+	})
 	each(t, len(readers), func(i int) error {
 		if err := s.b.Renew(t.Context(), readers[i]); !errors.Is(err, backend.ErrLost) {
 			return fmt.Errorf("a revoked reader's Renew returned %v", err)
 		}
 		return nil
 	})
+	if got := loaded.Load() / int64(len(readers)); got > 3 {
+		t.Errorf("etcd has loaded %d keys for each renewal, want only the reader's entry and the offsets", got)
+	}
 	wantCounts(t, s.peer, 0, 1)
 	endReadersTerms(t, s)
 	served(t, writer)
