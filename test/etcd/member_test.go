@@ -31,6 +31,13 @@ type scene struct {
 	b, peer *etcd.Backend
 }
 
+func newScene(t *testing.T, c *etcdtest.Cluster) scene {
+	s := scene{tap: newTap(t, c.Endpoints()), prefix: rand.Text() + "/"}
+	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
+	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, c.Client(t), o)
+	return s
+}
+
 // TestOneMember runs the tests that can share a server.
 func TestOneMember(t *testing.T) {
 	t.Parallel()
@@ -50,14 +57,15 @@ func TestOneMember(t *testing.T) {
 		"RevokedReadersKeepNewOnesOut": testRevokedReadersKeepNewOnesOut, "DeletedReaderIsNotGranted": testDeletedReaderIsNotGranted,
 		"LateReader": testLateReader, "ReaderCostsWhatAWriterDoes": testReaderCostsWhatAWriterDoes, "OldestReaderIsDescribed": testOldestReaderIsDescribed,
 		"SessionReadsUnderOneLease": testSessionReadsUnderOneLease, "ReadersTokens": testReadersTokens, "EarlierRevokeEndsNoReader": testEarlierRevokeEndsNoReader,
-		"RefusalSaysThatReadersHold": testRefusalSaysThatReadersHold,
+		"RefusalSaysThatReadersHold": testRefusalSaysThatReadersHold, "EntryOnAnotherLease": testEntryOnAnotherLease, "WaitForLongerTerm": testWaitForLongerTerm,
+		"OvertakenRebind": testOvertakenRebind, "WaiterDeletedUnseen": testWaiterDeletedUnseen, "ParksWithinTheTerm": testParksWithinTheTerm,
+		"RevokeOfAPark": testRevokeOfAPark, "SpentMarksOutlastTheTerm": testSpentMarksOutlastTheTerm,
+		"ReadersEndDuringRevoke": testReadersEndDuringRevoke, "TransferOfTheLargestToken": testTransferOfTheLargestToken, "LostReaderWaitsAgain": testLostReaderWaitsAgain,
+		"ReaderFinishesARevoke": testReaderFinishesARevoke,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := scene{tap: newTap(t, c.Endpoints()), prefix: rand.Text() + "/"}
-			o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
-			s.b, s.peer = newBackend(t, s.client, o), newBackend(t, c.Client(t), o)
-			test(t, s)
+			test(t, newScene(t, c))
 		})
 	}
 }

@@ -94,6 +94,32 @@ func testThousandReaders(t *testing.T, s scene) {
 	served(t, writer)
 }
 
+// A reader whose entry is gone must not take a later one in its slot for its grant.
+func testLostReaderWaitsAgain(t *testing.T, s scene) {
+	reader := acquire(t, s.b, newReader())
+	endReadersTerms(t, s)
+	writer := acquire(t, s.peer, newLease("key", long))
+	reader.Shared = false
+	ctx, cancel := context.WithCancel(t.Context())
+	turn := queue(ctx, t, s.b, reader)
+	cancel()
+	wantError(t, "a cancelled Wait", (<-turn).err, context.Canceled)
+	wantError(t, "Renew beside a writer", s.b.Renew(t.Context(), reader), backend.ErrLost)
+	wantError(t, "Describe beside a writer", s.b.Describe(t.Context(), reader, backend.Holder{}), backend.ErrLost)
+	must(t, s.peer.Renew(t.Context(), writer))
+}
+
+// The mark stands for a Revoke that has failed halfway.
+func testReaderFinishesARevoke(t *testing.T, s scene) {
+	reader := acquire(t, s.b, newReader())
+	_, err := s.client.Put(t.Context(), s.prefix+"locks/key/spent/another", "")
+	must(t, err)
+	s.delayWrite.Store(true)
+	wantError(t, "a Renew that can't revoke the reader", s.b.Renew(t.Context(), reader), backend.ErrUnavailable)
+	wantError(t, "Renew", s.b.Renew(t.Context(), reader), backend.ErrLost)
+	wantHeld(t, s.peer, "key")
+}
+
 // endReadersTerms does what the cluster does when the terms of all readers are over.
 func endReadersTerms(t *testing.T, s scene) {
 	t.Helper()
@@ -115,6 +141,9 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s scene) {
 	wantError(t, "a revoked reader's Release", s.peer.Release(t.Context(), first), backend.ErrLost)
 	_, err = s.b.Acquire(t.Context(), newReader())
 	wantError(t, "a new reader", err, backend.ErrHeld)
+	if seen := wantCounts(t, s.peer, 0, 0); !seen.Revoked {
+		t.Errorf("got %+v, want a revoked lock", seen)
+	}
 	next := queue(t.Context(), t, s.peer, newLease("key", long))
 	endReadersTerms(t, s)
 	must(t, s.peer.Release(t.Context(), served(t, next)))
