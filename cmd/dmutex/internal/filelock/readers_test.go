@@ -38,15 +38,16 @@ func (p *process) try() bool {
 	return err == nil
 }
 
-// wait returns a channel that is closed when the process has the lock.
-func (p *process) wait(ctx context.Context) <-chan struct{} {
-	granted := make(chan struct{})
+// wait calls Wait in the background. The function that it returns waits for the result.
+func (p *process) wait(ctx context.Context) (result func() error) {
+	done := make(chan error, 1)
 	go func() {
-		if _, err := p.Wait(ctx, p.lease); err == nil {
-			close(granted)
-		}
+		_, err := p.Wait(ctx, p.lease)
+		done <- err
 	}()
-	return granted
+	result = sync.OnceValue(func() error { return <-done })
+	p.t.Cleanup(func() { _ = result() }) // a bubble's clock stands still while Close waits for an attempt
+	return result
 }
 
 func TestWaitingWriterStopsNewReaders(t *testing.T) {
@@ -63,18 +64,19 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 
 		impatient, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		writer.wait(impatient)
+		result := writer.wait(impatient)
 		time.Sleep(9 * time.Second)
 		if late.try() {
 			t.Fatal("a reader has passed a writer that waits")
 		}
-		<-impatient.Done()
-		synctest.Wait()
+		if err := result(); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want the end of the writer's wait", err)
+		}
 		if !late.try() {
 			t.Fatal("a writer that has given up still stops readers")
 		}
 
-		granted := writer.wait(t.Context())
+		result = writer.wait(t.Context())
 		time.Sleep(time.Second)
 		first.end()
 		second.end()
@@ -82,7 +84,9 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 		if first.try() {
 			t.Fatal("a reader has come back before the writer's turn")
 		}
-		<-granted
+		if err := result(); err != nil {
+			t.Fatal(err)
+		}
 		if first.try() {
 			t.Fatal("a reader is in beside the writer")
 		}
