@@ -66,8 +66,8 @@ var mutants = map[string]mutant{
 
 	"described by whoever asks":      {"describe", "if holder ~= ARGV[1] then", "if not holder then", "inspect/holder"},
 	"described as the holder before": {"lib/description", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
-	"revoked for ever":               {"revoke", "nobody .. ARGV[3], 'KEEPTTL')", "nobody .. ARGV[3])", "revoke/term"},
-	"revoked by a DEL":               {"revoke", "redis.call('SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')", "redis.call('DEL', KEYS[1])", "revoke/term"},
+	"revoked for ever":               {"revoke", ", 'KEEPTTL')\n  addTombstone", ")\n  addTombstone", "revoke/term"},
+	"revoked by a DEL":               {"revoke", "'SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')\n  addTombstone", "'DEL', KEYS[1])\n  addTombstone", "revoke/term"},
 	"revoked without a tombstone":    {"revoke", "addTombstone(KEYS[4], mark .. bare(value), ARGV[4])", "", "revoke/term"},
 	"revoked, whoever holds":         {"revoke", "if known(value, KEYS[2], KEYS[3], tonumber(ARGV[2])) ~= ARGV[3] then", "if false then", "revoke/other"},
 
@@ -99,6 +99,8 @@ var mutants = map[string]mutant{
 	"readers of a deleted lock that stay":   {"read", "redis.call('DEL', KEYS[5], KEYS[8])", "redis.call('DEL', KEYS[8])", "readers-deleted"},
 	"a placeholder that needs no set":       {"lib/readers", " or redis.call('PTTL', set) == -2", "", "readers-deleted"},
 	"readers revoked by any token":          {"revoke", "if group.token ~= ARGV[3] then", "if false then", "readers-operator"},
+	"readers revoked for ever":              {"revoke", ", 'KEEPTTL')\n  for", ")\n  for", "readers-operator"},
+	"readers revoked by a DEL":              {"revoke", "'SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')\n  for", "'DEL', KEYS[1])\n  for", "readers-operator"},
 	"readers revoked without tombstones":    {"revoke", "addTombstone(KEYS[4], id, ARGV[4])", "", "readers-operator"},
 	"described by a reader that has left":   {"lib/reading", "not (group and reads(group, id))", "not group", "readers-operator"},
 	"no renewal on a full server":           {"renew_reader", "prune(group) --", "--", "readers-full"},
@@ -202,11 +204,12 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	return c
 }
 
-// Only make long runs the mutants, so this tells at once that a change has left one without its text.
+// Only make long runs the mutants, so this tells at once that a change has left one without its text,
+// or has added a second place, where it would be another fault.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	check := func(name, file, text string) {
-		if !strings.Contains(redis.Lua(file), text) {
-			t.Errorf("%s: %s.lua has no %q: plant the fault anew", name, file, text)
+		if n := strings.Count(redis.Lua(file), text); n != 1 {
+			t.Errorf("%s: %s.lua has %q %d times, want once: plant the fault anew", name, file, text, n)
 		}
 	}
 	for name, m := range mutants {
