@@ -45,33 +45,34 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 		if strings.Contains(text, "cluster support disabled") {
 			return errNoCluster
 		}
-		return otherTransport(ctx, err, r.Options().Addrs[0], r.Options().TLSConfig != nil)
+		return otherTransport(ctx, err, r.Options().Addrs[0], r.Options().DialTimeout, r.Options().TLSConfig != nil)
 	case failover:
 		if strings.Contains(text, "unknown command") && strings.Contains(text, "sentinel") {
 			return errNoSentinel
 		}
 	case *goredis.Client:
 		if r.Options().Network == "tcp" {
-			return otherTransport(ctx, err, r.Options().Addr, r.Options().TLSConfig != nil)
+			return otherTransport(ctx, err, r.Options().Addr, r.Options().DialTimeout, r.Options().TLSConfig != nil)
 		}
 	}
 	return nil
 }
 
 // otherTransport finds out whether a server that gave no reply speaks TLS while the client
-// does not, or the other way round.
-func otherTransport(ctx context.Context, err error, addr string, secured bool) error {
+// does not, or the other way round. It gives the server as long as the client does to connect, and
+// at least the default, which also bounds it for a client without a time-out.
+func otherTransport(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
 		return nil // it answered as expected, or can't be reached
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, max(timeout, dialTimeout))
 	defer cancel()
 	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil
 	}
 	defer nc.Close()
-	_ = nc.SetDeadline(time.Now().Add(dialTimeout))
+	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 	switch {
 	case secured && greets(nc):
 		return errNoTLS
