@@ -118,12 +118,18 @@ func take(tb testing.TB, f Flavour, ls []*lent) []*Server {
 	return all
 }
 
+// Patience is the time-out of a client in a test that is not about time-outs. A busy machine can
+// stall for longer than go-redis's default.
+const Patience = 30 * time.Second
+
 func newClient(addr string) *goredis.Client {
 	return goredis.NewClient(&goredis.Options{
 		Addr:                  addr,
 		Protocol:              2,
 		MaxRetries:            -1,
 		DialerRetries:         1,
+		DialTimeout:           Patience,
+		ReadTimeout:           Patience,
 		ContextTimeoutEnabled: true,
 		DisableIdentity:       true,
 	})
