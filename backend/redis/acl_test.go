@@ -58,7 +58,7 @@ func several(o redis.Options) func(testing.TB, []*redistest.Server, func(*goredi
 }
 
 func asUser(t testing.TB, s *redistest.Server, o *redis.Options, as func(*goredis.Options)) *redis.Backend {
-	client := &goredis.Options{Addr: s.Addr}
+	client := patientOptions(s.Addr)
 	as(client)
 	if o == nil {
 		o = &redis.Options{Logger: slog.New(slog.DiscardHandler)}
@@ -181,7 +181,7 @@ func TestPatternsKeepAUserToItsLocks(t *testing.T) {
 }
 
 func optionsOf(s *redistest.Server, as func(*goredis.Options)) *goredis.Options {
-	o := &goredis.Options{Addr: s.Addr}
+	o := patientOptions(s.Addr)
 	as(o)
 	return o
 }

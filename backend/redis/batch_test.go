@@ -343,7 +343,7 @@ func TestClusterGetsAScriptForEachSlot(t *testing.T) {
 	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		mustAcquireBatch(t, overCluster(t, c), leases("single", 50))
 		o := &redis.Options{Unsharded: true, Logger: slog.New(slog.DiscardHandler)}
-		b, ctx := overWith(t, goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)}), o), t.Context()
+		b, ctx := overWith(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)), o), t.Context()
 		mustAcquireBatch(t, b, leases("spread", 50)) // each server has to load the script
 		var wants []backend.Lease
 		for _, master := range c.Masters {
@@ -540,7 +540,7 @@ func TestConformanceOfSharedScripts(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	conformUnderFaults(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
-		b := overWith(t, goredis.NewClient(&goredis.Options{Addr: addr}), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+		b := overWith(t, goredis.NewClient(patientOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 		b.AlwaysShare()
 		return b
 	})

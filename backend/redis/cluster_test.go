@@ -26,7 +26,7 @@ func clusters(t *testing.T, masters, replicas int, test func(t *testing.T, c *re
 
 // overCluster is a backend of a client with go-redis's own defaults.
 func overCluster(t testing.TB, c *redistest.Cluster) *redis.Backend {
-	return over(t, goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)}))
+	return over(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)))
 }
 
 // over is a backend that ends with the test, and its client with it.

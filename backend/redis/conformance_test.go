@@ -26,7 +26,7 @@ func TestConformance(t *testing.T) {
 			return
 		}
 		conformUnderFaults(t, f, func(t testing.TB, addr string) backend.Backend {
-			return over(t, goredis.NewClient(&goredis.Options{Addr: addr}))
+			return over(t, goredis.NewClient(patientOptions(addr)))
 		})
 	})
 }
@@ -69,7 +69,7 @@ func conformUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testin
 func conform(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 	servers := redistest.StartClocked(t, f, 1)
 	conformance.Run(t, exempt(withClocks(t, servers, func(t testing.TB) backend.Backend {
-		o := &goredis.Options{Addr: servers[0].Addr}
+		o := patientOptions(servers[0].Addr)
 		edit(o)
 		return over(t, goredis.NewClient(o))
 	}), f))

@@ -65,7 +65,7 @@ func TestReleaseShortensTheCounter(t *testing.T) {
 
 func TestReleaseShortensTheCounterInACluster(t *testing.T) {
 	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{c.Owner("k").Addr}})
+		client := goredis.NewClusterClient(patientCluster(c.Owner("k").Addr))
 		t.Cleanup(func() { client.Close() })
 		shortensCounters(t, silent(t, client, shortLived()), client, "k")
 	})

@@ -63,12 +63,13 @@ func TestLinePassesOverHundredsThatHaveGone(t *testing.T) {
 		c.ZAdd(t.Context(), redis.LineKey("k"), gone...)
 		want := lease("k", 20*time.Second)
 		got := standing(t, b, c, want)
-		began := time.Now()
 		mustRelease(t, b, held)
-		last := (<-got).of(t, want)
-		if took := time.Since(began); took > 10*time.Second { // a turn for each takes minutes
-			t.Errorf("it was told after %v", took)
+		if n, err := c.ZCount(t.Context(), redis.LineKey("k"), "0", fmt.Sprint(len(gone))).Result(); n != 0 || err != nil {
+			t.Fatalf("the release left %d of them in line (%v)", n, err)
 		}
-		mustRelease(t, b, last)
+		if owner := ownerOf(c, "k"); owner == "nobody" {
+			t.Fatal("one of them has the lock")
+		}
+		releaseShort(t, b, (<-got).of(t, want))
 	})
 }

@@ -77,11 +77,32 @@ func arrives[T any](d time.Duration, from <-chan T, servers ...*goredis.Client) 
 	return promptly(d, func() bool { return len(from) > 0 }, servers...)
 }
 
-// worst is a client with go-redis's own defaults: it sends again what got no
+// returns makes a call and fails the test unless it returns promptly.
+func returns(t *testing.T, what string, d time.Duration, call func() error, servers ...*goredis.Client) error {
+	t.Helper()
+	answer := make(chan error, 1)
+	go func() { answer <- call() }()
+	if !arrives(d, answer, servers...) {
+		t.Fatalf("%s went on for %v", what, d)
+	}
+	return <-answer
+}
+
+// patientOptions are go-redis's defaults, but for time-outs that outlast a stall.
+func patientOptions(addr string) *goredis.Options {
+	return &goredis.Options{Addr: addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
+}
+
+// patientCluster is the same for a cluster.
+func patientCluster(addrs ...string) *goredis.ClusterOptions {
+	return &goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
+}
+
+// worst is a patient client with go-redis's other defaults: it sends again what got no
 // answer, and ignores the end of a context.
 func worst(t *testing.T, addr string, edits ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
-	o := &goredis.Options{Addr: addr}
+	o := patientOptions(addr)
 	for _, edit := range edits {
 		edit(o)
 	}

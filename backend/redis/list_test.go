@@ -67,7 +67,7 @@ func listsLocks(t *testing.T, c goredis.UniversalClient) {
 
 func TestListOnAServer(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
-		listsLocks(t, goredis.NewClient(&goredis.Options{Addr: s.Addr}))
+		listsLocks(t, goredis.NewClient(patientOptions(s.Addr)))
 		wantStats(t, s.Client(), map[string]int{"keys": 0})
 		if _, err := silent(t, s.Client(), redis.Options{Plain: true}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported", err)
@@ -78,7 +78,7 @@ func TestListOnAServer(t *testing.T) {
 func TestListOnACluster(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
 	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		listsLocks(t, goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)}))
+		listsLocks(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)))
 		b := overCluster(t, c)
 		c.Masters[1].Kill()
 		if all, err := b.List(t.Context(), ""); !errors.Is(err, backend.ErrUnavailable) {

@@ -199,7 +199,7 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, strings.Replace(file, m.text, m.with, 1), 1)
 		}
 	}
-	c := goredis.NewClient(&goredis.Options{Addr: addr})
+	c := goredis.NewClient(patientOptions(addr))
 	c.AddHook(changed{texts: texts})
 	return c
 }

@@ -100,7 +100,7 @@ func TestParkOnAServer(t *testing.T) {
 
 func TestParkOnACluster(t *testing.T) {
 	clusters(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(c.Masters)})
+		client := goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...))
 		b := over(t, client)
 		for _, key := range []string{"job", "{tenant}job", "a}b"} {
 			parkSurvivesItsOwnersCalls(t, b, client, key)

@@ -161,9 +161,8 @@ func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 			l := lease("k", 30*time.Second)
 			for _, op := range []string{"acquire", "renew", "wait", "release"} {
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-				began := time.Now()
-				if err := verbs(b, l)[op](ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > bounded {
-					t.Errorf("%s: got %v after %v, want the end of its context", op, err, time.Since(began))
+				if err := returns(t, op, bounded, func() error { return verbs(b, l)[op](ctx) }); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("%s: got %v, want the end of its context", op, err)
 				}
 				cancel()
 			}

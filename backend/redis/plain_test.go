@@ -62,7 +62,7 @@ func TestConformanceOfPlain(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		client := func(t testing.TB) backend.Backend {
-			return newPlain(t, goredis.NewClient(&goredis.Options{Addr: s.Addr}))
+			return newPlain(t, goredis.NewClient(patientOptions(s.Addr)))
 		}
 		conformance.Run(t, exempt(conformance.Harness{
 			New:      client,

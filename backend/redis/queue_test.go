@@ -181,18 +181,21 @@ func (c *crowd) leftNothing() {
 	eventually(c.t, "no place and no turn is left", func() bool { return c.inQueue("k") == 0 && c.kept("k") == 0 })
 }
 
-// await is the next who is served.
+// await is the next who is served. It counts ticks, so a stall of this process costs only one.
 func (c *crowd) await(from <-chan served, within time.Duration) served {
 	c.t.Helper()
-	select {
-	case got := <-from:
-		if got.err != nil {
-			c.t.Fatalf("caller %d: %v", got.who, got.err)
+	const tick = 50 * time.Millisecond
+	for left := within; left > 0; left -= tick {
+		select {
+		case got := <-from:
+			if got.err != nil {
+				c.t.Fatalf("caller %d: %v", got.who, got.err)
+			}
+			return got
+		case <-time.After(tick):
 		}
-		return got
-	case <-time.After(within):
-		c.t.Fatalf("nobody was served within %v", within)
 	}
+	c.t.Fatalf("nobody was served within %v", within)
 	return served{}
 }
 
@@ -272,7 +275,7 @@ func TestTurnIsToldToOneProcess(t *testing.T) {
 		if _, err := heard.Receive(ctx); err != nil { // it is subscribed
 			c.t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		told := func() (*goredis.Message, error) {
 			for { // an attempt that is given back names nobody

@@ -17,6 +17,7 @@ func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
 		holder := c.holdEverywhere()
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
+		began := time.Now()
 		want, waited := lease("k", queueTerm), make(chan struct{})
 		go func() {
 			defer close(waited)
@@ -34,8 +35,8 @@ func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
 			if !strings.HasPrefix(ticket, fmt.Sprintf("%.0f-", all[0].Score)) || strings.Contains(ticket, want.Owner) {
 				c.t.Errorf("ticket %q stands at %v", ticket, all[0].Score)
 			}
-			if ago := time.Since(time.UnixMicro(int64(all[0].Score))); ago < 0 || ago > 5*time.Second {
-				c.t.Errorf("it came %v ago", ago)
+			if came := time.UnixMicro(int64(all[0].Score)); came.Before(began.Truncate(time.Millisecond)) || came.After(time.Now()) {
+				c.t.Errorf("it came at %v, want between %v and now", came, began)
 			}
 		}
 		if err := c.clients[1].Release(c.t.Context(), want); err != nil {

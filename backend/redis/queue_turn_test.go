@@ -34,9 +34,8 @@ func TestTurnIsGivenUp(t *testing.T) {
 		}
 		next := c.await(got, 5*time.Second)
 		c.allExist(redis.TombsKey("k"), 1)
-		ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second) // less than the term of the next
-		defer cancel()
-		if _, err := c.clients[2].Wait(ctx, gone); err != nil {
+		wait := func() error { _, err := c.clients[2].Wait(c.t.Context(), gone); return err }
+		if err := returns(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil { // less than the term of the next
 			c.t.Errorf("a Wait after its owner's Release: %v", err)
 		}
 		if n := c.inQueue("k"); n != 0 {

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -74,27 +75,55 @@ func TestWaiterTakesTheMarkOff(t *testing.T) {
 func TestNewcomersDoNotKeepTheLineWaiting(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		c, b, newcomer := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		polling, sent := s.Client(), new(scriptWatch)
+		polling.AddHook(sent)
+		waiter := newBackend(t, polling)
+		held := mustAcquire(t, b, lease("k", 30*time.Second))
 		short, want := lease("k", 100*time.Millisecond), lease("k", 20*time.Second)
 		first := standing(t, b, c, short)
-		second := standing(t, b, c, want)
+		second := standing(t, waiter, c, want)
 		mustRelease(t, b, held)
 		(<-first).of(t, short)
-		for began := time.Now(); ; {
-			if l, err := newcomer.Acquire(t.Context(), lease("k", 20*time.Second)); err == nil {
+		for polls, deadline := 0, time.Now().Add(time.Minute); ; {
+			if l, err := newcomer.Acquire(t.Context(), lease("k", 30*time.Second)); err == nil {
 				mustRelease(t, newcomer, l)
+				if sent.seen.Swap(false) {
+					polls++
+				}
 			}
 			select {
 			case got := <-second:
-				releaseShort(t, b, got.of(t, want))
+				releaseShort(t, waiter, got.of(t, want))
 				return
 			default:
 			}
-			if time.Since(began) > 4*time.Second { // a poll is two at most
-				t.Fatal("the second still waits")
+			// One is from before the term's end, one may be on its way, and a stall can cost it one grant.
+			if polls > 3 || time.Now().After(deadline) {
+				t.Fatalf("the second still waits, and newcomers have passed it after %d polls", polls)
 			}
 		}
 	})
+}
+
+// scriptWatch notes that a client has sent a script.
+type scriptWatch struct{ seen atomic.Bool }
+
+func (w *scriptWatch) note(cmds ...goredis.Cmder) {
+	for _, cmd := range cmds {
+		if cmd.Name() == "eval" || cmd.Name() == "evalsha" {
+			w.seen.Store(true)
+		}
+	}
+}
+
+func (*scriptWatch) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (w *scriptWatch) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error { w.note(cmd); return next(ctx, cmd) }
+}
+
+func (w *scriptWatch) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
 // A release that the server refuses leaves the lock its owner's, who goes on to hold it.

@@ -104,7 +104,7 @@ func ringOf(servers []*redistest.Server, heartbeat time.Duration) *goredis.Ring 
 	for _, s := range servers {
 		addrs[s.Addr] = s.Addr
 	}
-	return goredis.NewRing(&goredis.RingOptions{Addrs: addrs, HeartbeatFrequency: heartbeat})
+	return goredis.NewRing(&goredis.RingOptions{Addrs: addrs, ReadTimeout: redistest.Patience, HeartbeatFrequency: heartbeat})
 }
 
 func keyOnShard(t *testing.T, ring *goredis.Ring, s *redistest.Server) string {

@@ -24,7 +24,7 @@ func sentinels(t *testing.T, test func(t *testing.T, s *redistest.Sentinels)) {
 
 // behind is a backend of a client with go-redis's own defaults.
 func behind(t testing.TB, s *redistest.Sentinels) *redis.Backend {
-	return over(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels)}))
+	return over(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
 }
 
 // sentinelURL lists a sentinel that is down before those of s.

@@ -49,7 +49,7 @@ func TestCloseEndsWaits(t *testing.T) {
 func TestClientClosedAfterUseIsNoNews(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		var log logs
-		c, holder := goredis.NewClient(&goredis.Options{Addr: s.Addr}), unordered(t, s.Client())
+		c, holder := goredis.NewClient(patientOptions(s.Addr)), unordered(t, s.Client())
 		b, err := redis.New(c, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
@@ -79,9 +79,8 @@ func TestCloseIsBounded(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			_ = verbs(b, lease("k", time.Second))[verb](ctx)
-			began := time.Now()
-			if err := b.Close(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > bounded {
-				t.Errorf("%s: got %v after %v, want context.DeadlineExceeded at once", verb, err, time.Since(began))
+			if err := returns(t, "Close", bounded, func() error { return b.Close(ctx) }); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: got %v, want context.DeadlineExceeded", verb, err)
 			}
 		}
 	})
@@ -168,10 +167,14 @@ func subscribers(t *testing.T, c *goredis.Client) (n int) {
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		holder, c := unordered(t, s.Client()), s.Client()
-		b := unordered(t, worst(t, s.Addr))
+		client, sent := worst(t, s.Addr), new(scriptWatch)
+		client.AddHook(sent)
+		b := unordered(t, client)
 		for round := range 3 {
 			held := mustAcquire(t, holder, lease("k", 20*time.Second))
+			sent.seen.Store(false)
 			done := waiting(t, b, t.Context(), "k")
+			eventually(t, "it waits", sent.seen.Load) // the subscription may be that of the last round
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 			c.ClientKillByFilter(t.Context(), "type", "pubsub")
 			// The confirmation on the new connection wakes whoever may have missed

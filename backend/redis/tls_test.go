@@ -28,7 +28,7 @@ func TestTLSOfAClientOfOnesOwn(t *testing.T) {
 		_, port := redistest.StartTLS(t, f, ca)
 		with := func(c *tls.Config) *redis.Backend {
 			o := &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}
-			return overWith(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, MaxRetries: -1, DialerRetries: 1}), o)
+			return overWith(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience, MaxRetries: -1, DialerRetries: 1}), o)
 		}
 		good := with(&tls.Config{RootCAs: ca.Pool})
 		held := mustAcquire(t, good, lease("k", 20*time.Second))

@@ -37,13 +37,13 @@ const (
 
 // patient returns options with which no call to a quorum fails on a busy machine.
 func patient() *driver.Options {
-	return &driver.Options{Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}
+	return &driver.Options{Quorum: quorum.Options{NodeTimeout: redistest.Patience}}
 }
 
 func clients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalClient {
 	var all []redisv9.UniversalClient
 	for _, s := range servers {
-		c := redisv9.NewClient(&redisv9.Options{Addr: s.Addr})
+		c := redisv9.NewClient(&redisv9.Options{Addr: s.Addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience})
 		t.Cleanup(func() { c.Close() })
 		all = append(all, c)
 	}
@@ -198,20 +198,28 @@ func TestWaiterDoesNotStallOnABareRelease(t *testing.T) {
 				if err := other.lock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
+				for _, s := range servers {
+					if !s.Look().Expire(t.Context(), name, time.Hour).Val() {
+						t.Fatalf("%s does not have the lock", s.Addr)
+					}
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
 				got := make(chan error, 1)
-				go func() { got <- us.lock(t.Context()) }()
-				time.Sleep(300 * time.Millisecond)
-				released := time.Now()
+				go func() { got <- us.lock(ctx) }()
+				for _, s := range servers {
+					for len(s.Look().Keys(ctx, "distmutex:*queue*").Val()) == 0 {
+						if ctx.Err() != nil {
+							t.Fatalf("nobody waits on %s", s.Addr)
+						}
+						time.Sleep(5 * time.Millisecond)
+					}
+				}
 				if err := other.unlock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				if err := <-got; err != nil {
-					t.Fatal(err)
-				}
-				waited := time.Since(released)
-				t.Logf("had the lock %v after the release", waited)
-				if waited > ttl/2 {
-					t.Errorf("waited for %v, until the term was nearly over", waited)
+					t.Fatalf("the waiter missed the release of a lock with an hour left: %v", err)
 				}
 				if err := us.unlock(t.Context()); err != nil {
 					t.Error(err)

@@ -193,16 +193,16 @@ func TestNobodyWaitsForAnothersDeadConnection(t *testing.T) {
 	defer one.Wait()
 	defer p.Cut()
 	dead := p.KeepReply(1, "k")
-	one.Go(func() { _ = incr(t, c, t.Context(), "k") })
+	ended := make(chan error, 1)
+	one.Go(func() { ended <- incr(t, c, t.Context(), "k") })
 	<-dead
-	began := time.Now()
 	for range 20 {
 		if err := incr(t, c, t.Context(), "other"); err != nil {
 			t.Error(err)
 		}
 	}
-	if took := time.Since(began); took > 15*time.Second { // far less than the client's time-out
-		t.Errorf("twenty calls took %v", took)
+	if len(ended) > 0 {
+		t.Errorf("twenty calls returned only after the one on the dead connection: %v", <-ended)
 	}
 }
 
