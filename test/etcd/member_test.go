@@ -61,7 +61,8 @@ func TestOneMember(t *testing.T) {
 		"OvertakenRebind": testOvertakenRebind, "WaiterDeletedUnseen": testWaiterDeletedUnseen, "ParksWithinTheTerm": testParksWithinTheTerm,
 		"RevokeOfAPark": testRevokeOfAPark, "SpentMarksOutlastTheTerm": testSpentMarksOutlastTheTerm,
 		"ReadersEndDuringRevoke": testReadersEndDuringRevoke, "TransferOfTheLargestToken": testTransferOfTheLargestToken, "LostReaderWaitsAgain": testLostReaderWaitsAgain,
-		"ReaderFinishesARevoke": testReaderFinishesARevoke,
+		"ReaderFinishesARevoke": testReaderFinishesARevoke, "SpareLeaseAfterFailedRenewal": testSpareLeaseAfterFailedRenewal,
+		"ReleaseOfAnUnknownOwner": testReleaseOfAnUnknownOwner, "ClockAfterAnOldGrant": testClockAfterAnOldGrant,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -261,6 +262,32 @@ func testLateRelease(t *testing.T, s scene) {
 		must(t, s.b.Renew(t.Context(), held))
 		s.deliver(t)
 		wantHeld(t, s.peer, key)
+	}
+}
+
+// Release may give up on a lock that it can't read only if the owner can't have an entry.
+func testReleaseOfAnUnknownOwner(t *testing.T, s scene) {
+	ctx, want := t.Context(), newLease("key", long)
+	acquire(t, s.peer, want)
+	must(t, s.b.Release(ctx, want))
+	s.wantNoKeys(t)
+
+	held := acquire(t, s.peer, newLease("key", long))
+	_, err := s.client.Put(ctx, s.prefix+"offset", "hello")
+	must(t, err)
+	wantError(t, "Release of a grant", s.b.Release(ctx, held), etcd.ErrFormat)
+	must(t, s.b.Release(ctx, newLease("key", long)))
+}
+
+// A repeated grant keeps its token, so the clock is the floor of the next one.
+func testClockAfterAnOldGrant(t *testing.T, s scene) {
+	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", long)
+	want.Token = 1 << 40
+	old := acquire(t, s.withoutClock(t).b, want)
+	again := acquire(t, s.b, want)
+	must(t, s.b.Release(t.Context(), again))
+	if next := acquire(t, s.b, newLease("key", long)); again.Token != old.Token || next.Token < began {
+		t.Errorf("got the tokens %d and %d, want %d and at least %d", again.Token, next.Token, old.Token, began)
 	}
 }
 

@@ -35,6 +35,8 @@ type tap struct {
 
 	streams, silentStreams atomic.Int64 // how many were opened, and how many of the oldest drop what is sent
 
+	dropKeepAlive atomic.Bool // the next keep-alive fails without reaching the server
+
 	likeProxy atomic.Bool // keep-alives end as etcd's gRPC proxy ends them
 
 	mu       sync.Mutex
@@ -72,6 +74,9 @@ func (p *tap) call(ctx context.Context, method string, req, reply any, conn *grp
 	}
 	if revoke, ok := req.(*pb.LeaseRevokeRequest); ok && p.delayRevoke.Swap(false) {
 		p.delayedRevoke.Store(revoke.ID)
+		return errBroken
+	}
+	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.dropKeepAlive.Swap(false) {
 		return errBroken
 	}
 	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.likeProxy.Load() {

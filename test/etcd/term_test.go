@@ -59,6 +59,16 @@ func testEntryOnAnotherLease(t *testing.T, s scene) {
 	s.wantLeft(t, acquire(t, s.b, newLease("key", long))) // on the lease that was never kept alive
 }
 
+// The etcd lease becomes a spare one, and is as old as its last keep-alive that was answered.
+func testSpareLeaseAfterFailedRenewal(t *testing.T, s scene) {
+	held := acquire(t, s.b, newLease("key", long))
+	time.Sleep(2100 * time.Millisecond)
+	s.dropKeepAlive.Store(true)
+	wantError(t, "Renew", s.b.Renew(t.Context(), held), backend.ErrUnavailable)
+	must(t, s.b.Release(t.Context(), held))
+	s.wantLeft(t, acquire(t, s.b, newLease("key", long)))
+}
+
 // A waiter that has joined with a shorter term gets the one that it asks for last. That takes
 // requests after its turn has come, and its entry may end before them.
 func testWaitForLongerTerm(t *testing.T, s scene) {
