@@ -307,6 +307,7 @@ func testRefusalSaysThatReadersHold(t *testing.T, s scene) {
 	must(t, s.b.Release(t.Context(), writer))
 	reader := acquire(t, s.b, newReader())
 	wantRefusal("a reader", true)
+	wantError(t, "a writer's Release while a reader holds", s.b.Release(t.Context(), writer), backend.ErrLost)
 	_, err := s.b.Revoke(t.Context(), "key", reader.Token)
 	must(t, err)
 	wantRefusal("a revoked reader", false)
