@@ -171,7 +171,7 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 	}{
 		"the term ends later":     {10 * s, 5 * s, s, time.Hour, 5 * s, 5 * s},
 		"a renewed term does":     {10 * s, 55 * s, 54 * s, time.Hour, 55 * s, 55 * s},
-		"the park ends on time":   {10 * s, 15 * s, 6 * s, time.Hour, 6 * s, 15 * s},
+		"the park ends on time":   {10 * s, 14 * s, 5 * s, time.Hour, 5 * s, 14 * s},
 		"more than 10 s are left": {30 * s, 20 * s, s, time.Hour, s, 30 * s},
 		"the context ends":        {10 * s, 5 * s, s, 2 * s, 3 * s, 10 * s},
 	} {
