@@ -3,6 +3,7 @@
 package main
 
 import (
+	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -40,6 +41,34 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	start(t, run(at(s), "-n", "a", "--", "echo", "again")...).want(75, "")
 	if left := s.Client().PTTL(t.Context(), "a").Val(); left < 55*time.Minute || left > time.Hour+time.Minute {
 		t.Errorf("the lock lasts for %v, want the rest of an hour", left)
+	}
+}
+
+// Otherwise the rest of the term would keep out the job's next run.
+func TestLockOfAStoppedJobIsFreeWhenMinHoldEnds(t *testing.T) {
+	long(t)
+	t.Parallel()
+	flags := at(server(t))
+	start(t, run(flags, "--max-hold", "8", "--kill-after", "4", "--min-hold", "7", "a", "--", "sleep", "600")...).want(76, "sleep was stopped")
+	start(t, run(flags, "-n", "a", "--", "true")...).want(0, "")
+}
+
+// Otherwise a systemd timer would skip its runs for all of --min-hold.
+func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
+	long(t)
+	t.Parallel()
+	redistest.NeedsControl(t, redistest.Flavours()[0])
+	s := server(t)
+	file := filepath.Join(t.TempDir(), "pid")
+	p := start(t, run(at(s), "--ttl", "3s", lateStop, "--min-hold", "1h", "a", "--",
+		"sh", "-c", "echo $$ >"+file+"; while [ -e "+file+" ]; do sleep 0.05; done")...)
+	awaitFile(t, file)
+	s.Kill()
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if p.code() != 76 { // after a stall the lock ends before the job
+		p.want(0, "MinHold has ended early")
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/supervise"
 	"github.com/distmutex/distmutex/mutex"
@@ -60,28 +61,39 @@ func (r *run) runJob(s *session, g grant, path string, signals chan os.Signal) e
 	loss := g.Unlock(ctx) // after any error but ErrLost, the lock expires
 	warnings.Wait()
 
+	e := r.exitAfter(j, end, took, loss)
+	if !end.Signalled && !errors.Is(loss, mutex.ErrLost) && time.Since(granted) < r.minHold {
+		if e.err != nil { // now, since the wait can be long
+			say(explain.Error(e.err))
+			e.err = nil
+		}
+		r.awaitMinHold(s, g, granted, signals)
+	}
+	return e
+}
+
+// exitAfter returns the exit of dmutex for a job that has ended. loss is the error of Unlock.
+func (r *run) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exit {
 	why := r.whyLost(loss)
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
 		why = fmt.Sprintf("it ran for longer than --max-hold %v", r.maxHold)
 	}
+	lost := func(format string, args ...any) *exit { return &exit{code: codeLost, err: fmt.Errorf(format, args...)} }
 	switch {
 	case end.Survivors && !end.Lost:
-		return failed(codeLost, "processes of %s could not be stopped, and still run without the lock", r.argv[0])
+		return lost("processes of %s could not be stopped, and still run without the lock", r.argv[0])
 	case end.Survivors:
-		return failed(codeLost, "processes of %s could not be stopped, and still run without the lock: %s", r.argv[0], why)
+		return lost("processes of %s could not be stopped, and still run without the lock: %s", r.argv[0], why)
 	case end.Overran:
-		return failed(codeLost, "%s could not be stopped, and may have run without the lock: %s", r.argv[0], why)
+		return lost("%s could not be stopped, and may have run without the lock: %s", r.argv[0], why)
 	case end.Lost:
-		return failed(codeLost, "%s was stopped: %s", r.argv[0], why)
+		return lost("%s was stopped: %s", r.argv[0], why)
 	case errors.Is(loss, mutex.ErrLost):
-		return failed(codeLost, "%s has ended with exit code %d, but another process may have had the lock meanwhile: %s", r.argv[0], end.Code, why)
+		return lost("%s has ended with exit code %d, but another process may have had the lock meanwhile: %s", r.argv[0], end.Code, why)
 	}
 	e := &exit{code: end.Code}
 	if end.Typed {
 		e.last = j.Interrupt
-	}
-	if !end.Signalled && time.Since(granted) < r.minHold {
-		r.awaitMinHold(s, g, granted, signals)
 	}
 	return e
 }
@@ -101,9 +113,9 @@ func (r *run) whyLost(loss error) string {
 }
 
 // awaitMinHold returns when the lock no longer needs this process: when --min-hold is over, or the
-// lock is parked. Until then the session renews it. A signal that ends programs ends the wait too.
+// lock is parked or lost. Until then the session renews it. A signal that ends programs ends the wait too.
 func (r *run) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
-	ctx, cancel := context.WithDeadline(context.Background(), granted.Add(r.minHold))
+	ctx, cancel := context.WithDeadline(s.minHoldLost, granted.Add(r.minHold))
 	defer cancel()
 	go func() {
 		// The session repeats a park that has failed, so this looks more than once.

@@ -17,6 +17,9 @@ type session struct {
 	*mutex.Session
 	backend backends.Backend
 	config  backends.Config
+
+	// minHoldLost ends when the session has reported that a MinHold has ended early. Only request.open sets it.
+	minHoldLost context.Context
 }
 
 func resolve(f backends.Flags) (backends.Config, error) {
@@ -43,7 +46,7 @@ func newSession(ctx context.Context, config backends.Config, b backends.Backend,
 		_ = b.Close(ctx)
 		return nil, exitFor(err)
 	}
-	return &session{s, b, config}, nil
+	return &session{Session: s, backend: b, config: config}, nil
 }
 
 func (s *session) close() {

@@ -87,9 +87,13 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 	if o.Patience = r.patience; o.Patience == 0 {
 		o.Patience = -1 // zero would mean the default
 	}
+	minHoldLost, loseMinHold := context.WithCancel(ctx)
 	o.Report = func(_ string, err error) {
 		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
 			say(explain.Error(err))
+		}
+		if errors.Is(err, mutex.ErrLost) {
+			loseMinHold()
 		}
 	}
 	config, err := resolve(r.backend)
@@ -109,6 +113,9 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 		if s, err = openSession(ctx, config, &o, r.log()); r.wait > 0 {
 			r.wait = max(patience-time.Since(began), 0)
 		}
+	}
+	if err == nil {
+		s.minHoldLost = minHoldLost
 	}
 	return s, err
 }
