@@ -70,6 +70,17 @@ func TestSlotIsWaitedForLostAndParkedLikeALock(t *testing.T) {
 	says(t, printed(t, append(at(s), "revoke", "a")...), "a  free, but slots of that name are held")
 }
 
+// A holder begins at a random slot, and no process announces one that is parked.
+func TestStatusMentionsAnySlotThatIsParked(t *testing.T) {
+	t.Parallel()
+	for _, flags := range [][]string{at(server(t)), {"--backend", "sqlite:" + filepath.Join(t.TempDir(), "locks.db")}} {
+		for _, key := range []string{"a#999", "b#other"} {
+			verb(t, "acquire", flags, "--for", "1h", key).want(0, "")
+		}
+		says(t, printed(t, append(flags, "status", "a", "b")...), "a  free, but slots of that name are held", "b  free$")
+	}
+}
+
 func TestSlotsAreDecimal(t *testing.T) {
 	t.Parallel()
 	if got := printed(t, "status", "--backend", "file://"+t.TempDir(), "--slots", "010", "a"); !strings.Contains(got, "a#9") {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -102,13 +103,26 @@ func inspectAll(ctx context.Context, s *session, names []string) (all []status, 
 	return all, nil
 }
 
-// slotsHeld reports whether it finds that slots of name are held. It looks at the lock that the running
-// users of slots hold, and at the first slots, which may be parked. A list would be exact, but reads
-// all keys of some stores. A user may have the rights for name alone, so errors count as no.
+// slotsHeld reports whether it finds that slots of name are held. A holder may have any slot, and a
+// parked one has no process to announce it, so this looks at all that dmutex run can take. A list reads
+// all keys of Redis, so it is only for stores that can't probe. A user may have the rights for name
+// alone, so errors count as no.
 func slotsHeld(ctx context.Context, s *session, name string) bool {
+	keys := append([]string{name + "#n1"}, keysOf(name, maxSlots)...) // running users of slots hold the first
+	if stamps, err := backend.Resolve(s.backend).Probe(ctx, keys); err == nil {
+		return slices.ContainsFunc(stamps, func(stamp backend.Stamp) bool { return stamp != 0 })
+	}
 	var held atomic.Bool
 	var all sync.WaitGroup
-	for _, key := range append(keysOf(name, 8), name+"#n1") {
+	all.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, slotsListTimeout)
+		defer cancel()
+		found, _ := s.List(ctx, name+"#")
+		if slices.ContainsFunc(found, func(l backend.Listing) bool { return l.Held && slices.Contains(keys, l.Key) }) {
+			held.Store(true)
+		}
+	})
+	for _, key := range keys[:9] { // the list may fail, and leaves out a hold in its first second
 		all.Go(func() {
 			if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {
 				held.Store(true)
@@ -118,6 +132,9 @@ func slotsHeld(ctx context.Context, s *session, name string) bool {
 	all.Wait()
 	return held.Load()
 }
+
+// slotsListTimeout bounds the list of slotsHeld, which is slow on a large Redis cluster.
+const slotsListTimeout = 3 * time.Second
 
 // print prints one line. The error is an *exit.
 func (s status) print(w io.Writer, asJSON bool) error {

@@ -22,7 +22,7 @@ func watchCommand() *cli.Command {
 		Usage:     "say whenever a lock changes hands",
 		UsageText: usage,
 		Description: "Prints the time of day and the line of dmutex status whenever the lock changes hands, until Ctrl-C or until " +
-			"its output is closed. It checks once a second, so it can miss a shorter hold.",
+			"its output is closed. It checks once a second, so it can miss a shorter hold. A slot is a lock of its own, such as NAME#0.",
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() != 1 {
