@@ -86,3 +86,13 @@ func TestHelpOfEachCommandFits80Columns(t *testing.T) {
 		}
 	}
 }
+
+// An alias such as dmutex --config FILE puts options before every command.
+func TestOptionsBeforeACommandThatTakesNone(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{{"help", "run"}, {"--help"}, {"--version"}, {"completion", "bash"}} {
+		if got := printed(t, append([]string{"--local"}, args...)...); got != printed(t, args...) {
+			t.Errorf("dmutex --local %q printed %q", args, got)
+		}
+	}
+}

@@ -58,6 +58,8 @@ func commandFirst(root *cli.Command, args []string) ([]string, error) {
 		takes, known := takesValue[strings.TrimLeft(flag, "-")]
 		if !known && i == 1 {
 			return args, nil // such as --help
+		} else if slices.Contains([]string{"--help", "-h", "--version", "-v"}, flag) {
+			return slices.Concat(args[:1], args[i:]), nil
 		} else if !known {
 			return nil, fmt.Errorf("write the command before %s", flag)
 		}
@@ -70,6 +72,8 @@ func commandFirst(root *cli.Command, args []string) ([]string, error) {
 		return args, nil
 	case i >= len(args):
 		return nil, errors.New("the command is missing, such as run or status")
+	case slices.Contains([]string{"help", "stores", "man", "completion"}, args[i]):
+		return slices.Concat(args[:1], args[i:]), nil // the options of an alias don't concern these
 	case root.Command(args[i]) == nil:
 		return nil, fmt.Errorf("there is no command %q", args[i])
 	}
