@@ -3,6 +3,23 @@
 groups:
   - name: distmutex
     rules:
+      # The series of a histogram begin with its first measurement, which increase() misses. For a
+      # nightly job that may be the only one. So these two rules also count a series that some
+      # scrapes lack: distmutex_lost_total exists from the program's start.
+      - record: distmutex:late_renewals:increase10m
+        expr: >-
+          increase(distmutex_renew_validity_bucket{le="0.3"}[10m]) > 0
+          or distmutex_renew_validity_bucket{le="0.3"} > 0
+          and count_over_time(distmutex_renew_validity_bucket{le="0.3"}[10m])
+          < on (job, instance) group_left () max by (job, instance) (count_over_time(distmutex_lost_total[10m]))
+
+      - record: distmutex:lock_calls:increase15m
+        expr: >-
+          increase(distmutex_acquire_duration_seconds_count[15m]) > 0
+          or distmutex_acquire_duration_seconds_count
+          and count_over_time(distmutex_acquire_duration_seconds_count[15m])
+          < on (job, instance) group_left () max by (job, instance) (count_over_time(distmutex_lost_total[15m]))
+
       - alert: DistmutexLockLost
         expr: increase(distmutex_lost_total{distmutex_reason=~"expired|taken"}[10m]) > 0
         labels:
@@ -23,20 +40,23 @@ groups:
           description: The job hangs, misses an Unlock, or needs a longer MaxHold.
 
       # A renewal is due with two thirds of the term left. If your RenewEvery is more than
-      # 60 % of the TTL, choose a lower bucket.
+      # 60 % of the TTL, choose a lower bucket above.
       - alert: DistmutexLockNearlyLost
-        expr: increase(distmutex_renew_validity_bucket{le="0.3"}[10m]) > 0
+        expr: distmutex:late_renewals:increase10m
         labels:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its term left'
           description: The store was slow or away, or the process was paused. Mend that, or raise the TTL.
 
-      # A lock that another process holds is no error, so it has no error_type.
+      # A lock that another process holds is no error, so it has no error_type. The part after
+      # "or" is for a program that locks too rarely to have a rate for ten minutes.
       - alert: DistmutexStoreFails
         expr: >-
           sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
+          or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid"})
+          unless on (job) distmutex:lock_calls:increase15m{error_type=""}
         for: 10m
         labels:
           severity: critical
@@ -51,7 +71,9 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.job }} does not use the node {{ $labels.distmutex_node }} of its quorum'
-          description: The node is down or misconfigured, so the quorum survives one failure less. Run dmutex doctor.
+          description: >-
+            When the program last asked, the node was down or misconfigured, so the quorum survives
+            one failure less. Run dmutex doctor.
 
       # Standbys of a leader wait all the time, so only a number that keeps rising counts.
       - alert: DistmutexWaitersPileUp

@@ -20,12 +20,15 @@ const (
 	dashboardFile = "../../telemetry/deploy/dashboard.json"
 )
 
-// situations has all the alerts that fire in each.
-var situations = []struct {
+// situation has all the alerts that fire in it.
+type situation struct {
 	name   string
 	alerts []string
 	happen func(*program)
-}{
+}
+
+// situations are those of a program that runs a job each minute.
+var situations = []situation{
 	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
 		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
 		p.work.Go(func() { p.job(p.Mutex("leader"), time.Hour) })
@@ -46,6 +49,26 @@ var situations = []struct {
 	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.job(p.Mutex("usual"), time.Hour) }},
 }
 
+// nightlySituations are those of a program that has taken no lock before, so its series begin with the trouble.
+var nightlySituations = []situation{
+	{"a nightly job runs", nil, func(p *program) { p.job(p.Mutex("job"), time.Minute) }},
+	{"a nightly job nearly loses its lock", []string{"DistmutexLockNearlyLost"}, func(p *program) {
+		outageUnderLock(p, 6*time.Second)
+	}},
+	{"a nightly job gets no lock", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) {
+		p.work.Go(func() { p.outage(time.Hour, p.nodes...) })
+		p.sleep(time.Second)
+		p.job(p.Mutex("job"), time.Minute)
+	}},
+	{"a nightly job gets its lock at the second attempt", nil, func(p *program) {
+		p.work.Go(func() { p.outage(time.Minute, p.nodes...) })
+		p.sleep(time.Second)
+		p.job(p.Mutex("job"), time.Minute)
+		p.sleep(2 * time.Minute)
+		p.job(p.Mutex("job"), time.Minute)
+	}},
+}
+
 // outageUnderLock begins the outage a second after the grant.
 func outageUnderLock(p *program, d time.Duration) {
 	p.work.Go(func() { p.job(p.Mutex("job"), 30*time.Second) })
@@ -59,7 +82,7 @@ func someOfEverything(p *program) { p.outage(2*time.Minute, p.nodes...) }
 func TestEachNameIsExported(t *testing.T) {
 	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
 	var exported []string
-	for _, s := range record(t, someOfEverything) {
+	for _, s := range record(t, true, someOfEverything) {
 		exported = append(exported, name.FindAllString(s.Series, -1)...)
 	}
 	for _, file := range []string{rulesFile, dashboardFile} {
@@ -78,14 +101,14 @@ func TestEachNameIsExported(t *testing.T) {
 func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
 	promtool := findPromtool(t)
 	var fired []string
-	for _, s := range situations {
+	for i, s := range slices.Concat(situations, nightlySituations) {
 		fired = append(fired, s.alerts...)
 		t.Run(s.name, func(t *testing.T) {
 			ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
 			for _, alert := range s.alerts {
 				ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
 			}
-			evaluate(t, promtool, record(t, s.happen), ever)
+			evaluate(t, promtool, record(t, i < len(situations), s.happen), ever)
 		})
 	}
 	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1) {
@@ -111,7 +134,7 @@ func TestEachQueryOfTheDashboardHasData(t *testing.T) {
 	if len(all) == 0 {
 		t.Fatal("the dashboard has no query")
 	}
-	evaluate(t, promtool, record(t, someOfEverything), all...)
+	evaluate(t, promtool, record(t, true, someOfEverything), all...)
 }
 
 // query is an expression, and its result after the last scrape.

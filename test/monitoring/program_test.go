@@ -89,9 +89,9 @@ type series struct {
 	Values string `json:"values"`
 }
 
-// record runs a program in virtual time, and returns what Prometheus would have scraped from it. The
-// program runs a job each minute, so its counters exist before the trouble.
-func record(t *testing.T, inTrouble func(*program)) (all []series) {
+// record runs a program in virtual time, and returns what Prometheus would have scraped from it. A
+// busy program runs a job each minute, so its counters exist before the trouble.
+func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 	values := map[string][]string{}
 	synctest.Test(t, func(t *testing.T) {
 		registry := prometheus.NewRegistry()
@@ -122,7 +122,9 @@ func record(t *testing.T, inTrouble func(*program)) (all []series) {
 		defer p.work.Wait()
 		defer stop()
 
-		p.every(time.Minute, func() { p.job(p.Mutex("usual"), 5*time.Second) })
+		if busy {
+			p.every(time.Minute, func() { p.job(p.Mutex("usual"), 5*time.Second) })
+		}
 		p.work.Go(func() {
 			if p.sleep(trouble + 20*time.Second) { // between two usual jobs
 				inTrouble(p)
