@@ -31,7 +31,9 @@ func turnstileOf(key string) string { return auxiliaryKey(key, "#turnstile") }
 
 // turnstileRequest is one attempt at the turnstile, as a reader or a writer like the caller.
 func (c *lockCall) turnstileRequest() request {
-	return request{key: turnstileOf(c.key), opts: c.opts.auxiliary(c.opts.Label), waits: forNothing, kind: provisionalHold, unobserved: true}
+	opts := c.opts.auxiliary(c.opts.Label)
+	opts.RenewEvery = max(opts.RenewEvery, 0) // readers would slip through at the end of each term
+	return request{key: turnstileOf(c.key), opts: opts, waits: forNothing, kind: provisionalHold, unobserved: true}
 }
 
 // turnstile is a writer's part.

@@ -69,6 +69,17 @@ func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
 	}
 }
 
+func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		keepReading(t, time.Minute, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		writer := newRW(t, threeVerbs{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
+		wantNoErr(t, writer.Do(ctx, func(context.Context) error { return nil }))
+	})
+}
+
 // ownTokens is a layer that shows each reader another token.
 type ownTokens struct {
 	backend.Backend
