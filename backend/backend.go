@@ -135,7 +135,8 @@ type Waiter interface {
 	// the same Owner.
 	//
 	// If a hint has a Key, the caller waited in a queue. If Wait returns an error and a Key, another
-	// owner was seen holding the lock.
+	// owner was seen holding the lock. A hint with Shared says that the backend can't keep new readers
+	// behind the caller, so that a writer has to stop them as it does without Wait.
 	//
 	// A caller that gives up must release want, even after an error.
 	Wait(ctx context.Context, want Lease) (Lease, error)

@@ -148,6 +148,7 @@ type lockCall struct {
 	overtook    bool  // it came while readers of the session had not unlocked, so it is unused
 	contended   bool  // another was seen to hold the lock
 	queued      bool  // Wait has granted the lock, or says that the caller was in a queue
+	unseen      bool  // Wait has said that new readers pass the caller
 	shortWaits  int   // Waits in a row that returned nearly at once
 	splits      int   // split votes so far
 	lateGrants  int   // grants that came after their term
@@ -290,7 +291,7 @@ func (c *lockCall) attempts() (h *Hold, err error) {
 			c.setback(err)
 		}
 		if !c.try() && errors.Is(err, ErrHeld) {
-			if c.contended = true; c.shared && c.s.waiter == nil && !c.opts.reader {
+			if c.contended = true; c.shared && (c.s.waiter == nil || c.unseen) && !c.opts.reader {
 				stile.shut(ctx, c)
 			}
 			h, err = c.wait(ctx)
@@ -371,7 +372,7 @@ func (c *lockCall) wait(ctx context.Context) (*Hold, error) {
 		c.shortWaits = 0
 	}
 	if got.TTL <= 0 { // a hint, and no grant
-		c.want.Ticket = got.Ticket
+		c.want.Ticket, c.unseen = got.Ticket, got.Shared
 		return nil, nil
 	}
 	t := c.termOf(got)

@@ -20,8 +20,8 @@ import (
 // On a backend that does not share leases (backend.Lease.Shared), goroutines of one session still
 // read together, and sessions take turns.
 //
-// Where a layer hides backend.Waiter, a writer stops new readers after a few seconds, with the lock
-// key#turnstile.
+// Where a layer hides backend.Waiter, and on a quorum of other stores than Redis, a writer stops new
+// readers after a few seconds, with the lock key#turnstile.
 type RWMutex struct {
 	*Leased // the writer's side
 

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A writer whose backend has no Wait stands in no queue, so the backend lets new readers pass it.
+// A writer whose backend has no Wait, or one that keeps no place for it, lets new readers pass.
 // It stops them with a second lock, the key's turnstile (A. Downey, "The Little Book of Semaphores").
 // Only progress depends on that lock, so its errors are ignored.
 

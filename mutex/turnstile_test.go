@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/move"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -78,6 +79,42 @@ func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
 		writer := newRW(t, threeVerbs{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
 		wantNoErr(t, writer.Do(ctx, func(context.Context) error { return nil }))
 	})
+}
+
+// A quorum and a move have Wait even if their stores have none, or forget the writer at each poll.
+func TestReadersLetInAWriterWhoseWaitKeepsNoPlace(t *testing.T) {
+	hidden := func() backend.Backend { return threeVerbs{memory.New(nil)} }
+	quorumOf := func(t *testing.T, nodes ...backend.Backend) backend.Backend {
+		q, err := quorum.New(nodes, nil)
+		wantNoErr(t, err)
+		t.Cleanup(func() { _ = q.Close(context.Background()) })
+		return q
+	}
+	moveOf := func(t *testing.T, from, to backend.Backend) backend.Backend {
+		b, err := move.New(from, to)
+		wantNoErr(t, err)
+		return b
+	}
+	for name, store := range map[string]func(*testing.T) backend.Backend{
+		"quorum": func(t *testing.T) backend.Backend { return quorumOf(t, hidden(), hidden(), hidden()) },
+		"move":   func(t *testing.T) backend.Backend { return moveOf(t, hidden(), memory.New(nil)) },
+		"quorum of waiters": func(t *testing.T) backend.Backend {
+			return quorumOf(t, memory.New(nil), memory.New(nil), memory.New(nil))
+		},
+		"move from a quorum": func(t *testing.T) backend.Backend {
+			return moveOf(t, quorumOf(t, hidden(), hidden(), hidden()), hidden())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				b := store(t)
+				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+				defer cancel()
+				wantNoErr(t, newRW(t, b, nil).Do(ctx, func(context.Context) error { return nil }))
+			})
+		})
+	}
 }
 
 // ownTokens is a layer that shows each reader another token.

@@ -26,10 +26,10 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	waiter := s.Waiter()
 	if waiter == nil {
 		sleep.For(ctx, poll)
-		return backend.Lease{}, backend.WrapError(ctx, "wait", want.Key, "", ctx.Err())
+		return backend.Lease{Shared: true}, backend.WrapError(ctx, "wait", want.Key, "", ctx.Err())
 	}
 	got, err := waiter.Wait(ctx, s.own(want))
-	return backend.Lease{Key: got.Key, Ticket: string(s.mark) + got.Ticket}, err
+	return backend.Lease{Key: got.Key, Ticket: string(s.mark) + got.Ticket, Shared: got.Shared && got.TTL == 0}, err
 }
 
 // busy reports whether want would have to wait for a key in this state.

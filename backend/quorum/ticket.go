@@ -45,6 +45,8 @@ func (t ticket) String() string {
 // The queue decides only the order. A waiter is not granted the key on its turn, but the node
 // refuses the key to all others for a moment. If a notification can get lost, the node's Wait
 // polls. Its hint has a Key unless it was the caller's turn at once.
+//
+// With or without a queue, the node stops new readers for a writer between two calls of its Wait too.
 type Queuer interface {
 	// Queues reports whether the node keeps a queue, which may depend on its settings.
 	Queues() bool

@@ -59,7 +59,7 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return seen, q.wrap("wait", want.Key, err)
 	}
 	t.waited++
-	hint := backend.Lease{Ticket: t.String()}
+	hint := backend.Lease{Ticket: t.String(), Shared: q.readersPassWaiters()}
 	if t.forNodes != "" && contended {
 		hint.Key = want.Key
 	}
@@ -67,6 +67,18 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		c.noteTurn(hinted)
 	}
 	return hint, nil
+}
+
+// readersPassWaiters reports whether a majority of the nodes forget a waiting writer. A node that is no
+// Queuer sees it at most during Wait, which ends at each poll, and then lets in the readers behind it.
+func (q *Backend) readersPassWaiters() bool {
+	forgetful := 0
+	for _, n := range q.nodes {
+		if n.waiter == nil || n.queuer == nil {
+			forgetful++
+		}
+	}
+	return forgetful >= q.majority
 }
 
 // awaitHint returns when one node's Wait does, or when it is time to poll. If the nodes keep
