@@ -167,9 +167,6 @@ func testManyWaiters(t *testing.T, s *site) {
 		}
 		return fmt.Errorf("nobody waits for %s", key(i))
 	})
-	if streams := w.streams.Load(); streams > n/3 { // one is begun anew if its waiter was away for long
-		t.Errorf("%d waiters have begun %d streams", n, streams)
-	}
 	if s.streams != nil {
 		if streams := s.streams(t); streams > n/10 {
 			t.Errorf("the server has %d streams for %d waiters", streams, n)
@@ -177,6 +174,9 @@ func testManyWaiters(t *testing.T, s *site) {
 	}
 	each(t, n, func(i int) error { return holds[i].Unlock(t.Context()) })
 	must(t, g.Wait())
+	if streams := w.streamsAtOnce(); streams > n/10 {
+		t.Errorf("%d waiters had %d streams at one time", n, streams)
+	}
 	s.checkConnections(t, w)
 }
 

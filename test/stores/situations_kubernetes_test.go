@@ -5,6 +5,7 @@ package stores
 import (
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -35,10 +36,17 @@ func kubernetesSite(t *testing.T) *site {
 	cluster := kubetest.Start(t)
 	return &site{url: cluster.URL, env: cluster.Env, kube: cluster, connections: 100, open: func(t *testing.T, c client) backend.Backend {
 		config := through(cluster.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
-			if r.URL.Query().Has("watch") {
-				c.wire.streams.Add(1)
+			if !r.URL.Query().Has("watch") {
+				return next.RoundTrip(r)
 			}
-			return next.RoundTrip(r)
+			end := c.wire.beginStream()
+			resp, err := next.RoundTrip(r)
+			if err != nil {
+				end()
+				return nil, err
+			}
+			resp.Body = stream{resp.Body, end}
+			return resp, nil
 		})
 		config.Dial = c.wire.DialContext
 		if c.wrongPassword {
@@ -46,6 +54,17 @@ func kubernetesSite(t *testing.T) *site {
 		}
 		return openKubernetes(t, config, cluster.Name, &kubernetes.Options{Timeout: c.timeout})
 	}}
+}
+
+// stream is the body of a watch. It calls end when it is closed.
+type stream struct {
+	io.ReadCloser
+	end func()
+}
+
+func (s stream) Close() error {
+	defer s.end()
+	return s.ReadCloser.Close()
 }
 
 func openKubernetes(t *testing.T, config *rest.Config, namespace string, o *kubernetes.Options) *cas.Backend {

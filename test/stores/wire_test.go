@@ -14,13 +14,14 @@ import (
 type wire struct {
 	bytes   atomic.Int64 // sent and received
 	dropped atomic.Int64 // writes to connections that are silent
-	streams atomic.Int64 // lasting requests that were begun, if the store's column counts them here
 	refused atomic.Int64 // attempts to connect while the wire is down
 
 	mu         sync.Mutex
 	open       map[*wireConn]struct{}
 	made, most int // connections in all, and at one time
 	down       bool
+
+	streams, mostStreams int // lasting requests now and at one time, if the store's column counts them here
 }
 
 func (w *wire) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -49,6 +50,26 @@ func (w *wire) connections() (made, most int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.made, w.most
+}
+
+// beginStream counts a lasting request until end is called.
+func (w *wire) beginStream() (end func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.streams++
+	w.mostStreams = max(w.mostStreams, w.streams)
+	return sync.OnceFunc(func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.streams--
+	})
+}
+
+// streamsAtOnce returns the most lasting requests that were open at one time.
+func (w *wire) streamsAtOnce() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mostStreams
 }
 
 // silence makes the open connections lose all that is sent on them, as after a NAT gateway has
