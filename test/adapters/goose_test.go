@@ -39,7 +39,7 @@ type sqlStore struct {
 	during func() // a migration
 
 	applied func() []int64 // reads the table of versions
-	apply   func(version int64)
+	apply   func(version int64) error
 }
 
 // newSQLStore keeps the versions in memory.
@@ -53,10 +53,15 @@ func newSQLStore(during func()) *sqlStore {
 			defer mu.Unlock()
 			return slices.Clone(versions)
 		},
-		apply: func(version int64) {
+		apply: func(version int64) error {
 			mu.Lock()
 			defer mu.Unlock()
+			// goose creates the table with version 0 before it locks, and relies on the database to refuse a second.
+			if version == 0 && len(versions) > 0 {
+				return errors.New("the table exists")
+			}
 			versions = append(versions, version)
+			return nil
 		},
 	}
 }
@@ -88,8 +93,7 @@ func (s *sqlStore) TableExists(context.Context, database.DBTxConn) (bool, error)
 }
 
 func (s *sqlStore) Insert(_ context.Context, _ database.DBTxConn, r database.InsertRequest) error {
-	s.apply(r.Version)
-	return nil
+	return s.apply(r.Version)
 }
 
 func (s *sqlStore) GetMigration(_ context.Context, _ database.DBTxConn, version int64) (*database.GetMigrationResult, error) {

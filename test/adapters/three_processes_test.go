@@ -144,7 +144,7 @@ func TestMigrateInThreeProcesses(t *testing.T) {
 
 func TestGooseInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		db := &sqlStore{during: h.work, applied: h.versions, apply: func(v int64) { h.note("versions", v) }}
+		db := &sqlStore{during: h.work, applied: h.versions, apply: func(v int64) error { h.note("versions", v); return nil }}
 		if _, err := provider(t, db, goose.WithLocker(gooselock.New(h.locks.Mutex("migrations")))).Up(t.Context()); err != nil {
 			t.Error(err)
 		}
