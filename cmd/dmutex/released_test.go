@@ -9,13 +9,23 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // The released dmutex and this one exclude each other on a folder, see each other, and both get their turns.
 func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 	long(t)
 	t.Parallel()
-	checkout, err := exec.Command("../../scripts/released.sh").Output()
+	t.Run("last", func(t *testing.T) { testFileLocksWith(t, "last") })
+	t.Run("last without readers", func(t *testing.T) {
+		effort.Long(t, "an older released client")
+		testFileLocksWith(t, "2a37ad9")
+	})
+}
+
+func testFileLocksWith(t *testing.T, commit string) {
+	checkout, err := exec.Command("../../scripts/released.sh", commit).Output()
 	if err != nil {
 		t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
 	}

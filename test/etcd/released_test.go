@@ -20,9 +20,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testReleasedClients uses the last released commit and, in make long, the first that has this backend.
+// testReleasedClients uses the last released commit. The long level adds the last without readers,
+// and the first that has this backend.
 func testReleasedClients(t *testing.T, s scene) {
-	for _, commit := range []string{"last", "dd2b8bc"} {
+	for _, commit := range []string{"last", "2a37ad9", "dd2b8bc"} {
 		t.Run(commit, func(t *testing.T) {
 			if commit != "last" {
 				effort.Long(t, "an older released client")

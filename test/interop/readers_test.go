@@ -131,10 +131,11 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	}
 }
 
-// A released operator sees readers as one holder, and its Revoke ends them all.
+// A released operator sees readers as one holder, and its Revoke ends them all. This is the last
+// release that knows nothing of readers.
 func TestReleasedOperatorRevokesReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	program := compile(t, output(t, ".", "../../scripts/released.sh", "last"), "verb")
+	program := compile(t, output(t, ".", "../../scripts/released.sh", "2a37ad9"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		servers := start(t, f, 1)
