@@ -147,3 +147,13 @@ func TestSlotsAreReusedAndNeverShared(t *testing.T) {
 		t.Errorf("got the slots %s and %s, want %s and a new one", again, next, a)
 	}
 }
+
+func TestDefaults(t *testing.T) {
+	b, err := New(untrusted(t), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	equal(t, "Name", b.Name(), "etcd")
+	equal(t, "Prefix", string(b.layout), "distmutex/")
+	equal(t, "Timeout", b.cluster.timeout, 5*time.Second)
+}

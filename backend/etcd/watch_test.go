@@ -130,6 +130,22 @@ func TestFailedStreamIsReplaced(t *testing.T) {
 	}
 }
 
+func TestStreamThatDoesNotOpenIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, streams := fakeWatcher(t)
+		open := w.open
+		w.open = func(ctx context.Context) (pb.Watch_WatchClient, func(), error) {
+			w.open = open
+			<-ctx.Done()
+			return nil, func() {}, ctx.Err()
+		}
+		began := time.Now()
+		w.add("key", false)
+		(<-streams).confirm(t, "key", 1)
+		equal(t, "the time until the watch begins", time.Since(began), w.timeout/2+retryPause)
+	})
+}
+
 // Each new stream costs the server a login.
 func TestFailingStreamsSlowDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -1,0 +1,262 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+const timeout = 10 * time.Second
+
+// members is a gRPC server in memory, so that etcd's real client can run in virtual time.
+type members struct {
+	pb.UnimplementedKVServer
+	pb.UnimplementedLeaseServer
+	pb.UnimplementedAuthServer
+
+	// answer returns the error of the nth request, counted from 0. Logins are not counted.
+	answer   func(ctx context.Context, n int) error
+	raftTerm uint64
+	ttl      int64
+
+	requests atomic.Int64
+	logins   atomic.Int64
+	token    atomic.Value // what a login returns; none if it is empty
+
+	mu      sync.Mutex
+	dialled []string
+}
+
+// inTurn returns these errors, and then nil.
+func inTurn(errs ...error) func(context.Context, int) error {
+	return func(ctx context.Context, n int) error {
+		if n >= len(errs) {
+			return nil
+		}
+		if errs[n] == errSilence {
+			<-ctx.Done()
+		}
+		return errs[n]
+	}
+}
+
+// errSilence stands for no answer.
+var errSilence = status.Error(codes.DeadlineExceeded, "no answer")
+
+func (m *members) next(ctx context.Context) error { return m.answer(ctx, int(m.requests.Add(1)-1)) }
+
+func (m *members) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{}, m.next(ctx)
+}
+
+func (m *members) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.next(ctx)
+}
+
+func (m *members) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	if err := m.next(stream.Context()); err != nil {
+		return err
+	}
+	return stream.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl})
+}
+
+func (m *members) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	m.logins.Add(1)
+	time.Sleep(100 * time.Millisecond)
+	if token := m.token.Load().(string); token != "" {
+		return &pb.AuthenticateResponse{Token: token}, nil
+	}
+	return nil, rpctypes.ErrGRPCAuthFailed
+}
+
+// connect returns a cluster whose endpoints all lead to m. It logs in if m has a token.
+func (m *members) connect(t *testing.T, endpoints ...string) *cluster {
+	t.Helper()
+	t.Setenv("ETCD_CLIENT_DEBUG", "error") // the client warns of each request that fails
+	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
+	pb.RegisterKVServer(server, m)
+	pb.RegisterLeaseServer(server, m)
+	pb.RegisterAuthServer(server, m)
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	config := clientv3.Config{Endpoints: endpoints, DialOptions: []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, endpoint string) (net.Conn, error) {
+			m.mu.Lock()
+			m.dialled = append(m.dialled, endpoint)
+			m.mu.Unlock()
+			return listener.DialContext(ctx)
+		}),
+	}}
+	if m.token.Load() != nil {
+		config.Username, config.Password = "user", "password"
+	}
+	client, err := clientv3.New(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return newCluster(client, timeout)
+}
+
+func bubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+func is(t *testing.T, what string, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// A holder that trusted a deposed leader, or a lease that is gone, would overlap the next one.
+func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
+	for name, c := range map[string]struct {
+		raftTerm    uint64
+		ttl         int64
+		alive, left error
+	}{
+		"the same leader":  {5, 1, nil, nil},
+		"a later leader":   {6, 30, nil, nil},
+		"a deposed leader": {4, 30, errStaleMember, errStaleMember},
+		"no time left":     {5, 0, rpctypes.ErrLeaseNotFound, nil},
+		"no lease":         {5, -1, rpctypes.ErrLeaseNotFound, nil},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			cluster := (&members{answer: inTurn(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
+			answered, err := cluster.keepAlive(t.Context(), 1, 5)
+			is(t, "keepAlive", err, c.alive)
+			equal(t, "its Raft term", answered, c.raftTerm)
+			left, err := cluster.left(t.Context(), 1, 5)
+			if is(t, "left", err, c.left); err == nil {
+				equal(t, "the rest", left, seconds(c.ttl))
+			}
+		})
+	}
+	bubble(t, "an error", func(t *testing.T) {
+		denied := rpctypes.ErrGRPCPermissionDenied
+		cluster := (&members{answer: inTurn(denied, denied)}).connect(t, "a")
+		_, err := cluster.keepAlive(t.Context(), 1, 5)
+		is(t, "keepAlive", err, rpctypes.ErrPermissionDenied)
+		_, err = cluster.left(t.Context(), 1, 5)
+		is(t, "left", err, rpctypes.ErrPermissionDenied)
+	})
+}
+
+func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &members{answer: inTurn(status.Error(codes.Canceled, context.Canceled.Error())), ttl: 30}
+		cluster := m.connect(t, "a")
+		for range 2 {
+			_, err := cluster.keepAlive(t.Context(), 1, 0)
+			is(t, "keepAlive", err, errNoKeepAlive)
+			equal(t, "requests", m.requests.Load(), 1)
+			time.Sleep(40 * time.Second)
+		}
+		_, err := cluster.keepAlive(t.Context(), 1, 0)
+		is(t, "keepAlive after a minute", err, nil)
+	})
+}
+
+// A copy that arrives late makes an entry which nobody removes, unless the caller knows of it.
+func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
+	for name, c := range map[string]struct {
+		answers  []error
+		want     error
+		inFlight bool
+	}{
+		"answered":              {nil, nil, false},
+		"refused":               {[]error{rpctypes.ErrGRPCPermissionDenied}, rpctypes.ErrPermissionDenied, false},
+		"timed out, then done":  {[]error{rpctypes.ErrGRPCTimeout}, nil, true},
+		"silence, then done":    {[]error{errSilence}, nil, true},
+		"silence, then refused": {[]error{errSilence, rpctypes.ErrGRPCLeaseNotFound}, rpctypes.ErrLeaseNotFound, true},
+		"cancelled by a proxy":  {[]error{status.Error(codes.Canceled, "cancelled")}, nil, true},
+		"too late for a proxy":  {[]error{status.Error(codes.DeadlineExceeded, "too late")}, nil, true},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			_, inFlight, err := (&members{answer: inTurn(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
+			is(t, "txn", err, c.want)
+			equal(t, "whether it is in flight", inFlight, c.inFlight)
+		})
+	}
+}
+
+func TestRequestEndsWithinItsTimeout(t *testing.T) {
+	always := func(err error) []error { return slices.Repeat([]error{err}, 20) }
+	for name, c := range map[string]struct {
+		endpoints []string
+		answers   []error
+		want      error
+		requests  int64
+		takes     time.Duration
+	}{
+		"the only member is silent": {[]string{"a"}, always(errSilence), backend.ErrUnavailable, 1, timeout},
+		"one of three is silent":    {[]string{"a", "b", "c"}, []error{errSilence}, nil, 2, timeout / 10},
+		"two of three are silent":   {[]string{"a", "b", "c"}, []error{errSilence, errSilence}, nil, 3, timeout / 4},
+		"all are silent":            {[]string{"a", "b", "c"}, always(errSilence), backend.ErrUnavailable, 5, timeout},
+		"none has a leader":         {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoLeader), backend.ErrUnavailable, 6, 0},
+		"the error lasts":           {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoSpace), backend.ErrFull, 1, 0},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			m := &members{answer: inTurn(c.answers...)}
+			cluster, began := m.connect(t, c.endpoints...), time.Now()
+			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
+			is(t, "txn", err, c.want)
+			equal(t, "its time", time.Since(began), c.takes)
+			equal(t, "requests", m.requests.Load(), c.requests)
+		})
+	}
+}
+
+// withExpiredToken returns a cluster whose requests are refused until it has logged in again.
+func withExpiredToken(t *testing.T) (*members, *cluster) {
+	m := &members{answer: func(ctx context.Context, _ int) error {
+		if !slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC), "second") {
+			return rpctypes.ErrGRPCInvalidAuthToken
+		}
+		return nil
+	}}
+	m.token.Store("first")
+	c := m.connect(t, "a")
+	m.token.Store("second")
+	m.logins.Store(0)
+	return m, c
+}
+
+func TestExpiredTokenCostsOneLogin(t *testing.T) {
+	for name, c := range map[string]struct {
+		next string
+		want error
+	}{"the password holds": {"second", nil}, "the password has changed": {"", rpctypes.ErrAuthFailed}} {
+		bubble(t, name, func(t *testing.T) {
+			m, cluster := withExpiredToken(t)
+			m.token.Store(c.next)
+			var wg sync.WaitGroup
+			for range 20 {
+				wg.Go(func() {
+					_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
+					is(t, "txn", err, c.want)
+				})
+			}
+			wg.Wait()
+			equal(t, "logins", m.logins.Load(), 1)
+		})
+	}
+}
