@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 	"testing"
+	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
@@ -24,6 +25,10 @@ func (b *refusing) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 }
 
 func TestLockerRemembersOnlyAFewJobsThatFailed(t *testing.T) {
+	synctest.Test(t, testRemembersOnlyAFewJobs) // each failure is tried again after a pause
+}
+
+func testRemembersOnlyAFewJobs(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want int
