@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // planted is a fault and the case that must find it.
@@ -52,6 +53,7 @@ func harness(fault func(*faulty)) conformance.Harness {
 }
 
 func TestPlantedFaults(t *testing.T) {
+	effort.Full(t, "the suite on backends with planted faults")
 	for _, p := range faults() {
 		t.Run(strings.ReplaceAll(p.id, "/", "-")+" finds "+p.fault, func(t *testing.T) {
 			r := record(t, p.harness(), p.id)

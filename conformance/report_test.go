@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
@@ -95,6 +96,7 @@ func guestCases(t *testing.T, run, name string, env ...string) (output string, p
 }
 
 func TestReportReadsLikeACertificate(t *testing.T) {
+	effort.Full(t, "the suite's report")
 	for name, want := range map[string]struct {
 		passed bool
 		lines  []string

@@ -82,6 +82,7 @@ func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 
 // No case reports a failure past the mechanism, and only the verdict on a history is final.
 func TestEveryCaseAllowsForStalls(t *testing.T) {
+	effort.Full(t, "the suite on backends with planted faults")
 	final, seen := 0, make(map[string]bool)
 	for _, p := range faults() {
 		if seen[p.id] && !effort.IsLong() {

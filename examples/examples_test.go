@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -25,6 +26,7 @@ var format = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 // Three processes run each example on a server, and one of them is killed as it works: the others
 // go on with its part.
 func TestExamplesOutliveAKill(t *testing.T) {
+	effort.Full(t, "the examples after a kill")
 	programs := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", programs, "./...").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

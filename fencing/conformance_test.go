@@ -54,6 +54,7 @@ func TestConformance(t *testing.T) {
 
 // Two processes over one store, with a Source that takes its time.
 func TestConformanceOfTwoProcesses(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	type client struct {
 		backend.Backend
 		store  backend.Backend

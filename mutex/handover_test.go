@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -66,6 +67,7 @@ func inTurns(t *testing.T, many int, mutexOf func(i int) mutex.Mutex) {
 
 // Memory does not grow with the number of names that were locked.
 func TestMemoryIsBoundedOverManyNames(t *testing.T) {
+	effort.Full(t, "what many keys or clients cost")
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
 		t.Fatal(err)

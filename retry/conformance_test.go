@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/retry"
 )
 
@@ -24,6 +25,7 @@ func TestConformance(t *testing.T) {
 
 // Over a link that loses something of every attempt the contract holds as well.
 func TestConformanceOverALossyLink(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{
 		New: func(testing.TB) backend.Backend {
 			return backend.Wrap(lossy(), retry.Middleware(retry.Constant(ms)))

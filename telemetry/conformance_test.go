@@ -19,6 +19,7 @@ import (
 
 // The layers change nothing that the contract says of the backend below.
 func TestConformance(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	paced := retry.Middleware(retry.FullJitter(ms, 10*ms))
 	recording := func(t testing.TB) backend.Middleware {
 		tel, err := telemetry.New(&telemetry.Options{

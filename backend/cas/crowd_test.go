@@ -210,6 +210,7 @@ func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
 }
 
 func TestHandOversDoNotSlowDownWithManyWaiters(t *testing.T) {
+	effort.Full(t, "what many keys or clients cost")
 	for _, n := range []int{2, max(30, effort.Rounds(100))} {
 		eachCrowd(t, fmt.Sprint(n), func(t *testing.T, c *crowd) {
 			c.busy(n, 2*ms, 5*ms, context.WithCancel)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 func reading(owner string, ttl time.Duration) backend.Lease {
@@ -158,6 +159,7 @@ func TestRoomForReaders(t *testing.T) {
 		refused(t, c, "k")
 	})
 	eachCrowd(t, "as many as a slow store keeps alive", func(t *testing.T, c *crowd) {
+		effort.Full(t, "what many keys or clients cost")
 		for range 48 {
 			m := c.session(c.client(100 * ms)).RWMutex("k")
 			c.running.Go(func() {

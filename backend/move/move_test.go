@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -38,6 +39,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestConformanceFromAQuorum(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(t testing.TB) backend.Backend {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 		is(t, err, nil)

@@ -17,6 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // Renewals spread a hold from a bare majority to all nodes. Any minority may then forget it, and a
@@ -134,6 +135,7 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 // A quorum remembers nothing about keys that nobody holds, whether they were released or have
 // expired.
 func TestNothingIsRememberedOfManyNames(t *testing.T) {
+	effort.Full(t, "what many keys or clients cost")
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 		if err != nil {

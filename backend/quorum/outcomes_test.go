@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // What can befall an attempt on one node.
@@ -28,19 +29,25 @@ const (
 // nodes' answers allow, as soon as they do. Afterwards no node keeps the key: the quorum releases
 // it after ErrHeld, and Release does otherwise.
 func TestAttemptLeavesNothingWhateverBefallsItsNodes(t *testing.T) {
-	for _, n := range []int{3, 5} {
-		combinations := 1
-		for range n {
-			combinations *= fates
+	t.Run("three", func(t *testing.T) { everyAttempt(t, 3) })
+	t.Run("five", func(t *testing.T) {
+		effort.Full(t, "each outcome of an attempt on five nodes")
+		everyAttempt(t, 5)
+	})
+}
+
+func everyAttempt(t *testing.T, nodes int) {
+	combinations := 1
+	for range nodes {
+		combinations *= fates
+	}
+	for i := range combinations {
+		var befall []int
+		for range nodes {
+			befall = append(befall, i%fates)
+			i /= fates
 		}
-		for i := range combinations {
-			var befall []int
-			for range n {
-				befall = append(befall, i%fates)
-				i /= fates
-			}
-			synctest.Test(t, func(t *testing.T) { attempt(t, befall) })
-		}
+		synctest.Test(t, func(t *testing.T) { attempt(t, befall) })
 	}
 }
 

@@ -40,6 +40,7 @@ func layers(t *testing.T) map[string][]backend.Middleware {
 
 // The contract holds through every layer, over every kind of backend.
 func TestConformanceThroughLayers(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	for name, ms := range layers(t) {
 		if !effort.IsLong() && name != "all" {
 			continue

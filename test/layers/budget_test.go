@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 const budgetFile = "doc/dependencies.txt"
@@ -14,6 +16,7 @@ const budgetFile = "doc/dependencies.txt"
 // The test fails for a dependency that is not listed with a reason, for one that is listed but
 // unused, and for one that has spread from our tests into users' programs.
 func TestBuildsHoldOnlyListedModules(t *testing.T) {
+	effort.Full(t, "the modules in each build")
 	text, err := os.ReadFile("../../" + budgetFile)
 	if err != nil {
 		t.Fatal(err)
