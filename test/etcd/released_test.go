@@ -20,26 +20,30 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testReleasedClients uses the last released commit. The long level adds the last without readers,
-// and the first that has this backend.
+// testReleasedClients contends with the last released commit, and lets the last one without readers
+// operate on them. The long level adds the first that has this backend, in both parts.
 func testReleasedClients(t *testing.T, s scene) {
-	for _, commit := range []string{"last", "2a37ad9", "dd2b8bc"} {
-		t.Run(commit, func(t *testing.T) {
-			if commit != "last" {
-				effort.Long(t, "an older released client")
-			}
-			program := buildReleased(t, commit)
-			testContention(t, s.below(t, commit+"/contention/"), program)
-			s := s.below(t, commit+"/operator/")
-			testReleasedOperator(t, s, func(verb string) string {
-				cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
-				cmd.Stderr = t.Output()
-				out, err := cmd.Output()
-				must(t, err)
-				return string(out)
+	const withoutReaders, first = "2a37ad9", "dd2b8bc"
+	each := func(part string, commits []string, test func(t *testing.T, s scene, program string)) {
+		for i, commit := range commits {
+			t.Run(part+"/"+commit, func(t *testing.T) {
+				if i > 0 {
+					effort.Long(t, "an older released client")
+				}
+				test(t, s.below(t, commit+"/"+part+"/"), buildReleased(t, commit))
 			})
-		})
+		}
 	}
+	each("contention", []string{"last", withoutReaders, first}, testContention)
+	each("operator", []string{withoutReaders, first}, func(t *testing.T, s scene, program string) {
+		testReleasedOperator(t, s, func(verb string) string {
+			cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
+			cmd.Stderr = t.Output()
+			out, err := cmd.Output()
+			must(t, err)
+			return string(out)
+		})
+	})
 }
 
 // below returns a scene with a longer prefix.
