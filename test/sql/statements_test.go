@@ -72,20 +72,30 @@ func testStatements(t *testing.T, d *database) {
 	}
 	b, ctx := d.backend(t, db, sqldb.Options{Table: newTable()}), t.Context()
 	must(t, b.Check(ctx))
-	// A stall adds statements: the guess of the server's clock is wrong then, and MySQL is asked again
-	// whether it is writable.
+	// Time adds statements: a late request spoils the guess of the server's clock, a grant reads once
+	// in each second, and MySQL is asked again whether it is writable. So this takes the calls between
+	// those. TestFreeCycleWithoutARead of package cas counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
-		for deadline := time.Now().Add(patience); ; {
+		const slack = 50 * time.Millisecond // of a guess
+		var before, pairs, quick int64
+		for deadline := time.Now().Add(patience); pairs < 10; {
+			began := time.Now()
 			c.Store(0)
-			for range 10 {
-				f()
+			f()
+			got, late := c.Load(), time.Now().After(deadline)
+			if time.Since(began) < slack {
+				quick++
 			}
-			if got := c.Load(); got == 10*want {
-				return
-			} else if got < 10*want || time.Now().After(deadline) {
-				t.Fatalf("ten times %s took %d statements, want %d", what, got, 10*want)
+			switch {
+			case got == want && before == want:
+				pairs++
+			case got < want || late && quick >= 100:
+				t.Fatalf("%s took %d and then %d statements, want %d", what, before, got, want)
+			case late:
+				t.Skipf("not checked: the statements of %s, since only %d calls took less than %v", what, quick, slack)
 			}
+			before = got
 		}
 	}
 	cycle, renewal := int64(2), int64(2)
