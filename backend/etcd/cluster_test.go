@@ -38,7 +38,7 @@ type members struct {
 
 	requests atomic.Int64
 	logins   atomic.Int64
-	token    atomic.Value // what a login returns; none if it is empty
+	token    atomic.Value // the string that a login returns; logins fail while it is empty
 
 	mu      sync.Mutex
 	dialled []string

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testReleasedClients contends with the last released commit, and lets the last one without readers
-// operate on them. The long level adds the first that has this backend, in both parts.
+// testReleasedClients contends with the last release. It also has today's readers revoked by the last
+// release that knows nothing of readers. In each list, all but the first commit run only in make long.
 func testReleasedClients(t *testing.T, s scene) {
 	const withoutReaders, first = "2a37ad9", "dd2b8bc"
 	each := func(part string, commits []string, test func(t *testing.T, s scene, program string)) {

@@ -131,8 +131,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	}
 }
 
-// A released operator sees readers as one holder, and its Revoke ends them all. This is the last
-// release that knows nothing of readers.
+// A client of 2a37ad9, the last release without readers, sees them as one holder. Its Revoke ends them all.
 func TestReleasedOperatorRevokesReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	program := compile(t, output(t, ".", "../../scripts/released.sh", "2a37ad9"), "verb")

@@ -72,12 +72,13 @@ func testStatements(t *testing.T, d *database) {
 	}
 	b, ctx := d.backend(t, db, sqldb.Options{Table: newTable()}), t.Context()
 	must(t, b.Check(ctx))
-	// Time adds statements: a late request spoils the guess of the server's clock, a grant reads once
-	// in each second, and MySQL is asked again whether it is writable. So this takes the calls between
-	// those. TestFreeCycleWithoutARead of package cas counts all calls, in virtual time.
+	// Some calls take extra statements: a late request spoils the guess of the server's clock, a grant
+	// reads once a second, and MySQL is asked again whether it is writable. So expect waits until two
+	// calls in a row have had the exact count ten times. TestFreeCycleWithoutARead in package cas
+	// counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
-		const slack = 50 * time.Millisecond // of a guess
+		const slack = 50 * time.Millisecond // how late a request may be without spoiling the guess
 		var before, pairs, quick int64
 		for deadline := time.Now().Add(patience); pairs < 10; {
 			began := time.Now()
