@@ -47,18 +47,22 @@ var build = sync.OnceValues(func() (string, error) {
 
 // host starts dmutex as cron does, in a folder of its own.
 type host struct {
-	t   *testing.T
-	dir string
-	env []string
+	t       *testing.T
+	program string
+	dir     string
+	env     []string
 }
 
 // secret is every password, token and key that a test makes up. No process may print it.
 const secret = "s3cr3t"
 
 // newHost returns a host that inherits no variable, and on which no client finds a default server.
+// It waits for the build, which can take minutes, so that no later step with a time limit has to.
 func newHost(t *testing.T, url string, env ...string) host {
+	program, err := build()
+	must(t, err)
 	dir := t.TempDir()
-	return host{t, dir, append([]string{
+	return host{t, program, dir, append([]string{
 		"PATH=/usr/bin:/bin", "HOME=" + dir, "KUBECONFIG=" + filepath.Join(dir, "no-kubeconfig"), "AWS_EC2_METADATA_DISABLED=true",
 		"GORACE=atexit_sleep_ms=0", "DMUTEX_BACKEND=" + url,
 	}, env...)}
@@ -100,9 +104,7 @@ func (h host) start(args ...string) *process { return h.startUnder(nil, args...)
 // startUnder starts a wrapper, with the path of dmutex and args as further arguments.
 func (h host) startUnder(wrapper []string, args ...string) *process {
 	h.t.Helper()
-	program, err := build()
-	must(h.t, err)
-	args = slices.Concat(wrapper, []string{program}, args)
+	args = slices.Concat(wrapper, []string{h.program}, args)
 	p := &process{Cmd: exec.Command(args[0], args[1:]...), t: h.t, ended: make(chan struct{})}
 	p.Dir, p.Env, p.Stdout, p.Stderr = h.dir, h.env, p.stdout.create(h.t), p.stderr.create(h.t)
 	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

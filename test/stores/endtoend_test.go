@@ -112,7 +112,7 @@ func testKilledHolder(t *testing.T, h host) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := host{t, h.dir, h.env}
+			h := host{t, h.program, h.dir, h.env}
 			// The job has to start within the term, which a stall must not use up.
 			holder, token, expires := h.hold(name, "--ttl", "10s", "--kill-after", "50ms", "killed-"+name)
 			holder.kill()

@@ -59,9 +59,8 @@ func (h host) released() func(args ...string) *process {
 	releasedCheckout(h.t)
 	program, err := buildReleased()
 	must(h.t, err)
-	return func(args ...string) *process { // the shell drops the path of today's program
-		return h.startUnder([]string{"sh", "-c", `shift; exec "$0" "$@"`, program}, args...)
-	}
+	h.program = program
+	return h.start
 }
 
 // The released dmutex and today's exclude each other, see each other, and both get their turns.

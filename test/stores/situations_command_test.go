@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	goredis "github.com/redis/go-redis/v9"
@@ -89,24 +90,31 @@ func unused(t *testing.T, s *site) (host, func() int) {
 }
 
 func testLookingCreatesNothing(t *testing.T, s *site) {
+	began := time.Now()
 	h, stored := unused(t, s)
 	said := ""
 	if s.sql != nil || s.name == "SQLite" {
 		said = "no lock has been taken here yet"
 	}
+	const quarantine = 30 * time.Second // at least
 	before := 0
 	if len(s.redis) > 1 { // new servers look as if they had lost their locks, so their "free" is no evidence
 		for _, args := range [][]string{{"status", "a"}, {"list"}} {
 			await(t, "word of the quarantine", func() bool {
 				p := h.start(args...)
-				if code := p.code(); code != 69 {
+				switch code := p.code(); {
+				case code == 0 && time.Since(began) > quarantine: // they are no longer new
+					began = time.Now()
+					h, stored = unused(t, s)
+					return false
+				case code != 69:
 					t.Fatalf("dmutex %q on new servers: exit code %d, want 69", args, code)
+				}
+				if n := stored(); n != 0 {
+					t.Fatalf("dmutex %q on new servers has left %d things behind", args, n)
 				}
 				return strings.Contains(p.stderr.String(), "quarantined")
 			})
-		}
-		if n := stored(); n != 0 {
-			t.Fatalf("looking at new servers has left %d things behind", n)
 		}
 		h.ask("declare-new")
 		before = stored()
