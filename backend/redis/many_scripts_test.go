@@ -37,6 +37,7 @@ var mutantsOfMany = map[string]struct{ file, text, with string }{
 	"two grants of one lock":           {"acquire_many", " or granted[lock]", ""},
 	"a repeat that is refused":         {"acquire_many", " and holder ~= owner", ""},
 	"an awaited owner who is refused":  {"acquire_many", ` and '\0unawaited\0' .. holder ~= owner`, ""},
+	"readers that look like a writer":  {"acquire_many", "and -3 or 0", "and 0 or 0"},
 	"no expiry":                        {"acquire_many", "lock, owner, 'PX', term)", "lock, owner)"},
 	"a counter that is not stored":     {"acquire_many", "call('SET', KEYS[n + i], token, 'PX', life)", ""},
 	"a counter that ends with a term":  {"acquire_many", "token, 'PX', life", "token, 'PX', term"},
@@ -132,7 +133,8 @@ func storedString(key string, value any) stored {
 
 // all returns the first difference.
 func (m *comparison) all() error {
-	locks := []stored{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1}}
+	locks := []stored{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1},
+		storedString("b", "\x00readers\x00"), storedString("b", redis.Unawaited+"\x00readers\x00")}
 	counters := []stored{nil}
 	for _, last := range []any{stoppedClock - 1, stoppedClock, stoppedClock + 1, 0, int64(1 << 53), "", "-1", "1e3"} {
 		counters = append(counters, storedString("b-counter", last))
@@ -232,7 +234,7 @@ func (m *comparison) compare(data []stored, many []any, usual bool, one func(i i
 	}
 	replies, want := m.run(data, singles...)
 	for _, r := range slices.Concat(decided, replies) {
-		if values, ok := r.([]any); ok && len(values) == 4 && values[0] == int64(0) {
+		if values, ok := r.([]any); ok && len(values) == 4 && (values[0] == int64(0) || values[0] == int64(-3)) {
 			values[2] = (time.Duration(values[2].(int64)) * time.Millisecond).Round(time.Hour)
 		}
 	}

@@ -46,7 +46,7 @@ for i = 1, n do
     -- left to acquire.lua
   elseif holder then
     if type(holder) == 'string' and holder ~= owner and '\0unawaited\0' .. holder ~= owner then
-      answers[i + 1] = {0, text, call('PTTL', lock), now}
+      answers[i + 1] = {string.find(holder, '\0readers\0', 1, true) and -3 or 0, text, call('PTTL', lock), now}
     end
   elseif clear or not (redis.pcall('ZSCORE', KEYS[2 * n + i], owner) or guarded and redis.pcall('GET', KEYS[3 * n + i])) then
     local clock, token, answer = proposal + 0, proposal, 1
