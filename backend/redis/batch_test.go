@@ -477,16 +477,25 @@ func TestGuardChecksABatch(t *testing.T) {
 	}
 }
 
-// stall is a hook that holds pipelines back while it is locked.
+// stall is a hook that can hold pipelines back. It is no RWMutex, which would deadlock: go-redis greets
+// a new connection with a pipeline inside the one that needs it.
 type stall struct {
 	limit
-	sync.RWMutex
+	open atomic.Pointer[chan struct{}]
+}
+
+// hold holds back the pipelines that begin before release is called.
+func (s *stall) hold() (release func()) {
+	open := make(chan struct{})
+	s.open.Store(&open)
+	return sync.OnceFunc(func() { close(open) })
 }
 
 func (s *stall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
-		s.RLock()
-		defer s.RUnlock()
+		if open := s.open.Load(); open != nil {
+			<-*open
+		}
 		return next(ctx, cmds)
 	}
 }
@@ -505,7 +514,8 @@ func TestGoroutinesShareScripts(t *testing.T) {
 		atOnce := func(what string, call func(l *backend.Lease) error) {
 			admin.ConfigResetStat(t.Context())
 			var calls sync.WaitGroup
-			gate.Lock()
+			release := gate.hold()
+			defer release() // if the test fails, Close waits for the calls
 			for i := range all {
 				calls.Go(func() {
 					if err := call(&all[i]); err != nil {
@@ -514,7 +524,7 @@ func TestGoroutinesShareScripts(t *testing.T) {
 				})
 				eventually(t, "the request is in a pipeline", func() bool { return i > 10 && i < n-1 || b.Requests() > i })
 			}
-			gate.Unlock()
+			release()
 			calls.Wait()
 			if got := scriptsRun(t, admin); got > n/4 {
 				t.Errorf("%d %ss took %d scripts", n, what, got)

@@ -52,12 +52,13 @@ func renewTogether(t *testing.T, b *redis.Backend, gate *stall, held []backend.L
 	eventually(t, "earlier requests have ended", func() bool { return b.Requests() == 0 })
 	errs := make([]error, len(held))
 	var calls sync.WaitGroup
-	gate.Lock()
+	release := gate.hold()
+	defer release() // if the test fails, Close waits for the calls
 	for i := range held {
 		calls.Go(func() { errs[i] = b.Renew(t.Context(), held[i]) })
 		eventually(t, "the request is in a pipeline", func() bool { return i > 10 && i < len(held)-1 || b.Requests() > i })
 	}
-	gate.Unlock()
+	release()
 	calls.Wait()
 	return errs
 }
@@ -190,7 +191,11 @@ func TestSharedRenewalsWhoseReplyIsLost(t *testing.T) {
 			held := agedLeases(t, b, direct, fmt.Sprint(retries, "-"), 3)
 			lost := p.LoseReply(1, held[2].Owner)
 			errs := renewTogether(t, b, gate, held)
-			<-lost
+			select {
+			case <-lost: // the proxy says so before the client can notice
+			default:
+				t.Fatalf("with %d retries: no reply was lost; got %v", retries, errs)
+			}
 			if err := errs[2]; retries > 0 && err != nil || retries < 0 && !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("with %d retries: got %v", retries, err)
 			}
