@@ -37,6 +37,7 @@ type report struct {
 type suite struct {
 	running map[string]*test
 	printed strings.Builder // by no test
+	last    string          // by the test that passed last. go test adds to it what follows, as the stacks after a signal
 }
 
 type test struct {
@@ -92,7 +93,10 @@ func (r *report) whole(s *suite, e event) {
 	case "fail":
 		for _, name := range slices.Sorted(maps.Keys(s.running)) {
 			r.failed++
-			r.fail(e.Package+" "+name+", which did not end", s.running[name].printed.String())
+			r.fail(e.Package+" "+name+", which did not end", cmp.Or(s.running[name].printed.String(), "no output\n"))
+		}
+		if len(s.running) > 0 {
+			r.fail(e.Package+", during or after the last test that passed", s.last)
 		}
 		r.fail(e.Package, s.printed.String())
 		fallthrough
@@ -126,8 +130,8 @@ func (r *report) single(s *suite, e event) {
 		return
 	case "pass":
 		r.passed++
-		if text := t.printed.String(); strings.Contains(text, "WARNING: DATA RACE") { // of whatever test ran then
-			r.fail(e.Package+", a race while "+e.Test+" passed", text)
+		if s.last = t.printed.String(); strings.Contains(s.last, "WARNING: DATA RACE") { // of whatever test ran then
+			r.fail(e.Package+", a race while "+e.Test+" passed", s.last)
 		}
 	case "skip":
 		r.skipped[reason(t.printed.String())]++

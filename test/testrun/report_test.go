@@ -112,3 +112,17 @@ func TestFailuresOfNoTestAreShown(t *testing.T) {
 		}
 	}
 }
+
+func TestHangIsShownWithItsStacks(t *testing.T) {
+	got := said(t,
+		`{"Action":"start","Package":"a"}`,
+		`{"Action":"run","Package":"a","Test":"TestHangs"}`,
+		`{"Action":"run","Package":"a","Test":"TestGood"}`,
+		`{"Action":"output","Package":"a","Test":"TestGood","Output":"SIGQUIT: quit\n"}`,
+		`{"Action":"pass","Package":"a","Test":"TestGood"}`,
+		`{"Action":"fail","Package":"a"}`,
+	)
+	if !strings.Contains(got, "==== a TestHangs, which did not end\n") || !strings.Contains(got, "SIGQUIT: quit\n") {
+		t.Errorf("got:\n%s\nwant the test's name and the stacks", got)
+	}
+}
