@@ -477,8 +477,8 @@ func TestGuardChecksABatch(t *testing.T) {
 	}
 }
 
-// stall is a hook that can hold pipelines back. It is no RWMutex, which would deadlock: go-redis greets
-// a new connection with a pipeline inside the one that needs it.
+// stall is a hook that can hold pipelines back. An RWMutex would deadlock here, because go-redis
+// calls the hook again, from within a pipeline, to set up a new connection.
 type stall struct {
 	limit
 	open atomic.Pointer[chan struct{}]

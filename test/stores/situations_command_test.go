@@ -96,7 +96,7 @@ func testLookingCreatesNothing(t *testing.T, s *site) {
 	if s.sql != nil || s.name == "SQLite" {
 		said = "no lock has been taken here yet"
 	}
-	const quarantine = 30 * time.Second // at least
+	const quarantine = 30 * time.Second // servers that have run for longer may be trusted
 	before := 0
 	if len(s.redis) > 1 { // new servers look as if they had lost their locks, so their "free" is no evidence
 		for _, args := range [][]string{{"status", "a"}, {"list"}} {

@@ -37,7 +37,7 @@ type report struct {
 type suite struct {
 	running map[string]*test
 	printed strings.Builder // by no test
-	last    string          // by the test that passed last. go test adds to it what follows, as the stacks after a signal
+	last    string          // output of the last test that passed; go test puts the stacks after SIGQUIT there
 }
 
 type test struct {
