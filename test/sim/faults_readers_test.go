@@ -13,16 +13,8 @@ import (
 
 // sharing are faults in how readers and writers are kept apart.
 var sharing = []fault{
-	{"the first reader to unlock releases the lease", sim.Apart, 300, []edit{
-		{"mutex/rwcohort.go", "	if c.last == h {\n		k.withoutLock(", "	if c.loseNobody(); true {\n		k.withoutLock("},
-		{"mutex/rwcohort.go", "// The methods below expect", "func (c *cohort) loseNobody() { c.carrier.listeners = nil }\n\n// The methods below expect"},
-		{"mutex/rwcohort.go", "		return c.k.lasts(c.carrier, now)\n", "		return c.k.lasts(c.carrier, now) || !h.over\n"},
-	}},
-	{"a writer does not wait for local readers that lost their lease", sim.Apart, 300, []edit{
-		{lockGo, "c.overtook = c.readers &&", "c.overtook = false &&"},
-	}},
 	{"a node lets readers pass a waiting writer", sim.Progress, 300, []edit{
-		{"test/sim/nodereaders.go", "return before(q.turn) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
+		{simPkg, "return before(q.turn) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
 	}},
 }
 

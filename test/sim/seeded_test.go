@@ -2,10 +2,8 @@ package sim_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -23,8 +21,18 @@ type fault struct {
 	edits []edit
 }
 
-// edit replaces a text that must be there exactly once.
-type edit struct{ file, old, new string }
+var faults = slices.Concat(votes, tokens, releases, transfers, revocations, parks, batches, sharing, faultsInMutex)
+
+// The packages in which faults are planted, besides mutex.
+var (
+	backendPkg = scope{dir: "backend"}
+	clockPkg   = scope{dir: "internal/clock"}
+	fencingPkg = scope{dir: "fencing"}
+	modelPkg   = scope{dir: "internal/redismodel"}
+	quorumPkg  = scope{dir: "backend/quorum"}
+	retryPkg   = scope{dir: "retry"}
+	simPkg     = scope{dir: "test/sim"}
+)
 
 // root is the module's directory.
 const root = "../.."
@@ -43,7 +51,7 @@ func TestSeededFaults(t *testing.T) {
 			t.Parallel()
 			builders <- struct{}{}
 			defer func() { <-builders }()
-			binary := build(t, t.Name()[strings.Index(t.Name(), "/")+1:], f.plant(t), here)
+			binary := build(t, t.Name()[strings.Index(t.Name(), "/")+1:], plant(t, f.edits), here)
 			defer os.Remove(binary)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a fault may hang it
 			defer cancel()
@@ -64,49 +72,11 @@ func TestSeededFaults(t *testing.T) {
 // its text.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range faults {
-		t.Run(f.name, func(t *testing.T) { f.plant(t) })
+		t.Run(f.name, func(t *testing.T) { plant(t, f.edits) })
 	}
-	for _, s := range slices.Concat(named, slips) {
-		t.Run(s.name, func(t *testing.T) { (&fault{edits: s.wording}).plant(t) })
+	for _, s := range slices.Concat(named, namedInMutex, slips) {
+		t.Run(s.name, func(t *testing.T) { plant(t, s.wording) })
 	}
-}
-
-// plant writes the changed files and an overlay that puts them in place.
-func (f *fault) plant(t *testing.T) string {
-	t.Helper()
-	dir := t.TempDir()
-	replace := make(map[string]string)
-	for i, e := range f.edits {
-		path, err := filepath.Abs(filepath.Join(root, filepath.FromSlash(e.file)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		from := path
-		if replace[path] != "" {
-			from = replace[path]
-		}
-		text, err := os.ReadFile(from)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := strings.Count(string(text), e.old); n != 1 {
-			t.Fatalf("%s has this %d times, want once: plant the fault anew:\n%s", e.file, n, e.old)
-		}
-		replace[path] = filepath.Join(dir, fmt.Sprint(i, "_", filepath.Base(path)))
-		text = []byte(strings.Replace(string(text), e.old, e.new, 1))
-		if err := os.WriteFile(replace[path], text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	text, err := json.Marshal(map[string]any{"Replace": replace})
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(overlay, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return overlay
 }
 
 // laws counts the breaches.
