@@ -7,6 +7,12 @@ import (
 	"testing"
 )
 
+// The reason for a test that is skipped because of its level begins with one of these.
+const (
+	LeftToFull = "not checked with -short (make full checks it)"
+	LeftToLong = "not checked without DISTMUTEX_LONG=1 (make long)"
+)
+
 // IsLong reports whether this is a run of make long.
 func IsLong() bool { return os.Getenv("DISTMUTEX_LONG") != "" }
 
@@ -23,14 +29,17 @@ func Rounds[N ~int | ~int64](n N) N {
 func Long(t testing.TB, what string) {
 	t.Helper()
 	if !IsLong() {
-		t.Skipf("not checked without DISTMUTEX_LONG=1 (make long): %s", what)
+		t.Skipf("%s: %s", LeftToLong, what)
 	}
 }
 
 // Full skips the test under -short, and says what is left unchecked.
+//
+// In the root module, -short may make no other difference: after make test, make full runs only
+// the tests that were skipped here. To do less under -short, put the rest into a subtest.
 func Full(t testing.TB, what string) {
 	t.Helper()
 	if testing.Short() {
-		t.Skipf("not checked with -short (make full checks it): %s", what)
+		t.Skipf("%s: %s", LeftToFull, what)
 	}
 }

@@ -1,10 +1,14 @@
-// Command testrun runs go test with its arguments, and prints the progress at least every 15
-// seconds. It names a failed test at once, and shows the output of those tests only, at the end.
+// Command testrun runs go test, and prints its progress at least every 15 seconds. It shows a
+// failure when it happens, and no output of other tests. It ends with the counts, what was not
+// checked, and the command that repeats each failure.
+//
+//	testrun [-skips] [-left-out FILE] -- ARGUMENTS OF GO TEST
 package main
 
 import (
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -14,15 +18,25 @@ import (
 )
 
 func main() {
+	skips := flag.Bool("skips", false, "list the reason for each skipped test")
+	leftOut := flag.String("left-out", "", "write to this `file` which tests were left to make full")
+	flag.Parse()
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // go test gets it too, and ends
-	if err := run(os.Stdout, append([]string{"test", "-json"}, os.Args[1:]...)); err != nil {
-		fmt.Fprintln(os.Stderr, "testrun: go test:", err)
+
+	r := newReport(os.Stdout)
+	err := run(r, flag.Args())
+	r.summarize(repeatCommand(flag.Args()), *skips)
+	if err == nil && *leftOut != "" {
+		err = os.WriteFile(*leftOut, []byte(r.leftToFull()), 0o666)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "testrun:", err)
 		os.Exit(1)
 	}
 }
 
-func run(out io.Writer, args []string) error {
-	cmd := exec.Command("go", args...)
+func run(r *report, args []string) error {
+	cmd := exec.Command("go", append([]string{"test", "-json"}, args...)...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
 	if err != nil {
@@ -31,14 +45,14 @@ func run(out io.Writer, args []string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	return errors.Join(follow(out, events), cmd.Wait())
+	return errors.Join(follow(r, events), cmd.Wait())
 }
 
 // silence is the longest time without output.
 const silence = 15 * time.Second
 
 // follow reports the events that go test writes as JSON.
-func follow(out io.Writer, in io.Reader) error {
+func follow(r *report, in io.Reader) error {
 	events, ended := make(chan event), make(chan error, 1)
 	go func() {
 		defer close(events)
@@ -51,7 +65,6 @@ func follow(out io.Writer, in io.Reader) error {
 			events <- e
 		}
 	}()
-	r := newReport(out)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -65,7 +78,6 @@ func follow(out io.Writer, in io.Reader) error {
 				r.add(e)
 				continue
 			}
-			r.end()
 			if err := <-ended; err != io.EOF {
 				return err
 			}

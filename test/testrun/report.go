@@ -28,9 +28,14 @@ type report struct {
 	suites map[string]*suite
 	builds map[string]string // compiler output, by package
 
-	passed, failed int
-	skipped        map[string]int // skipped tests, by reason
-	failures       []string
+	passed  int
+	failed  []testID
+	skipped map[string][]testID // by reason
+}
+
+// testID names a test, or a whole package if the name is empty.
+type testID struct {
+	pkg, name string
 }
 
 // suite is a package whose tests run.
@@ -49,7 +54,7 @@ type test struct {
 func newReport(out io.Writer) *report {
 	return &report{
 		out: out, begun: time.Now(), said: time.Now(),
-		suites: make(map[string]*suite), builds: make(map[string]string), skipped: make(map[string]int),
+		suites: make(map[string]*suite), builds: make(map[string]string), skipped: make(map[string][]testID),
 	}
 }
 
@@ -67,12 +72,15 @@ func (r *report) add(e event) {
 		r.builds[e.ImportPath] += e.Output
 		return
 	case "build-fail":
-		r.fail(e.ImportPath, r.builds[e.ImportPath])
+		r.show(e.ImportPath, r.builds[e.ImportPath])
 		return
 	}
 	s := r.suites[e.Package]
 	switch {
 	case s == nil: // it could not be built, or there is nothing to run
+		if e.Action == "fail" {
+			r.failPackage(e.Package)
+		}
 	case e.Test == "":
 		r.whole(s, e)
 	default:
@@ -92,22 +100,31 @@ func (r *report) whole(s *suite, e event) {
 		}
 	case "fail":
 		for _, name := range slices.Sorted(maps.Keys(s.running)) {
-			r.failed++
-			r.fail(e.Package+" "+name+", which did not end", cmp.Or(s.running[name].printed.String(), "no output\n"))
+			r.failed = append(r.failed, testID{e.Package, name})
+			r.show(e.Package+" "+name+", which did not end", cmp.Or(s.running[name].printed.String(), "no output\n"))
 		}
 		if len(s.running) > 0 {
-			r.fail(e.Package+", during or after the last test that passed", s.last)
+			r.show(e.Package+", during or after the last test that passed", s.last)
 		}
-		r.fail(e.Package, s.printed.String())
+		r.show(e.Package, s.printed.String())
+		r.failPackage(e.Package)
 		fallthrough
 	case "pass", "skip":
 		delete(r.suites, e.Package)
 	}
 }
 
-func (r *report) fail(what, printed string) {
+// failPackage counts a package as a failure, unless one of its tests accounts for that.
+func (r *report) failPackage(pkg string) {
+	if !slices.ContainsFunc(r.failed, func(id testID) bool { return id.pkg == pkg }) {
+		r.failed = append(r.failed, testID{pkg: pkg})
+	}
+}
+
+// show prints the output of a failure, if there is any.
+func (r *report) show(what, printed string) {
 	if printed != "" {
-		r.failures = append(r.failures, fmt.Sprintf("==== %s\n%s", what, printed))
+		r.say("\n==== %s\n%s\n", what, printed)
 	}
 }
 
@@ -126,19 +143,19 @@ func (r *report) single(s *suite, e event) {
 	case "pause", "cont":
 		t.waits = e.Action == "pause"
 		return
-	case "run":
-		return
 	case "pass":
 		r.passed++
 		if s.last = t.printed.String(); strings.Contains(s.last, "WARNING: DATA RACE") { // of whatever test ran then
-			r.fail(e.Package+", a race while "+e.Test+" passed", s.last)
+			r.show(e.Package+", a race while "+e.Test+" passed", s.last)
 		}
 	case "skip":
-		r.skipped[reason(t.printed.String())]++
+		why := reason(t.printed.String())
+		r.skipped[why] = append(r.skipped[why], testID{e.Package, e.Test})
 	case "fail":
-		r.failed++
-		r.say("failed: %s %s\n", e.Package, e.Test)
-		r.fail(e.Package+" "+e.Test, t.printed.String())
+		r.failed = append(r.failed, testID{e.Package, e.Test})
+		r.show(e.Package+" "+e.Test, t.printed.String())
+	default: // the test goes on
+		return
 	}
 	delete(s.running, e.Test)
 }
@@ -169,7 +186,7 @@ func (r *report) progress() {
 		now = append(now, text)
 	}
 	doing := cmp.Or(strings.Join(now, ", "), "building")
-	r.say("%8v  %d passed, %d failed; now %s\n", time.Since(r.begun).Round(time.Second), r.passed, r.failed, doing)
+	r.say("%8v  %d passed, %d failed; now %s\n", time.Since(r.begun).Round(time.Second), r.passed, len(r.failed), doing)
 }
 
 // longest returns the test that has run longest, among those without a running subtest.
@@ -184,17 +201,4 @@ func (s *suite) longest() (name string) {
 		}
 	}
 	return name
-}
-
-// end prints what was not checked, and then what failed.
-func (r *report) end() {
-	skipped := 0
-	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
-		r.say("skipped %d × %s\n", r.skipped[why], why)
-		skipped += r.skipped[why]
-	}
-	for _, text := range r.failures {
-		r.say("\n%s", text)
-	}
-	r.say("\n%d passed, %d failed, %d skipped in %v\n", r.passed, r.failed, skipped, time.Since(r.begun).Round(time.Second))
 }

@@ -25,15 +25,17 @@ func said(t *testing.T, lines ...string) (printed string) {
 			events.Close()
 		}()
 		var out strings.Builder
-		if err := follow(&out, in); err != nil {
+		r := newReport(&out)
+		if err := follow(r, in); err != nil {
 			t.Error(err)
 		}
+		r.summarize("go test", false)
 		printed = out.String()
 	})
 	return printed
 }
 
-func TestOnlyWhatFailedIsShownAndLast(t *testing.T) {
+func TestOnlyWhatFailedIsShownAndAtOnce(t *testing.T) {
 	got := said(t,
 		`{"Action":"start","Package":"a"}`,
 		`{"Action":"run","Package":"a","Test":"TestGood"}`,
@@ -52,15 +54,18 @@ func TestOnlyWhatFailedIsShownAndLast(t *testing.T) {
 		`{"Action":"output","Package":"b","Output":"ok  \tb\t0.1s\n"}`,
 		`{"Action":"pass","Package":"b"}`,
 	)
-	want := `failed: a TestBad
-FAIL	a	0.1s
-ok  	b	0.1s
-skipped 1 × not checked: no server
-
+	want := `
 ==== a TestBad
     a_test.go:7: got 1, want 2
 
-1 passed, 1 failed, 1 skipped in 16s
+FAIL	a	0.1s
+ok  	b	0.1s
+
+Took 16s. Skipped tests (SKIPS=1 lists the reasons):
+     1 not checked here
+To repeat what failed:
+  go test -run '^TestBad$' a
+1 passed, 1 failed, 1 skipped
 `
 	if got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
@@ -105,7 +110,8 @@ func TestFailuresOfNoTestAreShown(t *testing.T) {
 	)
 	for _, want := range []string{
 		"==== a\na.go:1: syntax error\n", "==== b, a race while TestRace passed\nWARNING: DATA RACE\n",
-		"==== b TestKilled, which did not end\n    b_test.go:3: begins\n", "==== b\nsignal: killed\n", "1 passed, 1 failed,",
+		"==== b TestKilled, which did not end\n    b_test.go:3: begins\n", "==== b\nsignal: killed\n", "1 passed, 2 failed,",
+		"  go test a\n",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got:\n%s\nwant in it:\n%s", got, want)

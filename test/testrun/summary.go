@@ -1,0 +1,112 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+// summarize ends the report. repeat is the beginning of a command that repeats a test.
+func (r *report) summarize(repeat string, listSkips bool) {
+	skipped := 0
+	byKind := make(map[string]int)
+	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
+		n := len(r.skipped[why])
+		skipped += n
+		byKind[kindOfSkip(why)] += n
+		if listSkips {
+			r.say("skipped %d × %s\n", n, why)
+		}
+	}
+
+	r.say("\nTook %v.", time.Since(r.begun).Round(time.Second))
+	if skipped > 0 {
+		r.say(" Skipped tests (SKIPS=1 lists the reasons):")
+	}
+	r.say("\n")
+	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
+		r.say("%6d %s\n", byKind[kind], kind)
+	}
+
+	if len(r.failed) > 0 {
+		r.say("To repeat what failed:\n")
+	}
+	for _, id := range r.failed {
+		// A test fails with its subtest, whose command is the shorter run.
+		if !slices.ContainsFunc(r.failed, id.isParentOf) {
+			r.say("  %s %s\n", repeat, id.arguments())
+		}
+	}
+	r.say("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
+}
+
+// kindOfSkip groups the reasons for skips. One that it does not know counts as a missing check.
+func kindOfSkip(why string) string {
+	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
+	switch {
+	case begins(effort.LeftToFull):
+		return "left to make full"
+	case begins(effort.LeftToLong):
+		return "left to make long"
+	case begins("not applicable"), begins("not offered"), begins("nothing to check"), begins("not a test"):
+		return "with nothing to check, such as a call that a backend does not offer"
+	}
+	return "not checked here"
+}
+
+// repeatCommand returns a go test command for the level of a run with these arguments.
+func repeatCommand(args []string) string {
+	command := "go test -count=1"
+	if effort.IsLong() {
+		command = "DISTMUTEX_LONG=1 " + command
+	}
+	for _, arg := range args {
+		name, _, _ := strings.Cut(arg, "=")
+		if slices.Contains([]string{"-race", "-short", "-parallel", "-timeout"}, name) {
+			command += " " + arg
+		}
+	}
+	return command
+}
+
+// leftToFull returns a line for each package in which effort.Full has skipped tests: the package,
+// a space, and a pattern for go test -run that selects them.
+func (r *report) leftToFull() string {
+	patterns := make(map[string][]string)
+	for why, tests := range r.skipped {
+		if !strings.HasPrefix(why, effort.LeftToFull) {
+			continue
+		}
+		for _, id := range tests {
+			patterns[id.pkg] = append(patterns[id.pkg], id.pattern())
+		}
+	}
+	var lines strings.Builder
+	for _, pkg := range slices.Sorted(maps.Keys(patterns)) {
+		slices.Sort(patterns[pkg])
+		fmt.Fprintln(&lines, pkg, strings.Join(patterns[pkg], "|"))
+	}
+	return lines.String()
+}
+
+func (id testID) isParentOf(other testID) bool {
+	return id.pkg == other.pkg && strings.HasPrefix(other.name, id.name+"/")
+}
+
+// pattern returns the value of -run that selects only this test.
+func (id testID) pattern() string {
+	return "^" + strings.ReplaceAll(regexp.QuoteMeta(id.name), "/", "$/^") + "$"
+}
+
+// arguments returns the arguments of go test that select this test, quoted for a shell.
+func (id testID) arguments() string {
+	if id.name == "" {
+		return id.pkg
+	}
+	return fmt.Sprintf("-run '%s' %s", strings.ReplaceAll(id.pattern(), `'`, `'\''`), id.pkg)
+}

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+func skip(r *report, pkg, name, why string) {
+	r.add(event{Action: "start", Package: pkg})
+	r.add(event{Action: "output", Package: pkg, Test: name, Output: "    a_test.go:1: " + why + "\n"})
+	r.add(event{Action: "skip", Package: pkg, Test: name})
+}
+
+func TestReasonsForSkipsAreListedOnRequest(t *testing.T) {
+	for _, request := range []bool{false, true} {
+		var out strings.Builder
+		r := newReport(&out)
+		skip(r, "a", "TestStorm", effort.LeftToLong+": storms")
+		skip(r, "a", "TestOdd", "an unknown reason")
+		r.summarize("go test", request)
+		got := out.String()
+		if strings.Contains(got, "storms") != request || !strings.Contains(got, "1 left to make long\n     1 not checked here") {
+			t.Errorf("with -skips=%t, got:\n%s", request, got)
+		}
+	}
+}
+
+func TestCommandRepeatsTheSubtestAtItsLevel(t *testing.T) {
+	t.Setenv("DISTMUTEX_LONG", "1")
+	var out strings.Builder
+	r := newReport(&out)
+	r.failed = []testID{{"a", "TestA/it's_(1)"}, {"a", "TestA"}, {"b", "TestA"}}
+	r.summarize(repeatCommand([]string{"-race", "-p=3", "./..."}), false)
+	want := `To repeat what failed:
+  DISTMUTEX_LONG=1 go test -count=1 -race -run '^TestA$/^it'\''s_\(1\)$' a
+  DISTMUTEX_LONG=1 go test -count=1 -race -run '^TestA$' b
+0 passed, 3 failed, 0 skipped
+`
+	if got := out.String(); !strings.HasSuffix(got, want) {
+		t.Errorf("got:\n%s\nwant at its end:\n%s", got, want)
+	}
+}
+
+// The test runs itself with the pattern, to see what package testing makes of it.
+func TestPatternSelectsWhatWasLeftToFull(t *testing.T) {
+	if os.Getenv("TESTRUN_CHILD") != "" {
+		for _, name := range []string{"a", "ab", "b|c (d", "c", "e/f", "e/g"} {
+			t.Run(name, func(*testing.T) {})
+		}
+		return
+	}
+	want := []string{"a", "b|c_(d", "e/f"}
+	r := newReport(io.Discard)
+	for _, name := range want {
+		skip(r, "pkg", t.Name()+"/"+name, effort.LeftToFull+": "+name)
+	}
+	skip(r, "pkg", t.Name()+"/c", effort.LeftToLong)
+
+	pattern := strings.TrimPrefix(strings.TrimSpace(r.leftToFull()), "pkg ")
+	t.Setenv("TESTRUN_CHILD", "1")
+	out, err := exec.Command(os.Args[0], "-test.v", "-test.run="+pattern).Output()
+	var got []string
+	for _, match := range regexp.MustCompile(`--- PASS: \w+/(\S+)`).FindAllStringSubmatch(string(out), -1) {
+		got = append(got, match[1])
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("%s: got %q, %v; want %q", pattern, got, err, want)
+	}
+}
