@@ -37,10 +37,18 @@ foreign_addresses() {
   } | { grep -v 'never dialled' || [ $? = 1 ]; }
 }
 
+# After make test, make full runs only those tests of the root module that effort.Full has skipped.
+short_in_root() {
+  local modules
+  mapfile -t modules < <(git ls-files '*/go.mod' | sed 's,^,:!,; s,go.mod$,,')
+  git grep -nF 'testing.Short()' -- '*.go' ':!internal/effort' "${modules[@]}" || [ $? = 1 ]
+}
+
 # Brackets keep the patterns from matching themselves.
 breach 'unfinished work: finish it or file an issue' search '\b(TO[D]O|FIX[M]E|X[X]X)\b'
 breach 'a path of one machine' search '(^|[^[:alnum:]_.~})/-])/(wor[k]|roo[t]|home/[a-z]|User[s]|tm[p]/[a-z])'
 breach 'a host of a package registry' registry_hosts
 breach 'an address that the test has not reserved' foreign_addresses
+breach 'make full would miss what this leaves out: use effort.Full' short_in_root
 
 exit $status

@@ -31,7 +31,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2 # for kube-apiserver, MinIO and Garage
       - run: .ci/run
         timeout-minutes: 45
-      - run: make long VET=off
+      - run: make --keep-going long
         if: env.NIGHTLY == 'true'
         env: { DISTMUTEX_REQUIRE_SERVERS: 1 }
 

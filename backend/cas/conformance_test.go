@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -23,8 +24,8 @@ func TestConformance(t *testing.T) {
 		"clock in seconds, two methods": {time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && !store.full {
-				t.Skip("not checked with -short: polling for virtual minutes takes seconds")
+			if !store.full {
+				effort.Full(t, "the suite on a store whose waiters poll")
 			}
 			conformance.Run(t, harness(store.tick, store.full))
 		})

@@ -27,11 +27,10 @@ var (
 // store, the programs and the faults. The backend's own jitter is not seeded, so a seed that
 // failed may need a few runs to fail again.
 func TestSimulation(t *testing.T) {
+	effort.Full(t, "the simulation of package cas")
 	n := *seeds
 	if n == 0 {
-		if n = uint64(effort.Rounds(150)); testing.Short() {
-			n = 2
-		}
+		n = uint64(effort.Rounds(150))
 	}
 	var total tally
 	for seed := *firstSeed; seed < *firstSeed+n; seed++ {

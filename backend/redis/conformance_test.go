@@ -13,21 +13,23 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// Most faults befall one flavour alone: proxies between make a run take three
-// times as long.
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	if effort.IsLong() && redistest.Flavours()[0] != redistest.Miniredis {
 		t.Run(string(redistest.Miniredis), func(t *testing.T) { conform(t, redistest.Miniredis, func(*goredis.Options) {}) })
 	}
 	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
-		if testing.Short() || f != redistest.Flavours()[0] {
-			conform(t, f, func(*goredis.Options) {})
-			return
-		}
-		conformUnderFaults(t, f, func(t testing.TB, addr string) backend.Backend {
-			return over(t, goredis.NewClient(patientOptions(addr)))
-		})
+		conform(t, f, func(*goredis.Options) {})
+	})
+}
+
+// Most faults befall one flavour alone: proxies between make a run take three
+// times as long.
+func TestConformanceUnderFaults(t *testing.T) {
+	effort.Full(t, "the suite on Redis behind a faulty network")
+	t.Parallel()
+	conformUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
+		return over(t, goredis.NewClient(patientOptions(addr)))
 	})
 }
 

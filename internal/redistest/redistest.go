@@ -62,28 +62,39 @@ func Flavours() []Flavour {
 // with [NeedsReal] or [NeedsControl].
 func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
-	each(t, effort.IsLong(), test)
+	each(t, flavoursOf(t), test)
 }
 
-// Every is [Each] for a test of what differs between the flavours. It leaves flavours out only
-// under -short.
+// Every is [Each] for a test of what differs between the flavours: make full adds those that Each
+// leaves out.
 func Every(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
-	each(t, !testing.Short(), test)
+	chosen := flavoursOf(t)
+	each(t, Known(), func(t *testing.T, f Flavour) {
+		if f != Miniredis && !slices.Contains(chosen, f) {
+			effort.Full(t, "the other flavours of Redis")
+		}
+		test(t, f)
+	})
 }
 
-func each(t *testing.T, all bool, test func(t *testing.T, f Flavour)) {
-	t.Helper()
+// flavoursOf returns the flavours on which Each runs a test.
+func flavoursOf(t *testing.T) []Flavour {
 	flavours := Known()
-	if !all && !slices.Contains(Flavours(), Miniredis) {
-		if !required() {
-			flavours = Flavours()
-		}
-		name := fnv.New32a()
-		name.Write([]byte(t.Name()))
-		one := int(name.Sum32() % uint32(len(flavours)))
-		flavours = flavours[one : one+1]
+	if effort.IsLong() || slices.Contains(Flavours(), Miniredis) {
+		return flavours
 	}
+	if !required() {
+		flavours = Flavours()
+	}
+	name := fnv.New32a()
+	name.Write([]byte(t.Name()))
+	one := int(name.Sum32() % uint32(len(flavours)))
+	return flavours[one : one+1]
+}
+
+func each(t *testing.T, flavours []Flavour, test func(t *testing.T, f Flavour)) {
+	t.Helper()
 	for _, f := range flavours {
 		t.Run(string(f), func(t *testing.T) {
 			if need(t, f) {

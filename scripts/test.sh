@@ -1,0 +1,104 @@
+#!/usr/bin/env bash
+# Runs one level of tests for the Makefile, after it has fetched that level's servers.
+#
+#   scripts/test.sh test|rest|long-PART
+#
+# SKIPS=1 lists the reasons for skipped tests. PACKAGES is the number of packages that are tested at
+# a time. VET goes to go test -vet; it is off, since make check vets all code.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+level=$1
+left_out=$PWD/.cache/left-out
+
+# One more than there are cores, since many packages wait for servers.
+at_a_time=${PACKAGES:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
+[ -z "${DISTMUTEX_REDIS_SERVERS:-}" ] || at_a_time=1 # packages would wipe each other's data
+
+# fetch gets the named servers, or all light ones. Once they are here, no test may skip for lack of one.
+fetch() {
+  [ -z "${DISTMUTEX_REDIS_SERVERS:-}" ] || return 0
+  if [ -n "${DISTMUTEX_REDIS_BIN:-}" ] || scripts/servers.sh "$@"; then
+    export DISTMUTEX_REQUIRE_SERVERS=1
+  else
+    echo "make $level: using the servers on PATH. A test whose server is missing counts as not checked."
+  fi
+}
+
+fetch_redis() { fetch redis7 redis8 valkey9; }
+
+fetch_all() {
+  fetch
+  scripts/servers-heavy.sh || [ -z "${DISTMUTEX_REQUIRE_SERVERS:-}" ]
+}
+
+# run takes flags and packages for go test. The slowest packages should come first, so that no core is
+# idle at the end. Tests on real servers mostly sleep, so eight run in parallel, however few cores there are.
+# The runner is built with -race too, so that the standard library is compiled only once.
+run() {
+  go run -race ./test/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
+    -race -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 "$@"
+}
+
+run_long() { DISTMUTEX_LONG=1 run -timeout=60m "$@"; }
+
+# without prints the packages of the patterns in $1 that are not among those of $2.
+without() { go list $1 | grep -vxF "$(go list $2)"; }
+
+redis='./backend/redis/...'
+sim='./test/sim ./test/interrupt'
+model='./test/model'
+chaos='./test/chaos/... ./test/endtoend'
+stores='./test/kubernetes ./test/s3 ./test/etcd ./test/stores ./test/sql'
+
+case $level in
+  test)
+    fetch_redis
+    mkdir -p .cache
+    rm -f "$left_out"
+    record=$left_out run -short -timeout=25m ./backend/redis ./backend/quorum ./mutex ./conformance ./...
+    echo 'Not checked: SQL servers, etcd, Kubernetes, S3, dmutex and released clients. make full checks them.'
+    ;;
+  rest)
+    [ -f "$left_out" ] || { echo 'make rest: make test has to pass first; make full runs both' >&2; exit 1; }
+    fetch_all
+    root=$(cut -d' ' -f1 "$left_out")
+    others=$(without work ./...)
+    run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $stores ./cmd/dmutex $root $others
+    ;;
+  long-core)
+    fetch_redis
+    packages=$(without ./... "$redis")
+    run_long ./conformance $packages
+    ;;
+  long-redis)
+    fetch_redis
+    run_long $redis
+    ;;
+  long-sim)
+    run_long $sim
+    go test -count=1 -timeout=30m ./test/interrupt -all # under the race detector, this would take too long
+    ;;
+  long-model)
+    fetch spin
+    run_long $model
+    ;;
+  long-chaos)
+    fetch_redis
+    run_long $chaos
+    ;;
+  long-stores)
+    fetch_all
+    run_long $stores
+    ;;
+  long-other)
+    fetch_all
+    packages=$(without work "./... $sim $model $chaos $stores")
+    run_long ./cmd/dmutex $packages
+    scripts/installs.sh --tags
+    ;;
+  *)
+    echo "test.sh: no such level: $level" >&2
+    exit 2
+    ;;
+esac
