@@ -75,7 +75,7 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 		}
 		for _, m := range storeMistakes[id] {
 			r := recordOf(t, func(t testing.TB) { conformance.CheckStore(t, casHarness(m), id) })
-			if !r.failed || !strings.HasPrefix(r.String(), "broken rule "+id+": "+rule) {
+			if !strings.HasPrefix(r.firstFailure, "broken rule "+id+": "+rule) {
 				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
 			}
 		}

@@ -27,7 +27,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -87,7 +86,7 @@ type Harness struct {
 	// before they wait for its end, and the report says so.
 	ObservedExpiry bool
 
-	endless  *atomic.Bool         // a case has seen leases that do not end with their terms
+	endless  bool                 // an earlier group has seen leases that do not end with their terms
 	deadline time.Time            // no case is judged after it; zero: none
 	stall    func() time.Duration // replaces the measurement of stalls, in tests
 }
@@ -99,7 +98,7 @@ func (h Harness) withDefaults() Harness {
 		h.Seed, _ = strconv.ParseUint(os.Getenv("DISTMUTEX_CONFORMANCE_SEED"), 10, 64)
 	}
 	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
-	h.Term, h.endless = cmp.Or(h.Term, short), new(atomic.Bool)
+	h.Term = cmp.Or(h.Term, short)
 	return h
 }
 
@@ -136,6 +135,8 @@ func Run(t *testing.T, h Harness) {
 			continue
 		}
 		t.Run(g.name, func(t *testing.T) { g.run(t, h, r) })
+		// Within a group, the order of the goroutines would decide which cases learn of it.
+		h.endless = slices.ContainsFunc(r.runs, func(o *outcome) bool { return o.endless })
 	}
 	r.end(t, h)
 }
@@ -308,6 +309,7 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 		t.number, t.earlierStall = number, stall
 	}
 	o.broke, o.handOver = t.breaks(), t.handOver
+	o.endless = t.endless
 	switch {
 	case tb.Failed():
 		o.Result = broken
@@ -352,7 +354,7 @@ func (n needs) missing(t *trial) (why string, applies bool) {
 		return "the backend grants no shared leases", false
 	case n&expiry != 0 && t.h.NoExpiry:
 		return "the harness says that the backend has NoExpiry", true
-	case n&expiry != 0 && t.h.endless.Load():
+	case n&expiry != 0 && t.h.endless:
 		return "leases do not end with their terms", true
 	}
 	return t.h.Faults.missing(n, t.h.Peer != nil)

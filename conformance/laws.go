@@ -49,6 +49,7 @@ type outcome struct {
 	works   string // what the harness does not claim, and the case has seen
 
 	handOver time.Duration // from a Release to the waiter's grant, if measured
+	endless  bool          // the case has seen a lease that does not end with its term
 }
 
 // What Result may be.

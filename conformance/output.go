@@ -2,7 +2,8 @@ package conformance
 
 import (
 	"fmt"
-	"sync/atomic"
+	"sync"
+	"testing"
 )
 
 // A broken backend can fail in each round of a loop, and put anything into its errors.
@@ -11,13 +12,52 @@ const (
 	maxMessage = 8 << 10 // bytes
 )
 
-// say prints a message, which may fail the test, unless the trial has printed enough like it.
-func (t *trial) say(fails bool, format string, args ...any) {
-	t.Helper()
-	count, _ := t.said.LoadOrStore(format, new(atomic.Int64))
-	n := count.(*atomic.Int64).Add(1)
+// output prints the messages of a trial, one goroutine at a time.
+type output struct {
+	tb testing.TB
+
+	mu     sync.Mutex
+	counts map[string]int // of the messages of each format
+	headed bool           // the heading has been printed
+}
+
+func newOutput(tb testing.TB) *output { return &output{tb: tb, counts: make(map[string]int)} }
+
+func (o *output) log(format string, args ...any) {
+	o.tb.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if text, ok := o.admit(format, args...); ok {
+		o.tb.Logf("%s", text)
+	}
+}
+
+// fail fails the test. The first failure prints its heading, which no other failure can overtake.
+func (o *output) fail(heading, format string, args ...any) {
+	o.tb.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.headed {
+		o.headed = true
+		o.tb.Errorf("%s", heading)
+	}
+	if text, ok := o.admit(format, args...); ok {
+		o.tb.Errorf("%s", text)
+	}
+}
+
+func (o *output) failed() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.headed
+}
+
+// admit returns the text of a message, or false if there were enough like it. o.mu is held.
+func (o *output) admit(format string, args ...any) (string, bool) {
+	o.counts[format]++
+	n := o.counts[format]
 	if n > maxAlike {
-		return
+		return "", false
 	}
 	text := fmt.Sprintf(format, args...)
 	if len(text) > maxMessage {
@@ -26,14 +66,5 @@ func (t *trial) say(fails bool, format string, args ...any) {
 	if n == maxAlike {
 		text += "\n[further messages like this are left out]"
 	}
-	if fails {
-		t.TB.Errorf("%s", text)
-	} else {
-		t.TB.Logf("%s", text)
-	}
-}
-
-func (t *trial) Logf(format string, args ...any) {
-	t.Helper()
-	t.say(false, format, args...)
+	return text, true
 }

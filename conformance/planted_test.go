@@ -60,15 +60,9 @@ func TestPlantedFaults(t *testing.T) {
 			if !r.failed || r.skipped {
 				t.Fatalf("case %s did not fail\n%s", p.id, r)
 			}
-			for _, line := range r.log {
-				if strings.HasPrefix(line, "broken rule "+p.id+": "+conformance.Rule(p.id)+"\n") {
-					return
-				}
-				if strings.HasPrefix(line, "broken") {
-					break
-				}
+			if !strings.HasPrefix(r.firstFailure, "broken rule "+p.id+": "+conformance.Rule(p.id)+"\n") {
+				t.Errorf("case %s failed without its rule\n%s", p.id, r)
 			}
-			t.Errorf("case %s failed without its rule\n%s", p.id, r)
 		})
 	}
 }

@@ -18,6 +18,7 @@ type recorder struct {
 	testing.TB
 	mu              sync.Mutex
 	log             []string
+	firstFailure    string
 	failed, skipped bool
 }
 
@@ -43,7 +44,10 @@ func (r *recorder) note(failed bool, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.log = append(r.log, text)
-	r.failed = r.failed || failed
+	if failed && !r.failed {
+		r.failed = true
+		r.firstFailure = text
+	}
 }
 
 func (r *recorder) String() string {

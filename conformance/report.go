@@ -86,10 +86,6 @@ func (r *report) add(o *outcome) {
 		o.Why = skippedByHarness
 	}
 	r.runs = append(r.runs, o)
-	if r.Backend == "" && o.backend != nil {
-		r.identify(o.backend)
-	}
-	r.HandOver = cmp.Or(r.HandOver, o.handOver.Seconds())
 }
 
 // omit notes cases that are not run after a halt.
@@ -141,6 +137,12 @@ func (r *report) sum() {
 		place[c.id] = i
 	}
 	slices.SortFunc(r.runs, func(a, b *outcome) int { return cmp.Compare(place[a.ID], place[b.ID]) })
+	for _, o := range r.runs {
+		if r.Backend == "" && o.backend != nil { // -run has left out the set-up
+			r.identify(o.backend)
+		}
+		r.HandOver = cmp.Or(r.HandOver, o.handOver.Seconds())
+	}
 	r.Seconds = time.Since(r.Began).Seconds()
 	r.NotRun = len(all) - len(r.runs)
 	for i, l := range laws {

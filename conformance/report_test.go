@@ -141,7 +141,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"BROKEN          10 no orphans",
 			"    release/never-granted: A lease",
 		}},
-		"endless":    {false, []string{"term/ends: A lease", "not checked in 8 of 18 cases: leases do not end with their terms; no Faults.Crash"}},
+		"endless":    {false, []string{"term/ends: A lease", "leases do not end with their terms; no Faults.Crash"}},
 		"frank":      {true, []string{"the harness says that the backend has NoExpiry", " 0 broken, "}},
 		"skips some": {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
 		"skips all":  {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},

@@ -5,6 +5,7 @@ import (
 	crand "crypto/rand"
 	"fmt"
 	"runtime/pprof"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -153,6 +154,7 @@ func leftBy(all []*shortLived) []string {
 			left = append(left, of[all[0].name])
 		}
 	}
+	slices.Sort(left)
 	return left
 }
 

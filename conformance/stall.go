@@ -63,19 +63,25 @@ func (t *trial) excused() bool {
 }
 
 // fail fails the test, unless the failure is excused. Then it only logs it.
-func (t *trial) fail(blame func(), format string, args ...any) {
+func (t *trial) fail(heading, format string, args ...any) {
 	t.Helper()
 	if t.excused() {
 		t.Logf("not counted (longest stall of the machine: %v): %s", t.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
 		return
 	}
-	blame()
-	t.say(true, format, args...)
+	t.out.fail(heading, format, args...)
+}
+
+func (t *trial) Logf(format string, args ...any) {
+	t.Helper()
+	t.out.log(format, args...)
 }
 
 func (t *trial) Errorf(format string, args ...any) {
 	t.Helper()
-	t.fail(t.announce, format, args...)
+	law := t.breaks()
+	heading := fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", t.id, t.rule, law, laws[law-1].name, t.h.Seed)
+	t.fail(heading, format, args...)
 }
 
 func (t *trial) Fatalf(format string, args ...any) {
@@ -87,7 +93,7 @@ func (t *trial) Fatalf(format string, args ...any) {
 // harnessFailed ends a case whose fault did not do what it says. It does not blame the backend.
 func (t *trial) harnessFailed(format string, args ...any) {
 	t.Helper()
-	t.fail(func() {}, "nothing was checked: "+format, args...)
+	t.fail("wrong harness: nothing was checked in "+t.id, format, args...)
 	runtime.Goexit()
 }
 

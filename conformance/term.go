@@ -61,9 +61,7 @@ func (t *trial) ends(term time.Duration) (next backend.Lease) {
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
 		case over > waitLimit+t.late:
-			if !t.excused() {
-				t.h.endless.Store(true)
-			}
+			t.endless = !t.excused()
 			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}
 		time.Sleep(term / 10)

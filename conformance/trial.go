@@ -44,12 +44,13 @@ type trial struct {
 
 	instead sync.Map // maps an owner that met a split vote to the owner that replaced it
 	history history
-	said    sync.Map // counts the messages of each format
+	out     *output
 	atEnd   []func() // ends the faults and clients that a failed case leaves behind
 	silence string   // the fault of the harness that lets no answer through
 	why     string   // why nothing could be checked
 
 	handOver time.Duration // as in outcome
+	endless  bool          // as in outcome
 
 	number       int                  // counts the trials of the case, from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
@@ -58,7 +59,6 @@ type trial struct {
 	excuse       excuse // for the first failure
 
 	mu     sync.Mutex
-	broken bool            // the rule has been printed
 	found  *violation      // what the history shows to be wrong
 	owners []string        // all that were drawn
 	asked  []backend.Lease // what may have been granted
@@ -70,7 +70,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	if raw == nil {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
-	t := &trial{TB: tb, check: c, number: 1, key: "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text()}
+	t := &trial{TB: tb, out: newOutput(tb), check: c, number: 1, key: "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text()}
 	t.h, t.unfenced, t.late = h, h.Unfenced, h.Late
 	t.long = min(long, backend.MaxTTLOf(raw))
 	t.short = min(h.Term, t.long)
@@ -136,17 +136,6 @@ func (t *trial) notChecked(why string) {
 	runtime.Goexit()
 }
 
-func (t *trial) announce() {
-	t.Helper()
-	t.mu.Lock()
-	first := !t.broken
-	t.broken = true
-	t.mu.Unlock()
-	if first {
-		t.TB.Errorf("broken rule %s: %s\npart of law %d, %s; seed %d", t.id, t.rule, t.breaks(), laws[t.breaks()-1].name, t.h.Seed)
-	}
-}
-
 // cleanUp ends the faults and the waiters, and releases what the case may have left on a shared
 // server.
 func (t *trial) cleanUp() {
@@ -155,7 +144,7 @@ func (t *trial) cleanUp() {
 	}
 	t.cancel()
 	t.waiters.Wait()
-	if t.broken {
+	if t.out.failed() {
 		t.show()
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), soon)
