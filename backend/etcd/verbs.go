@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Acquire makes one attempt. It creates an entry only if the lock has none, so it never overtakes
@@ -334,6 +335,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 }
 
 func (a *attempt) release(ctx context.Context, held backend.Lease) error {
+	found := receipt.Begin(ctx)
 	own, first := a.entry, (*entry)(nil)
 	if own == nil {
 		v, err := a.read(ctx)
@@ -355,6 +357,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 			return err
 		}
 		d.taken = v.first != nil && (!v.first.isReader() || v.first.Revoked)
+	}
+	if !d.perhapsDeleted {
+		found.NoteGone()
 	}
 	if err = backend.ReleaseAnswer(held, d.taken); err != nil && d.perhapsDeleted {
 		return sentAgain{err}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Options are the settings of a Backend. Nil and the zero value give the defaults.
@@ -119,6 +120,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := check(ctx, "release", held); err != nil {
 		return err
 	}
+	found := receipt.Begin(ctx)
 	s := b.lock(held.Key)
 	defer s.mu.Unlock()
 	switch h, now := b.at(s, held.Key); {
@@ -133,6 +135,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		b.rememberRelease(s, held, b.now())
 	case h != nil && !(held.Reader && h.owner == nobody), held.Ended(time.Now()):
 		return fail("release", held.Key, backend.ErrLost)
+	default:
+		found.NoteGone()
 	}
 	return nil
 }

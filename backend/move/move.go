@@ -19,6 +19,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Backend holds a key only while it has it in both stores. A key that is held, parked or revoked in
@@ -152,7 +153,15 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 
 // Release implements [backend.Backend].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
-	errs := b.both(func(_ int, s side) error { return s.Release(ctx, s.own(held)) })
+	found := receipt.Begin(ctx)
+	errs := b.both(func(_ int, s side) error {
+		onSide := receipt.New(ctx)
+		err := s.Release(onSide, s.own(held))
+		if onSide.Gone() { // a process that uses only this store may have had the key
+			found.NoteGone()
+		}
+		return err
+	})
 	for i, err := range errs { // the caller has to repeat the call for a store that has not answered
 		if err != nil && !backend.IsDefinite(err) && backend.IsDefinite(errs[1-i]) {
 			return sent{err}

@@ -182,6 +182,7 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 	switch {
 	case sent && isAnswer(err):
 		c.noteAnswer(nr.index)
+		c.noteHolds(nr.index, err == nil)
 	case !sent || backend.Unsent(err):
 		c.undoSend(nr.index)
 	}

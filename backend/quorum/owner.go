@@ -43,6 +43,7 @@ type ownerState struct {
 type ownerOnNode struct {
 	requests   int           // that may have reached the node, other than releases
 	unanswered int           // how many of them were sent since its last answer
+	holds      bool          // its last answer was that the owner has the lease
 	refusedIn  *call         // the call whose Acquire was the last request, if the node has refused it
 	released   bool          // the owner was released on this node, while the hold goes on elsewhere
 	described  *description  // the last that the node has stored, unless it has lost the lease since
@@ -274,6 +275,13 @@ func (c *call) noteAnswer(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.nodes[node].unanswered = 0
+}
+
+// noteHolds records whether the owner has the lease on the node, by the node's own answer.
+func (c *call) noteHolds(node int, holds bool) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.nodes[node].holds = holds
 }
 
 // noteReleaseOn records that the owner is released on a node although its hold goes on.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release gives up the lease on all nodes that were asked for it, after the requests that are still
@@ -29,8 +30,12 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
 	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
+	found := receipt.Begin(ctx)
 	v := q.release(ctx, c, held, q.allNodes())
 	err := v.settle(ctx, func() { q.sendRelease(ctx, c, held, v.untouched, v) })
+	if err == nil && found != nil && wasGone(ctx, v) {
+		found.NoteGone()
+	}
 	if c.isParked() {
 		q.awaitRequests(ctx, c)
 	}
@@ -40,16 +45,39 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
+// finding is what a node has found at a release.
+type finding struct {
+	gone bool // it had confirmed the lease, and did not have it any more
+}
+
+// wasGone reports whether so many nodes had lost the lease that the rest is no majority. It waits
+// only while the missing votes can make that true, so a sick minority never delays it.
+func wasGone(ctx context.Context, v *votes[finding]) bool {
+	spare := len(v.replies) - v.need
+	gone := func() int { return v.countFunc(func(r *reply[finding]) bool { return r.value.gone }) }
+	mayBeGone := func(r *reply[finding]) bool {
+		return r.value.gone || r.has(isOpen) && !slices.Contains(v.untouched, r.node)
+	}
+	decided := func() bool { return gone() > spare || v.countFunc(mayBeGone) <= spare }
+	if !decided() {
+		v.markLate()
+		_ = v.collect(ctx, decided) // the key is released in any case
+	}
+	return gone() > spare
+}
+
 // wasRepeated reports whether a node's ErrLost is the answer to a request that was sent again.
-func wasRepeated(r *reply[struct{}]) bool {
-	repeated, ok := errors.AsType[backend.RepeatedError](r.err)
-	return r.has(isLost) && ok && repeated.SentAgain()
+func wasRepeated(r *reply[finding]) bool { return r.has(isLost) && sentAgain(r.err) }
+
+func sentAgain(err error) bool {
+	repeated, ok := errors.AsType[backend.RepeatedError](err)
+	return ok && repeated.SentAgain()
 }
 
 // release sends the release to the nodes, except those that were never asked for the lease. They will
 // not be asked for it later either. A caller that does not wait for the votes closes them.
-func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[struct{}] {
-	v := newVotes[struct{}](q, "release", l.Key)
+func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[finding] {
+	v := newVotes[finding](q, "release", l.Key)
 	var others *hedge
 	if v.untouched, others = c.noteRelease(l); others != nil {
 		others.now() // the owner is released, so this sends nothing and ends the hedge
@@ -58,7 +86,7 @@ func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes [
 	return v
 }
 
-func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[struct{}]) {
+func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[finding]) {
 	for _, i := range nodes {
 		nr, err := q.nodes[i].admit("release", l.Key, &v.round)
 		switch {
@@ -66,18 +94,22 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 		case c.isParked(): // the node may be back, and would keep a leftover if this process exits
 			nr.forced = true
 		default:
-			v.cast(i, struct{}{}, nr.missedRelease(l, c, err))
+			v.cast(i, finding{}, nr.missedRelease(l, c, err))
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
 			// A failed attempt leaves nothing on a node that has refused it, even after the verdict. That
 			// node would take a release for the end of the caller's wait, and wake the other waiters.
 			var err error
-			if c.on(i).refusedIn != c {
-				err = nr.release(ctx, l, c)
+			var found finding
+			if before := c.on(i); before.refusedIn != c {
+				onNode := receipt.New(ctx)
+				err = nr.release(onNode, l, c)
+				taken := errors.Is(err, backend.ErrLost) && !sentAgain(err)
+				found.gone = before.holds && !before.released && (onNode.Gone() || taken)
 			}
 			nr.done()
-			v.cast(i, struct{}{}, err)
+			v.cast(i, found, err)
 		})
 	}
 }

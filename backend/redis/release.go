@@ -7,6 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release gives up a lease. If ctx has ended, the release continues in the background, after any
@@ -19,7 +20,11 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	began := time.Now()
+	found := receipt.Begin(ctx)
 	r, err := b.release(ctx, held)
+	if err == nil && r.outcome != succeeded && !r.sentAgain {
+		found.NoteGone()
+	}
 	switch {
 	case err != nil:
 		return b.wrap(ctx, "release", held.Key, err)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Each of two watchers is called at the moment of the end, unless it was stopped before.
@@ -48,8 +50,8 @@ func TestAfterFunc(t *testing.T) {
 
 func TestAfterFuncKeepsAContextLazy(t *testing.T) {
 	c := WithDeadline(t.Context(), time.Now().Add(time.Hour))
-	for range 2 {
-		if !AfterFunc(c, func() {}).Stop() || c.made != nil {
+	for _, ctx := range []context.Context{c, c, receipt.New(c)} {
+		if !AfterFunc(ctx, func() {}).Stop() || c.made != nil {
 			t.Fatalf("the watch was not stopped, or has created %v", c.made)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -219,6 +220,7 @@ func (h *hold) extend(l backend.Lease, least time.Time) error {
 
 // Release unlocks the file.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
+	found := receipt.Begin(ctx)
 	return b.verb(ctx, "release", held, func(h *hold) error {
 		switch {
 		case h != nil:
@@ -229,6 +231,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		case b.excludes(held) || held.Ended(time.Now()):
 			return backend.ErrLost
 		}
+		found.NoteGone()
 		kind := exclusive
 		if held.Reader {
 			kind = shared

@@ -1,6 +1,7 @@
 package filelock_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 func open(t testing.TB, dir string) backend.Backend {
@@ -70,5 +72,25 @@ func TestInspectSaysWhoHasTheLock(t *testing.T) {
 	}
 	if seen, err := b.Inspect(t.Context(), "a"); err != nil || seen.Held {
 		t.Errorf("released: %+v, %v", seen, err)
+	}
+}
+
+func TestReleaseNoticesADeletedFile(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		dir := t.TempDir()
+		b := open(t, dir)
+		held, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "a", TTL: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if deleted {
+			if err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r := receipt.New(t.Context())
+		if err := b.Release(r, held); err != nil || r.Gone() != deleted {
+			t.Errorf("got %v and gone = %v, want nil and %v", err, r.Gone(), deleted)
+		}
 	}
 }

@@ -1,0 +1,72 @@
+package quorum_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/receipt"
+)
+
+// Each letter is a node, in the order in which they answer the release. It has kept the lease (k),
+// was wiped (w), has given the key to another (t), had refused the lease (r), or is frozen (f).
+func TestReleaseFindsALeaseGoneOnlyOnAMajority(t *testing.T) {
+	for fates, want := range map[string]bool{
+		"kkkkk": false, "wwkkk": false, "wkkkf": false, "rrwkk": false, "rrwwk": false, "wtkkk": false, "wkkk": false,
+		"wwwww": true, "kkwww": true, "wwwff": true, "rrwww": true, "kkwtt": true, "kkww": true, "w": true,
+	} {
+		t.Run(fates, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var nodes []backend.Backend
+				for i, fate := range fates {
+					nodes = append(nodes, nodeAtRelease(fate, time.Duration(i+1)*time.Millisecond))
+				}
+				q, err := quorum.New(nodes, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer q.Close(t.Context())
+				held, err := q.Acquire(t.Context(), lease("a"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second)
+
+				began, r := time.Now(), receipt.New(t.Context())
+				if err := q.Release(r, held); err != nil || r.Gone() != want {
+					t.Errorf("got %v and gone = %v, want nil and %v", err, r.Gone(), want)
+				}
+				lastAnswer := time.Duration(len(strings.TrimRight(fates, "f"))) * time.Millisecond
+				if took := time.Since(began); took > lastAnswer {
+					t.Errorf("it took %v, want at most %v", took, lastAnswer)
+				}
+			})
+		})
+	}
+}
+
+func nodeAtRelease(fate rune, delay time.Duration) backend.Backend {
+	node := backendtest.New(memory.New(nil))
+	if fate == 'r' {
+		node.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, backend.ErrHeld })
+	}
+	node.OnRelease(func(ctx context.Context, held backend.Lease) error {
+		time.Sleep(delay)
+		switch fate {
+		case 'w':
+			return memory.New(nil).Release(ctx, held)
+		case 't':
+			return backend.ErrLost
+		case 'f':
+			<-ctx.Done()
+		}
+		return node.Inner.Release(ctx, held)
+	})
+	return node
+}

@@ -1,0 +1,60 @@
+// Package receipt tells the caller of a Release that the lease was gone before the call.
+//
+// Release itself returns nil for a free key, since a call that is repeated has to get the same answer
+// as the first. A backend can't tell the two apart, and neither can its caller, since any layer may
+// repeat calls. A receipt travels in the context, so it passes those layers and sees every call that
+// arrives. If a layer drops it or a backend does not know it, no loss is reported.
+package receipt
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+type key struct{}
+
+// Receipt is the context of one Release. Its methods may be called concurrently.
+type Receipt struct {
+	context.Context
+	calls atomic.Int32
+	gone  atomic.Bool
+}
+
+// New returns the context for a Release of a lease that was granted, and that no earlier Release can
+// have freed. A backend that is made of others gives each of them a Receipt of its own.
+func New(ctx context.Context) *Receipt { return &Receipt{Context: ctx} }
+
+// Value implements context.Context.
+func (r *Receipt) Value(k any) any {
+	if k == (key{}) {
+		return r
+	}
+	return r.Context.Value(k)
+}
+
+// EndsWith returns the parent, so that lazy.AfterFunc can watch that instead.
+func (r *Receipt) EndsWith() context.Context { return r.Context }
+
+// String keeps loggers and mocks that print a context from reading its fields.
+func (r *Receipt) String() string { return "receipt.Receipt" }
+
+// Gone reports whether a backend was called exactly once, and found the lease gone.
+func (r *Receipt) Gone() bool { return r.gone.Load() && r.calls.Load() == 1 }
+
+// Begin counts a call of Release. A backend calls it before it sends anything. The result is nil
+// if the caller wants no receipt, or if the call is not the first.
+func Begin(ctx context.Context) *Receipt {
+	r, ok := ctx.Value(key{}).(*Receipt)
+	if !ok || r.calls.Add(1) > 1 {
+		return nil
+	}
+	return r
+}
+
+// NoteGone records that the store did not have the lease, and that no request of this call can have
+// freed it, not even a copy that a client library has sent by itself. r may be nil.
+func (r *Receipt) NoteGone() {
+	if r != nil {
+		r.gone.Store(true)
+	}
+}
