@@ -10,6 +10,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
@@ -163,6 +165,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
+	found := receipt.Begin(ctx)
 	me, c := digest(held.Owner), b.call("release", held.Key)
 	c.urgent = true
 	m := member{call: c, ticket: ticketOf(held)}
@@ -196,13 +199,22 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			last, s.dirty = s, s.dirty || !s.held() && !s.reserved()
 			s.keep(held.TTL)
 			wasHeld, taken := s.heldBy(me) || s.reads(me), s.held() && !(held.Reader && s.shared())
+			// A copy of this call's write would have left a record, and one without this owner.
+			notFreedHere := c.copies == noCopy || s.version == "" || s.Owner == me
 			if s.Owner == me && !s.isRetired(me) || s.dropReader(me) {
 				free(s)
 			}
 			if wasHeld {
 				return nil
 			}
-			return backend.ReleaseAnswer(held, taken)
+			answer := backend.ReleaseAnswer(held, taken)
+			switch {
+			case notFreedHere:
+				found.NoteGone()
+			case answer != nil && c.copies == knownCopy:
+				return mask.Repeated(answer)
+			}
+			return answer
 		})
 		if err != nil || held.Token != 0 || !m.leave(ctx, last) {
 			return err

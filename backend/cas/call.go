@@ -29,6 +29,7 @@ type call struct {
 
 	refused  string // the version of the last Swap that ended in a conflict
 	refusals int    // the number of such Swaps with that version
+	copies   copies // of all Swaps that ended in a conflict
 }
 
 func (b *Backend) call(op, key string) *call { return &call{Backend: b, op: op, key: key} }
@@ -165,6 +166,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 		} else {
 			next, err = c.store.Swap(ctx, c.key, s.version, data)
 		}
+		c.copies = max(c.copies, copiesOf(err))
 		if err != nil && !errors.Is(err, ErrConflict) && s.claims {
 			c.seen.noAnswer(c.key, s)
 		}

@@ -162,7 +162,7 @@ type BatchDeleter interface {
 }
 
 var (
-	// ErrConflict is the error of a Swap or Delete that found another version.
+	// ErrConflict is the error of a Swap or Delete that found another version. See also [Conflict].
 	ErrConflict = errors.New("the record has changed")
 
 	// ErrUnsafe reports that a store ignored the condition of a write. The backend grants no

@@ -73,7 +73,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	}
 	l, err := s.write(ctx, key, version != "", body)
 	if isConflict(err) || isMissing(err) {
-		return "", cas.ErrConflict
+		return "", cas.Conflict(false) // only a request that the server has refused is sent again
 	}
 	if err = s.denials.mark(err); err != nil {
 		// The server checks a quota before it notices that the Lease exists. Without this, a full

@@ -10,8 +10,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/http"
+	"net/http/httptrace"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -40,17 +42,18 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	case err == nil:
 		s.etagForm.Store(formQuoted)
 	case errors.Is(err, cas.ErrConflict) && strings.HasPrefix(version, `"`):
-		return s.swapBare(ctx, key, version, data)
+		return s.swapBare(ctx, key, version, data, err)
 	}
 	return next, err
 }
 
 // swapBare repeats a refused write without the ETag's quotes, if the object still has that ETag.
-func (s *store) swapBare(ctx context.Context, key, version string, data []byte) (string, error) {
+// Otherwise it returns the refusal.
+func (s *store) swapBare(ctx context.Context, key, version string, data []byte, refusal error) (string, error) {
 	if e, err := s.Get(ctx, key); err != nil {
 		return "", err
 	} else if e.Version != version {
-		return "", cas.ErrConflict
+		return "", refusal
 	}
 	// A server might ignore a condition in this form, and the self-test may be over.
 	if _, err := s.put(ctx, key, strings.Repeat("0", 32), data); err == nil {
@@ -86,10 +89,12 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 		sum := md5.Sum(data)
 		in.ContentMD5 = new(base64.StdEncoding.EncodeToString(sum[:]))
 	}
+	var sends atomic.Int32 // both the SDK and net/http repeat requests
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sends.Add(1) }})
 	out, err := s.client.PutObject(ctx, in, s.configure)
 	if err != nil {
 		if r := replyOf(err); r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject() {
-			return "", cas.ErrConflict
+			return "", conflict(sends.Load())
 		}
 		return "", s.mark(err)
 	}
@@ -98,6 +103,15 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	}
 	s.checkExpiry(key, out)
 	return *out.ETag, nil
+}
+
+// conflict returns the error of a refused write that was sent so many times. A client that does not
+// use net/http counts none.
+func conflict(sends int32) error {
+	if sends == 0 {
+		return cas.ErrConflict
+	}
+	return cas.Conflict(sends > 1)
 }
 
 var expiryDate = regexp.MustCompile(`expiry-date="([^"]+)"`)

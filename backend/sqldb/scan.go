@@ -111,11 +111,11 @@ func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (de
 			args[i], args[n+i] = []byte(key), versions[key]
 		}
 		list := "(?" + strings.Repeat(", ?", n-1) + ")"
-		rows, err := s.exec(ctx, "DELETE FROM {table} WHERE name IN "+list+" AND version IN "+list, args...)
+		result, err := s.exec(ctx, "DELETE FROM {table} WHERE name IN "+list+" AND version IN "+list, args...)
 		if err != nil && !s.notCreatedYet(err) {
 			return deleted, err
 		}
-		deleted += int(rows)
+		deleted += int(result.rows)
 	}
 	return deleted, nil
 }

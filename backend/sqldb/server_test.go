@@ -27,6 +27,7 @@ type server struct {
 	catalog  oneRow             // the answer to a search for the table
 	newConn  behavior           // of the next connections
 	onWrite  func(string) error // called with mu held
+	noMatch  bool               // writes change no row
 }
 
 type behavior struct {
@@ -110,6 +111,9 @@ func (c *conn) ExecContext(ctx context.Context, text string, _ []driver.NamedVal
 		if c.writes = append(c.writes, text); c.onWrite != nil {
 			err = c.onWrite(text)
 		}
+	}
+	if c.noMatch {
+		return driver.RowsAffected(0), err
 	}
 	return driver.RowsAffected(1), err
 }
@@ -608,5 +612,17 @@ func TestListenerIsReplaced(t *testing.T) {
 		if synctest.Wait(); l.starts != 4 || len(r.reports) != 2 || !errors.Is(r.reports[0], errMute) || !errors.Is(r.reports[1], io.EOF) {
 			t.Errorf("%d listeners, and the reports %v", l.starts, r.reports)
 		}
+	})
+}
+
+func TestConflictSaysWhetherTheWriteWasSentAgain(t *testing.T) {
+	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+		r.server.noMatch = true
+		r.is(r.swap(), cas.Conflict(false))
+		r.server.onWrite = func(string) error { // the connection breaks before the reply
+			r.server.onWrite = nil
+			return driver.ErrBadConn
+		}
+		r.is(r.swap(), cas.Conflict(true))
 	})
 }

@@ -3,6 +3,7 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -61,22 +62,30 @@ func literal(arg any) string {
 	return fmt.Sprintf("(%d)", arg.(int64))
 }
 
-// exec sends a statement that writes, and returns the number of rows that it changed. text and args
-// are as for render.
-func (s *store) exec(ctx context.Context, text string, args ...any) (int64, error) {
-	return onTable(ctx, s, func(table string) (int64, error) { return s.execOn(ctx, table, text, args) })
+// execResult is the result of a statement that writes.
+type execResult struct {
+	rows      int64 // the number that it has changed
+	sentAgain bool  // an earlier copy may have taken effect before its connection broke
 }
 
-func (s *store) execOn(ctx context.Context, table, text string, args []any) (int64, error) {
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (int64, error) {
+// exec sends a statement that writes. text and args are as for render.
+func (s *store) exec(ctx context.Context, text string, args ...any) (execResult, error) {
+	return onTable(ctx, s, func(table string) (execResult, error) { return s.execOn(ctx, table, text, args) })
+}
+
+func (s *store) execOn(ctx context.Context, table, text string, args []any) (execResult, error) {
+	broken := false
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (execResult, error) {
 		text, args := r.render(text, table, args)
-		return s.primary.guard(ctx, conn, func() (int64, error) {
+		rows, err := s.primary.guard(ctx, conn, func() (int64, error) {
 			result, err := conn.ExecContext(ctx, text, args...)
 			if err != nil {
 				return 0, err
 			}
 			return result.RowsAffected()
 		})
+		broken = broken || errors.Is(err, driver.ErrBadConn) // the pool tries another connection
+		return execResult{rows, broken}, err
 	})
 }
 

@@ -178,9 +178,9 @@ func (s *store) returning(calls ...string) string {
 
 // changeRow executes a statement, and returns cas.ErrConflict if it has changed no row.
 func (s *store) changeRow(ctx context.Context, text string, args ...any) error {
-	rows, err := s.exec(ctx, text, args...)
-	if err == nil && rows == 0 {
-		return cas.ErrConflict
+	result, err := s.exec(ctx, text, args...)
+	if err == nil && result.rows == 0 {
+		return cas.Conflict(result.sentAgain)
 	}
 	return err
 }

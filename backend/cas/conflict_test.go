@@ -1,0 +1,80 @@
+package cas_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/receipt"
+)
+
+func ExampleConflict() {
+	sends := 2 // the client library got no reply, and its second request was refused
+	err := cas.Conflict(sends > 1)
+	fmt.Println(errors.Is(err, cas.ErrConflict))
+	// Output: true
+}
+
+// The write of a Release is refused, after the record was deleted or after a copy has freed the key.
+func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
+	for _, c := range []struct {
+		cause, rival string
+		storeKnows   bool
+		want         string
+	}{
+		{"deleted", "none", true, "gone"},
+		{"deleted", "has left", true, "gone"},
+		{"deleted", "holds", true, "lost"},
+		{"copy", "none", true, "released"},
+		{"copy", "has left", true, "released"},
+		{"copy", "holds", true, "sent again"},
+		{"deleted", "none", false, "gone"},
+		{"deleted", "holds", false, "lost"},
+		{"copy", "none", false, "released"},
+		{"copy", "has left", false, "released"},
+	} {
+		bubble(t, fmt.Sprintf("%+v", c), func(t *testing.T) {
+			s := newServer(time.Microsecond)
+			holder, rival := connect(t, s, false, nil), connect(t, s, false, nil)
+			held := acquire(t, holder, lease("k", "holder", time.Minute))
+			holder.setRoute(func(ctx context.Context, swap request) error {
+				holder.setRoute(nil)
+				if c.cause == "copy" {
+					swap.apply()
+				} else {
+					s.with(func() { delete(s.rows, "k") })
+				}
+				if c.rival != "none" {
+					next := acquire(t, rival, lease("k", "rival", time.Minute))
+					if c.rival == "has left" {
+						is(t, "the rival's Release", rival.Release(t.Context(), next), nil)
+					}
+				}
+				if c.storeKnows {
+					return cas.Conflict(c.cause == "copy")
+				}
+				return cas.ErrConflict
+			})
+
+			r := receipt.New(t.Context())
+			err := holder.Release(r, held)
+			got := "released"
+			switch _, repeated := errors.AsType[backend.RepeatedError](err); {
+			case repeated:
+				got = "sent again"
+			case err != nil:
+				is(t, "Release", err, backend.ErrLost)
+				got = "lost"
+			case r.Gone():
+				got = "gone"
+			}
+			if got != c.want {
+				t.Errorf("got %s (%v), want %s", got, err, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,47 @@
+package s3_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distmutex/distmutex/internal/receipt"
+)
+
+// Another owner has the key between a release and its reply, or before the release arrives.
+func TestReleaseThatTheSDKRepeatsIsNoLoss(t *testing.T) {
+	for _, repeated := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFake()
+			holder, rival := f.open(t, nil), f.open(t, nil)
+			held := acquire(t, holder, "k", "holder")
+			first := true
+			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+				if r.Method == http.MethodPut {
+					httptrace.ContextClientTrace(r.Context()).WroteHeaders() // as net/http does
+				}
+				if !first {
+					return serve(), nil
+				}
+				first = false
+				if repeated {
+					serve()
+				} else {
+					clear(f.objects)
+				}
+				is(t, rival.Release(t.Context(), acquire(t, rival, "k", "rival")), nil)
+				if repeated {
+					return nil, io.ErrUnexpectedEOF
+				}
+				return serve(), nil
+			}
+			r := receipt.New(t.Context())
+			is(t, holder.Release(r, held), nil)
+			if r.Gone() == repeated {
+				t.Errorf("got gone = %v, want %v", r.Gone(), !repeated)
+			}
+		})
+	}
+}
