@@ -20,7 +20,7 @@ func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 	t.Run("last", func(t *testing.T) { testFileLocksWith(t, "last") })
 	t.Run("last without readers", func(t *testing.T) {
 		effort.Long(t, "an older released client")
-		testFileLocksWith(t, "2a37ad9")
+		testFileLocksWith(t, "dd2b8bc")
 	})
 }
 

@@ -23,7 +23,7 @@ import (
 // testReleasedClients contends with the last release. It also has today's readers revoked by the last
 // release that knows nothing of readers. In each list, all but the first commit run only in make long.
 func testReleasedClients(t *testing.T, s scene) {
-	const withoutReaders, first = "2a37ad9", "dd2b8bc"
+	const withoutReaders = "dd2b8bc"
 	each := func(part string, commits []string, test func(t *testing.T, s scene, program string)) {
 		for i, commit := range commits {
 			t.Run(part+"/"+commit, func(t *testing.T) {
@@ -34,8 +34,8 @@ func testReleasedClients(t *testing.T, s scene) {
 			})
 		}
 	}
-	each("contention", []string{"last", withoutReaders, first}, testContention)
-	each("operator", []string{withoutReaders, first}, func(t *testing.T, s scene, program string) {
+	each("contention", []string{"last", withoutReaders}, testContention)
+	each("operator", []string{withoutReaders}, func(t *testing.T, s scene, program string) {
 		testReleasedOperator(t, s, func(verb string) string {
 			cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
 			cmd.Stderr = t.Output()

@@ -131,10 +131,10 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	}
 }
 
-// A client of 2a37ad9, the last release without readers, sees them as one holder. Its Revoke ends them all.
+// A client of dd2b8bc, the last release without readers, sees them as one holder. Its Revoke ends them all.
 func TestReleasedOperatorRevokesReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	program := compile(t, output(t, ".", "../../scripts/released.sh", "2a37ad9"), "verb")
+	program := compile(t, output(t, ".", "../../scripts/released.sh", "dd2b8bc"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		servers := start(t, f, 1)

@@ -21,7 +21,7 @@ import (
 const firstWithAllStores = "dd2b8bc"
 
 // firstWithLine is the first released commit whose waiters on cas have a record of their own.
-const firstWithLine = "2a37ad9"
+const firstWithLine = "8b9103b"
 
 func init() {
 	situations = append(situations, &situation{"beside released clients", 0, testBesideReleased})
