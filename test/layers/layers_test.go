@@ -23,6 +23,7 @@ type layer struct {
 // builds on quorum. Tests, commands, examples and internal packages without a row are not limited
 // here.
 var layers = map[string]layer{
+	"":                     {}, // the root package has only documentation
 	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
 	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask"}},
 	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},

@@ -24,6 +24,30 @@ func underLock(ctx context.Context, b backend.Backend, report *report) error {
 	return err
 }
 
+func withHandle(ctx context.Context, s *mutex.Session, report *report) error {
+	h, err := s.Mutex("report").Hold(ctx)
+	if err != nil {
+		return err
+	}
+	defer h.Unlock(ctx) // works even if ctx has ended
+	return report.write(ctx, h.Token(), "all is well")
+}
+
+func TestWithHandle(t *testing.T) {
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close(t.Context())
+	r := new(report)
+	if err := withHandle(t.Context(), s, r); err != nil || r.text != "all is well" {
+		t.Errorf("the report is %q, %v", r.text, err)
+	}
+	if err := s.Mutex("report").TryLock(t.Context()); err != nil {
+		t.Errorf("the key is not free afterwards: %v", err)
+	}
+}
+
 func TestUnderLock(t *testing.T) {
 	r := new(report)
 	if err := underLock(t.Context(), memory.New(nil), r); err != nil || r.text != "all is well" {
