@@ -71,8 +71,8 @@ func repeat(t *trial) {
 }
 
 func repeatRenews(t *trial) {
-	t.timed(func(term time.Duration) string {
-		first, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		first, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -87,27 +87,8 @@ func repeatRenews(t *trial) {
 			t.Fatalf("Acquire repeated %v before the end of validity: %v, want a grant", time.Until(first.Until()), err)
 		}
 		sleepUntil(surelyOver(granted, term))
-		return t.refusedUntil(began.Add(term - backend.Drift(term)))
+		return t.terms.refusedUntil(began.Add(term - backend.Drift(term)))
 	})
-}
-
-// refusedUntil checks that a peer is refused, where the answer came in time to
-// judge it.
-func (t *trial) refusedUntil(end time.Time) string {
-	t.Helper()
-	got, err := t.tryAcquire(t.peer, t.lease(long))
-	switch {
-	case !time.Now().Before(end):
-		if err == nil {
-			t.release(t.peer, got)
-		}
-		return stalled
-	case err == nil:
-		t.Fatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
-	case !errors.Is(err, backend.ErrHeld):
-		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
-	}
-	return judged
 }
 
 func repeatNeverShortens(t *trial) {

@@ -24,143 +24,16 @@ var batchChecks = []check{
 	{"batch/overtaken", 10, "A batch that arrives after the Release of its leases leaves nothing.", batching | delaying, batchOvertaken},
 }
 
-// leases returns attempts at n keys that the case has not used yet.
-func (t *trial) leases(n int) []backend.Lease {
-	wants := make([]backend.Lease, n)
-	for i := range wants {
-		wants[i] = t.lease(long)
-		wants[i].Key += fmt.Sprint(":", len(t.owners))
-	}
-	return wants
-}
-
-// rival returns another owner's attempt at the key of l.
-func (t *trial) rival(l backend.Lease) backend.Lease {
-	want := t.lease(long)
-	want.Key = l.Key
-	return want
-}
-
-// about runs checks with the key of l as the trial's.
-func (t *trial) about(l backend.Lease, checks func()) {
-	key := t.key
-	t.key = l.Key
-	checks() // if they end the case, the timeline shows this key
-	t.key = key
-}
-
-// sendBatch makes one call, which the history shows as an Acquire of each lease.
-func (t *trial) sendBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	calls := make([]*call, len(wants))
-	for i, want := range wants {
-		t.note(want)
-		calls[i] = t.history.begin("client", "acquire", want)
-	}
-	results, err := raw(t.b).(backend.Batcher).AcquireBatch(ctx, slices.Clone(wants))
-	if err == nil && len(results) != len(wants) {
-		err = fmt.Errorf("%d results for %d leases", len(results), len(wants))
-	}
-	for i, c := range calls {
-		if err != nil {
-			t.history.end(c, backend.Lease{}, err)
-		} else {
-			t.history.end(c, results[i].Lease, results[i].Err)
-		}
-	}
-	return results, err
-}
-
-// wantResults ends the case if a valid batch had an error in place of results.
-func (t *trial) wantResults(err error) {
-	t.Helper()
-	if errors.Is(err, errors.ErrUnsupported) {
-		t.notChecked("the backend has declined the batch")
-	}
-	if err != nil {
-		t.Fatalf("AcquireBatch: %v, want a result for each lease", err)
-	}
-}
-
-// batch returns the answers to a batch. It repeats the leases whose outcome is unknown.
-func (t *trial) batch(wants ...backend.Lease) []backend.Result {
-	t.Helper()
-	results, answered := make([]backend.Result, len(wants)), make([]bool, len(wants))
-	_ = t.persist(func() (unknown error) {
-		var open []int
-		var again []backend.Lease
-		for i, want := range wants {
-			if !answered[i] {
-				open, again = append(open, i), append(again, want)
-			}
-		}
-		got, err := t.sendBatch(t.ctx, again)
-		t.wantResults(err)
-		for j, i := range open {
-			if results[i], answered[i] = got[j], !t.unknown(got[j].Err); !answered[i] {
-				unknown = got[j].Err
-			}
-		}
-		return unknown
-	})
-	return results
-}
-
-// grantOf checks that r is a grant of want, and returns it.
-func (t *trial) grantOf(want backend.Lease, r backend.Result) backend.Lease {
-	t.Helper()
-	switch got := r.Lease; {
-	case errors.Is(r.Err, backend.ErrSplit): // a release has not reached all nodes yet
-		want.Owner = t.lease(long).Owner
-		return t.acquire(t.b, want)
-	case r.Err != nil:
-		t.Fatalf("a key of a batch that nobody else holds: %v, want a grant", r.Err)
-	case got.Key != want.Key || got.Owner != want.Owner:
-		t.Fatalf("the result for %q is a grant of %q or of another owner, want the results in the order of the leases", want.Key, got.Key)
-	case got.TTL <= 0 || got.TTL > want.TTL || got.Start.After(want.Start):
-		t.Fatalf("a grant for %v from %v after its request, want at most %v from before it", got.TTL, got.Start.Sub(want.Start), want.TTL)
-	}
-	return r.Lease
-}
-
-// acquireAll takes keys that are free or already the owners' in one batch.
-func (t *trial) acquireAll(wants ...backend.Lease) []backend.Lease {
-	t.Helper()
-	holds := make([]backend.Lease, len(wants))
-	for i, r := range t.batch(wants...) {
-		holds[i] = t.grantOf(wants[i], r)
-	}
-	return holds
-}
-
-// holdsAndFrees checks that held excludes others, and that single calls renew and release it.
-func (t *trial) holdsAndFrees(held backend.Lease) {
-	t.Helper()
-	t.about(held, func() {
-		t.holds(held)
-		t.release(t.b, held)
-		t.free()
-	})
-}
-
-// warmUp sends a batch, so that the fault which follows hits the next batch itself, and not the
-// handshake of a connection or a request that prepares the first batch.
-func (t *trial) warmUp() {
-	t.Helper()
-	for _, held := range t.acquireAll(t.leases(2)...) {
-		t.release(t.b, held)
-	}
-}
-
 func batchEachKey(t *trial) {
-	wants := t.leases(6)
+	wants := t.batches.leases(6)
 	others := make(map[int]backend.Lease)
 	for _, i := range []int{0, 3} {
-		others[i] = t.acquire(t.peer, t.rival(wants[i]))
+		others[i] = t.acquire(t.peer, t.batches.rival(wants[i]))
 	}
-	for i, r := range t.batch(wants...) {
+	for i, r := range t.batches.results(wants...) {
 		other, taken := others[i]
 		if !taken {
-			t.holdsAndFrees(t.grantOf(wants[i], r))
+			t.batches.holdsAndFrees(t.batches.grantOf(wants[i], r))
 			continue
 		}
 		if !errors.Is(r.Err, backend.ErrHeld) {
@@ -168,16 +41,16 @@ func batchEachKey(t *trial) {
 		}
 		t.renew(t.peer, other)
 		t.release(t.peer, other)
-		t.about(other, t.free)
+		t.batches.about(other, t.free)
 	}
 }
 
 func batchTokens(t *trial) {
-	wants := t.leases(4)
+	wants := t.batches.leases(4)
 	last := make([]backend.Token, len(wants))
 	for round := range 3 {
 		for i := range wants {
-			earlier := t.acquire(t.peer, t.rival(wants[i]))
+			earlier := t.acquire(t.peer, t.batches.rival(wants[i]))
 			if earlier.Token <= last[i] {
 				t.Fatalf("token %d after a batch had granted %d, want a larger one", earlier.Token, last[i])
 			}
@@ -186,10 +59,10 @@ func batchTokens(t *trial) {
 				earlier = t.acquire(t.peer, earlier)
 			}
 			t.release(t.peer, earlier)
-			last[i], wants[i] = earlier.Token, t.rival(wants[i])
+			last[i], wants[i] = earlier.Token, t.batches.rival(wants[i])
 		}
 		wants[round].Token = last[round] + 1e10
-		for i, held := range t.acquireAll(wants...) {
+		for i, held := range t.batches.acquireAll(wants...) {
 			if held.Token <= last[i] || held.Token < wants[i].Token || held.First != 0 && held.First <= last[i] {
 				t.Fatalf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
 			}
@@ -200,24 +73,24 @@ func batchTokens(t *trial) {
 }
 
 func batchTerm(t *trial) {
-	t.timed(func(term time.Duration) string {
-		wants := t.leases(3)
+	t.terms.timed(func(term time.Duration) string {
+		wants := t.batches.leases(3)
 		wants[1].TTL = term
-		results := t.batch(wants...)
+		results := t.batches.results(wants...)
 		answered := time.Now()
 		if answered.Sub(wants[1].Start) > term/2 {
 			return stalled
 		}
-		brief, verdict := t.grantOf(wants[1], results[1]), judged
-		t.about(brief, func() {
-			if verdict = t.lockedUntil(brief.Until(), term); verdict == judged {
-				sleepUntil(surelyOver(answered, term).Add(t.late + t.grace))
+		brief, verdict := t.batches.grantOf(wants[1], results[1]), judged
+		t.batches.about(brief, func() {
+			if verdict = t.terms.lockedUntil(brief.Until(), term); verdict == judged {
+				sleepUntil(surelyOver(answered, term).Add(t.late + t.slack))
 				t.free()
 			}
 		})
 		for _, i := range []int{0, 2} {
-			if held := t.grantOf(wants[i], results[i]); verdict == judged {
-				t.about(held, func() { verdict = t.refusedUntil(held.Until()) })
+			if held := t.batches.grantOf(wants[i], results[i]); verdict == judged {
+				t.batches.about(held, func() { verdict = t.terms.refusedUntil(held.Until()) })
 			}
 		}
 		return verdict
@@ -225,43 +98,43 @@ func batchTerm(t *trial) {
 }
 
 func batchRepeat(t *trial) {
-	wants := t.leases(3)
+	wants := t.batches.leases(3)
 	alone := t.acquire(t.b, wants[1])
 	wants[1].Owner = alone.Owner
-	first := t.acquireAll(wants...)
+	first := t.batches.acquireAll(wants...)
 	if first[1].Token != alone.Token {
 		t.Errorf("repeated in a batch: token %d, want %d as the first time", first[1].Token, alone.Token)
 	}
-	for i, again := range t.acquireAll(wants...) {
+	for i, again := range t.batches.acquireAll(wants...) {
 		if single := t.acquire(t.b, wants[i]); again.Token != first[i].Token || single.Token != first[i].Token {
 			t.Errorf("repeated in a batch and alone: tokens %d and %d, want %d as the first time", again.Token, single.Token, first[i].Token)
 		}
-		t.holdsAndFrees(first[i])
+		t.batches.holdsAndFrees(first[i])
 	}
 }
 
 func batchInput(t *trial) {
-	wants := t.leases(backend.MaxBatch + 1)
+	wants := t.batches.leases(backend.MaxBatch + 1)
 	for what, bad := range map[string][]backend.Lease{
-		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.rival(wants[0])},
+		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.batches.rival(wants[0])},
 	} {
 		if _, err := raw(t.b).(backend.Batcher).AcquireBatch(t.ctx, bad); !errors.As(err, new(*backend.InvalidError)) {
 			t.Fatalf("AcquireBatch of %s: %v, want an *InvalidError", what, err)
 		}
 	}
-	t.about(wants[0], t.free)
+	t.batches.about(wants[0], t.free)
 
-	wants = t.leases(backend.MaxBatch)
+	wants = t.batches.leases(backend.MaxBatch)
 	wants[0].Key, wants[2].Owner, wants[4].TTL = "", "", 0
-	results := t.batch(wants...)
+	results := t.batches.results(wants...)
 	for i, r := range results {
 		if i != 0 && i != 2 && i != 4 {
-			t.grantOf(wants[i], r)
+			t.batches.grantOf(wants[i], r)
 		} else if !errors.As(r.Err, new(*backend.InvalidError)) {
 			t.Errorf("a lease of a batch that is not valid: %v, want an *InvalidError", r.Err)
 		}
 	}
-	t.about(wants[len(wants)-1], func() { t.refused(t.peer) })
+	t.batches.about(wants[len(wants)-1], func() { t.refused(t.peer) })
 }
 
 func batchEmbedded(t *trial) {
@@ -275,42 +148,19 @@ func batchEmbedded(t *trial) {
 }
 
 func batchCancel(t *trial) {
-	for want, ctx := range t.dead() {
-		wants := t.leases(3)
-		results, err := t.sendBatch(ctx, wants)
-		t.wantResults(err)
+	for want, ctx := range deadContexts(t) {
+		wants := t.batches.leases(3)
+		results, err := t.batches.send(ctx, wants)
+		t.batches.wantResults(err)
 		for i, r := range results {
 			if !errors.Is(r.Err, want) {
 				t.Errorf("a lease of a batch: %v, want %v", r.Err, want)
 			}
 			t.undo(t.b, wants[i])
-			t.about(wants[i], t.free)
+			t.batches.about(wants[i], t.free)
 		}
 		if _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Probe: %v, want %v", err, want)
-		}
-	}
-}
-
-// probeUntil returns as soon as the stamps are right. A quorum takes a moment to settle.
-func (t *trial) probeUntil(keys []string, want string, right func([]backend.Stamp) bool) {
-	t.Helper()
-	for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
-		began := time.Now()
-		var stamps []backend.Stamp
-		err := t.persist(func() (err error) {
-			stamps, err = backend.Resolve(raw(t.peer)).Probe(t.ctx, keys)
-			return err
-		})
-		switch {
-		case errors.Is(err, errors.ErrUnsupported):
-			t.notChecked("the backend has declined the probe")
-		case err != nil || len(stamps) != len(keys):
-			t.Fatalf("Probe of %d keys: %d stamps and %v, want one for each", len(keys), len(stamps), err)
-		case right(stamps):
-			return
-		case began.After(deadline):
-			t.Fatalf("Probe: stamps %v … %v, want %s", stamps[:2], stamps[len(stamps)-2:], want)
 		}
 	}
 }
@@ -331,91 +181,91 @@ func batchProbe(t *trial) {
 			return true
 		}
 	}
-	take := func(i int) backend.Lease { return t.acquire(t.b, t.rival(backend.Lease{Key: keys[i]})) }
+	take := func(i int) backend.Lease { return t.acquire(t.b, t.batches.rival(backend.Lease{Key: keys[i]})) }
 
-	t.probeUntil(keys, "zero for keys that were never held", heldAre())
+	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
 	kept, passed := take(1), take(last)
 	var before []backend.Stamp // seen twice in a row, since a quorum guesses while a node is slow
-	t.probeUntil(keys, "zero for all keys but the second and the last, and the same stamps each time", func(now []backend.Stamp) bool {
+	t.batches.probeUntil(keys, "zero for all keys but the second and the last, and the same stamps each time", func(now []backend.Stamp) bool {
 		settled := slices.Equal(now, before)
 		before = slices.Clone(now)
 		return settled && heldAre(1, last)(now)
 	})
 	t.renew(t.b, kept)
 	t.release(t.b, passed)
-	t.probeUntil(keys, "zero for the last key, which was released", heldAre(1))
+	t.batches.probeUntil(keys, "zero for the last key, which was released", heldAre(1))
 	passed = take(last)
-	t.probeUntil(keys, "the second stamp as before its renewal, and a new one for the next holder of the last key", func(now []backend.Stamp) bool {
+	t.batches.probeUntil(keys, "the second stamp as before its renewal, and a new one for the next holder of the last key", func(now []backend.Stamp) bool {
 		return heldAre(1, last)(now) && now[1] == before[1] && now[last] != before[last]
 	})
-	t.holdsAndFrees(kept)
-	t.holdsAndFrees(passed)
-	t.about(backend.Lease{Key: keys[0]}, t.free)
+	t.batches.holdsAndFrees(kept)
+	t.batches.holdsAndFrees(passed)
+	t.batches.about(backend.Lease{Key: keys[0]}, t.free)
 }
 
 func batchLost(t *trial) {
-	t.warmUp()
-	wants := t.leases(3)
-	t.loseReply(t.b, wants[1])
-	for i, held := range t.acquireAll(wants...) {
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	t.faults.loseReply(t.b, wants[1])
+	for i, held := range t.batches.acquireAll(wants...) {
 		if again := t.acquire(t.b, wants[i]); again.Token != held.Token {
 			t.Errorf("repeated: token %d, want %d as the first time", again.Token, held.Token)
 		}
-		t.holdsAndFrees(held)
+		t.batches.holdsAndFrees(held)
 	}
 
-	wants = t.leases(3)
-	t.loseReply(t.b, wants[1])
-	results, err := t.sendBatch(t.ctx, wants)
-	t.wantResults(err)
+	wants = t.batches.leases(3)
+	t.faults.loseReply(t.b, wants[1])
+	results, err := t.batches.send(t.ctx, wants)
+	t.batches.wantResults(err)
 	for i, r := range results {
 		if backend.IsDefinite(r.Err) || backend.Unsent(r.Err) && i == 1 {
 			t.Errorf("a free key of a batch whose reply was lost: %v, want a grant or an unknown outcome that is not Unsent", r.Err)
 		}
 		t.undo(t.b, wants[i])
-		t.about(wants[i], t.free)
+		t.batches.about(wants[i], t.free)
 	}
 }
 
 func batchLate(t *trial) {
-	t.warmUp()
-	wants := t.leases(3)
-	deliver := t.holdBack(t.b)
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	deliver := t.faults.holdBack(t.b)
 	ctx, cancel := context.WithTimeout(t.ctx, briefly)
 	defer cancel()
 	var results []backend.Result
-	t.wantResults(t.returns("AcquireBatch", func() (err error) {
-		results, err = t.sendBatch(ctx, wants)
+	t.batches.wantResults(t.faults.returns("AcquireBatch", func() (err error) {
+		results, err = t.batches.send(ctx, wants)
 		return err
 	}, deliver))
 	for _, r := range results {
-		t.answersNothing("a lease of a batch that nobody answers", t.b, r.Err)
+		t.faults.answersNothing("a lease of a batch that nobody answers", t.b, r.Err)
 	}
 	ctx, cancel = context.WithTimeout(t.ctx, briefly)
 	defer cancel()
-	err := t.returns("Probe", func() error { _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
+	err := t.faults.returns("Probe", func() error { _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
 	if !errors.Is(err, errors.ErrUnsupported) {
-		t.answersNothing("Probe that nobody answers", t.b, err)
+		t.faults.answersNothing("Probe that nobody answers", t.b, err)
 	}
 	deliver()
 	for _, want := range wants {
 		t.undo(t.b, want)
 	}
 	time.Sleep(briefly) // for what is still on its way
-	t.recovered()
+	t.faults.recovered()
 	for _, want := range wants {
-		t.about(want, t.free)
+		t.batches.about(want, t.free)
 	}
 }
 
 func batchOvertaken(t *trial) {
-	t.warmUp()
-	wants := t.leases(3)
-	t.faultOf("a request is late, of", wants[1].Owner)
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	t.faults.recordOf("a request is late, of", wants[1].Owner)
 	deliver := t.h.Faults.Delay(t.TB, raw(t.b), wants[1])
 	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly)
 	defer cancel()
-	_, err := t.sendBatch(ctx, wants)
+	_, err := t.batches.send(ctx, wants)
 
 	// A backend whose Release waits until the batch has arrived is correct too.
 	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
@@ -429,16 +279,16 @@ func batchOvertaken(t *trial) {
 		})
 	}
 	delayed := deliver()
-	if t.wantResults(err); !delayed {
+	if t.batches.wantResults(err); !delayed {
 		t.harnessFailed("Faults.Delay has kept no request back")
 	}
-	t.fault("what was late arrives")
+	t.faults.record("what was late arrives")
 	for _, want := range unreleased {
 		t.undo(t.b, want)
 	}
 	time.Sleep(briefly)
 	for _, want := range wants {
-		t.about(want, t.free)
+		t.batches.about(want, t.free)
 	}
 	if len(unreleased) == len(wants) {
 		t.notChecked(fmt.Sprintf("no Release returned nil for %v while the batch was on its way", waitLimit))

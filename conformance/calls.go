@@ -18,7 +18,7 @@ func (t *trial) unknown(err error) bool {
 // may miss a time-out, which breaks no rule.
 func (t *trial) persist(call func() error) error {
 	err := call()
-	for n := 0; t.unknown(err) && n < 3+t.lossesArmed(); n++ {
+	for n := 0; t.unknown(err) && n < 3+t.faults.lossesArmed(); n++ {
 		t.Logf("repeated after %v", err)
 		time.Sleep(10 * time.Millisecond)
 		err = call()
@@ -163,7 +163,7 @@ func (t *trial) free() {
 // soonFree takes the key as soon as it can be had, and releases it.
 func (t *trial) soonFree() (backend.Token, error) {
 	t.Helper()
-	for deadline := time.Now().Add(t.soonAfterLook()); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(t.terms.soonAfterLook()); ; time.Sleep(10 * time.Millisecond) {
 		began := time.Now()
 		got, err := t.tryAcquire(t.peer, t.lease(long))
 		if err == nil {
@@ -173,5 +173,50 @@ func (t *trial) soonFree() (backend.Token, error) {
 		if !errors.Is(err, backend.ErrHeld) || began.After(deadline) {
 			return 0, err
 		}
+	}
+}
+
+// soonAcquired takes a key that was just released. If only a bare majority is healthy, a refused
+// attempt or an unfinished release may block it for a moment.
+func (t *trial) soonAcquired(b backend.Backend) backend.Lease {
+	t.Helper()
+	for deadline := time.Now().Add(soon); ; time.Sleep(5 * time.Millisecond) {
+		got, err := t.tryAcquire(b, t.lease(long))
+		if err == nil {
+			return got
+		}
+		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
+			t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+		}
+	}
+}
+
+// promptly checks that a call does not wait. A machine may stall once, hardly
+// three times.
+func (t *trial) promptly(what string, call func()) {
+	t.Helper()
+	for range 3 {
+		began := time.Now()
+		call()
+		if time.Since(began) < soon {
+			return
+		}
+	}
+	t.Errorf("%s took more than %v three times", what, soon)
+}
+
+// fits checks a grant against what was asked.
+func (t *trial) fits(want, got backend.Lease) {
+	t.Helper()
+	now := time.Now()
+	switch {
+	case got.Key != want.Key || got.Owner != want.Owner:
+		t.Errorf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+	case got.TTL > want.TTL:
+		t.Errorf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
+	case got.Start.Before(want.Start) || got.Start.After(now):
+		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
+	case !t.unfenced && got.Token < max(want.Token, 1):
+		t.Errorf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
 	}
 }

@@ -17,8 +17,8 @@ var cancelChecks = []check{
 	{"cancel/race", 10, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", 0, cancelRace},
 }
 
-// dead returns contexts that have ended, with their errors.
-func (t *trial) dead() map[error]context.Context {
+// deadContexts returns contexts that have ended, with their errors.
+func deadContexts(t *trial) map[error]context.Context {
 	cancelled, cancel := context.WithCancel(t.ctx)
 	cancel()
 	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
@@ -28,8 +28,8 @@ func (t *trial) dead() map[error]context.Context {
 
 func deadContext(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	for want, ctx := range t.dead() {
-		for verb, call := range t.verbs(t.b) {
+	for want, ctx := range deadContexts(t) {
+		for verb, call := range verbsOf(t.b) {
 			t.promptly(verb+" with a context that has ended", func() {
 				other := t.lease(long)
 				if err := call(ctx, other); !errors.Is(err, want) {
@@ -45,8 +45,8 @@ func deadContext(t *trial) {
 }
 
 func cancelUndone(t *trial) {
-	for want, ctx := range t.dead() {
-		for verb, call := range t.verbs(t.b) {
+	for want, ctx := range deadContexts(t) {
+		for verb, call := range verbsOf(t.b) {
 			if verb != "Acquire" && verb != "Wait" {
 				continue
 			}
@@ -62,7 +62,7 @@ func cancelUndone(t *trial) {
 
 func cancelRenew(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	for want, ctx := range t.dead() {
+	for want, ctx := range deadContexts(t) {
 		if err := t.b.Renew(ctx, held); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
 			t.Errorf("Renew: %v, want %v and not ErrLost", err, want)
 		}
@@ -72,7 +72,7 @@ func cancelRenew(t *trial) {
 }
 
 func cancelRelease(t *trial) {
-	for want, ctx := range t.dead() {
+	for want, ctx := range deadContexts(t) {
 		held := t.acquire(t.b, t.lease(long))
 		if err := t.b.Release(ctx, held); !errors.Is(err, want) {
 			t.Errorf("Release: %v, want %v", err, want)

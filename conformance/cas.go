@@ -38,34 +38,6 @@ func has[T any](s cas.Store) bool {
 	return ok
 }
 
-// missingInStore says why the rule of a case means nothing for the store, or returns "".
-func (n needs) missingInStore(t *trial) string {
-	switch s := storeOf(raw(t.b)); {
-	case n&storing == 0:
-	case s == nil:
-		return "the backend is not one of package cas"
-	case n&watching != 0 && !has[cas.Watcher](s):
-		return "the store is no Watcher"
-	case n&scanning != 0 && !has[cas.Scanner](s):
-		return "the store is no Scanner"
-	case n&paging != 0 && !has[cas.Pager](s):
-		return "the store is no Pager"
-	case n&enumerating != 0 && !has[cas.Scanner](s) && !has[cas.Pager](s):
-		return "the store is no Scanner or Pager"
-	case n&deleting != 0 && !has[cas.Deleter](s) && !has[cas.BatchDeleter](s):
-		return "the store is no Deleter or BatchDeleter"
-	case n&batchDeleting != 0 && !has[cas.BatchDeleter](s):
-		return "the store is no BatchDeleter"
-	case n&entrySwapping != 0 && !has[cas.EntrySwapper](s):
-		return "the store is no EntrySwapper"
-	case n&storeClock != 0:
-		if e, err := s.Get(t.ctx, t.key); err == nil && e.Earliest.IsZero() && e.Latest.IsZero() {
-			return "the store has no clock"
-		}
-	}
-	return ""
-}
-
 // storeTrial is a trial of a cas.Store. mine and other are the stores of its two clients.
 type storeTrial struct {
 	*trial

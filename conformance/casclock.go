@@ -68,7 +68,7 @@ func clockSource(t *storeTrial) {
 	}
 	const own = "as if the client's clock was read"
 
-	deliver := t.during("the client's requests are held", t.h.Faults.Hold, t.b)
+	deliver := t.faults.during("the client's requests are held", t.h.Faults.Hold, t.b)
 	var held reading
 	var err error
 	answered := make(chan struct{})

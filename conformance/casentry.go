@@ -44,7 +44,7 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 
 func entryWrites(t *storeTrial) {
 	t.create(t.key + "'") // a store may leave it to Swap to set itself up
-	for _, key := range t.oddKeys() {
+	for _, key := range oddKeys(t.key) {
 		for range 2 { // without a record, and with one
 			old, parts := t.possible(key), t.parts(`,"retired":["' \\ ? ä 🔒"]`)
 			before := t.get(t.mine, key).Earliest.UnixMicro()

@@ -75,7 +75,7 @@ func outlasts(limit time.Duration, call func() error) (running bool, _ error) {
 
 func storeContext(t *storeTrial) {
 	methods := t.methods()
-	t.during("the store is paused", t.h.Faults.Pause, t.b)
+	t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, briefly)
 		running, err := outlasts(soon, func() error { return m.call(ctx) })
@@ -93,10 +93,10 @@ func storeContext(t *storeTrial) {
 
 func storeUnavailable(t *storeTrial) {
 	methods := t.methods()
-	reconnect := t.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
-		err := t.returns(m.name, func() error { return m.call(ctx) }, reconnect)
+		err := t.faults.returns(m.name, func() error { return m.call(ctx) }, reconnect)
 		waitedOut := ctx.Err() != nil && err != nil // a store may wait for its server itself
 		cancel()
 		if !waitedOut && !t.passes(err) {

@@ -115,7 +115,7 @@ func storeVersions(t *storeTrial) {
 
 func storeKeys(t *storeTrial) {
 	written := make(map[string]cas.Entry)
-	for _, key := range t.oddKeys() {
+	for _, key := range oddKeys(t.key) {
 		if _, again := written[key]; !again {
 			t.expect("after Swaps of similar keys only", key, cas.Entry{})
 			written[key] = t.create(key)

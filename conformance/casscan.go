@@ -191,7 +191,7 @@ func scanReentrant(t *storeTrial) {
 	blocked := errors.New("blocked")
 	err := t.scanFew(func(key string, e cas.Entry) error {
 		goroutine, answer := make(chan []byte, 1), make(chan error, 1)
-		t.waiters.Go(func() {
+		t.background.Go(func() {
 			name, _, _ := bytes.Cut(stacks(false), []byte("["))
 			goroutine <- name
 			_, err := t.swap(t.mine, key, e.Version, t.record(""))
@@ -231,7 +231,7 @@ func waitsForMutex(goroutine []byte) bool {
 
 func scanLimit(t *storeTrial) {
 	t.create(t.key)
-	t.during("the store is paused", t.h.Faults.Pause, t.b)
+	t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
 	const limit = budget - waitLimit
 	running, err := outlasts(limit, func() error {
 		return t.mine.(cas.Scanner).Scan(t.ctx, t.key, func(string, cas.Entry) error { return nil })

@@ -229,49 +229,6 @@ type check struct {
 	run func(*trial)
 }
 
-// needs is what a case asks of the backend.
-type needs uint64
-
-const (
-	fencing needs = 1 << iota
-	expiry
-	waiting
-	inspecting
-	describing
-	revoking
-	transferring
-	parking
-	listing
-	batching
-	sharing
-	counting // it uses CutOff if the harness has that
-	storing  // the backend is one of package cas; the next ones are of its store
-	basic    // all later cases rely on the rule
-	storeClock
-	watching
-	scanning
-	paging
-	enumerating // scanning or paging
-	deleting    // singly or in batches
-	batchDeleting
-	entrySwapping
-	losing
-	losingAny
-	holding
-	delaying
-	delayingAny
-	slowing
-	disconnecting
-	cutting
-	pausing
-	sickness
-	crashing
-	forgetting
-	clock
-	faults = losing | losingAny | holding | delaying | delayingAny | slowing | disconnecting | cutting |
-		pausing | sickness | crashing | forgetting | clock
-)
-
 // checks is the table.
 func checks() []check {
 	return slices.Concat(
@@ -323,39 +280,4 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	default:
 		o.Result = held
 	}
-}
-
-// missing says what keeps a case from being run, and whether its rule means anything
-// for the backend.
-func (n needs) missing(t *trial) (why string, applies bool) {
-	if why := n.missingInStore(t); why != "" {
-		return why, false
-	}
-	switch {
-	case n&fencing != 0 && t.h.Unfenced:
-		return "the harness says that the backend is Unfenced", false
-	case n&waiting != 0 && t.waiter(t.b) == nil:
-		return "the backend has no Waiter", false
-	case n&inspecting != 0 && !t.inspects():
-		return "the backend has no Inspector", false
-	case n&describing != 0 && !t.describes():
-		return "the backend has no Describer", false
-	case n&revoking != 0 && !t.revokes():
-		return "the backend has no Revoker", false
-	case n&transferring != 0 && !backend.Resolve(raw(t.b)).CanTransfer():
-		return "the backend has no Transferrer", false
-	case n&parking != 0 && !t.parks():
-		return "the backend has no Parker", false
-	case n&listing != 0 && !t.lists():
-		return "the backend has no Lister", false
-	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
-		return "the backend has no Batcher", false
-	case n&sharing != 0 && !t.shares():
-		return "the backend grants no shared leases", false
-	case n&expiry != 0 && t.h.NoExpiry:
-		return "the harness says that the backend has NoExpiry", true
-	case n&expiry != 0 && t.h.endless:
-		return "leases do not end with their terms", true
-	}
-	return t.h.Faults.missing(n, t.h.Peer != nil)
 }

@@ -20,7 +20,7 @@ func crashClient(t *trial) {
 	key := t.key
 	var cuts []string
 	for _, verb := range []string{"Acquire", "Renew", "Release"} {
-		for answers := 0; t.cutOff(verb, answers, briefly); answers++ {
+		for answers := 0; cutOff(t, verb, answers, briefly); answers++ {
 			cuts = append(cuts, fmt.Sprintf("%s, after %d answers", verb, answers))
 			if t.key = key + fmt.Sprint(len(cuts)); answers == mostAnswers {
 				t.harnessFailed("Faults.CutOff says that it cut off a client which got %d answers to one %s", answers, verb)
@@ -35,15 +35,15 @@ func crashClient(t *trial) {
 		if t.key = key; i > 0 {
 			t.key += fmt.Sprint(i)
 		}
-		t.freeAfter(cut)
+		freeAfter(t, cut)
 	}
 }
 
 // cutOff has a client of its own begin a verb, and says whether it was cut off in it.
-func (t *trial) cutOff(verb string, answers int, wait time.Duration) bool {
+func cutOff(t *trial, verb string, answers int, wait time.Duration) bool {
 	t.Helper()
 	b := &recorded{t.h.Peer(t.TB, raw(t.b)), "victim", &t.history}
-	call := t.verbs(b)[verb]
+	call := verbsOf(b)[verb]
 	other := t.lease(long)
 	other.Key += "~"
 	t.release(b, t.acquire(b, other)) // by now it has all that it begins with
@@ -51,20 +51,20 @@ func (t *trial) cutOff(verb string, answers int, wait time.Duration) bool {
 	if verb != "Acquire" {
 		_, _ = t.tryAcquire(b, want) // where the machine stalls, its term may be over by now
 	}
-	t.fault(fmt.Sprintf("the victim is cut off after %d answers", answers))
+	t.faults.record(fmt.Sprintf("the victim is cut off after %d answers", answers))
 	cut := t.h.Faults.CutOff(t.TB, raw(b), answers)
 	ctx, cancel := context.WithTimeout(t.ctx, wait)
 	defer cancel()
 	_ = call(ctx, want) // what is left of it ends with its term
 	unanswered := ctx.Err() != nil
 	// On a busy machine the store may not have answered yet, so there was nothing to cut.
-	return cut() || unanswered && wait < soon && t.cutOff(verb, answers, soon)
+	return cut() || unanswered && wait < soon && cutOff(t, verb, answers, soon)
 }
 
 // freeAfter expects that others get the key of a client that has gone.
-func (t *trial) freeAfter(cut string) {
+func freeAfter(t *trial, cut string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, t.soonAfterLook())
+	ctx, cancel := context.WithTimeout(t.ctx, t.terms.soonAfterLook())
 	defer cancel()
 	for {
 		want := t.lease(long)

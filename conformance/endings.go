@@ -21,31 +21,31 @@ const leakClients = 4
 func nothingStays(t *trial) {
 	var all []*shortLived
 	for range leakClients {
-		m := t.shortLived()
+		m := newShortLived(t)
 		all = append(all, m)
-		m.run(func() { t.exercise(m.b) })
+		m.run(func() { exercise(t, m.b) })
 		m.end()
 	}
-	t.noLeaks(all)
+	noLeaks(t, all)
 }
 
 // exercise makes each kind of call end in each way that a caller can cause, and leaves the client
 // with a lease.
-func (t *trial) exercise(b backend.Backend) {
+func exercise(t *trial, b backend.Backend) {
 	t.Helper()
 	t.release(b, t.acquire(b, t.lease(long)))
 	held := t.acquire(b, t.lease(long))
 	t.refused(b)
 	t.renew(b, held)
-	if t.waiter(b) != nil {
-		t.cancelled(b)
-		w := t.queue(b, long, 0)
+	if waiterOf(b) != nil {
+		t.waiters.cancelled(b)
+		w := t.waiters.queue(b, long, 0)
 		t.release(b, held)
-		held = t.served(w, waitLimit)
+		held = t.waiters.served(w, waitLimit)
 	}
 	t.release(b, held)
 	for _, d := range []time.Duration{0, rand.N(2 * time.Millisecond)} {
-		for verb, call := range t.verbs(b) {
+		for verb, call := range verbsOf(b) {
 			other := t.lease(long)
 			ctx, cancel := context.WithTimeout(t.ctx, d)
 			_ = call(ctx, other)
@@ -65,13 +65,13 @@ func endCutOff(t *trial) {
 	var all []*shortLived
 	var deliver []func()
 	for range leakClients {
-		m := t.shortLived()
+		m := newShortLived(t)
 		all = append(all, m)
 		m.run(func() {
 			t.release(m.b, t.acquire(m.b, t.lease(long)))
-			d := t.holdBack(m.b)
+			d := t.faults.holdBack(m.b)
 			deliver = append(deliver, d)
-			t.unanswered(m.b, d)
+			t.faults.unanswered(m.b, d)
 		})
 	}
 	for _, m := range all {
@@ -84,5 +84,5 @@ func endCutOff(t *trial) {
 	for _, m := range all {
 		m.end()
 	}
-	t.noLeaks(all)
+	noLeaks(t, all)
 }

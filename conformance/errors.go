@@ -22,7 +22,7 @@ type kind struct {
 	is   error // nil: an InvalidError
 }
 
-func (t *trial) kinds() []kind {
+func kinds(t *trial) []kind {
 	cancelled, cancel := context.WithCancel(t.ctx)
 	cancel()
 	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
@@ -37,7 +37,7 @@ func (t *trial) kinds() []kind {
 	kinds := []kind{{"Acquire of a key that another holds", refused, backend.ErrHeld}}
 	add := func(what string, ctx context.Context, l backend.Lease, is error, verbs ...string) {
 		for _, verb := range verbs {
-			call := t.verbs(t.b)[verb]
+			call := verbsOf(t.b)[verb]
 			if call == nil {
 				continue // no Waiter
 			}
@@ -59,7 +59,7 @@ func (t *trial) kinds() []kind {
 }
 
 func errorKinds(t *trial) {
-	for _, k := range t.kinds() {
+	for _, k := range kinds(t) {
 		var invalid *backend.InvalidError
 		if got := errors.As(k.err, &invalid); got != (k.is == nil) {
 			t.Errorf("%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.is == nil)
@@ -73,7 +73,7 @@ func errorKinds(t *trial) {
 }
 
 func errorText(t *trial) {
-	for _, k := range t.kinds() {
+	for _, k := range kinds(t) {
 		if k.err == nil {
 			t.Errorf("%s: nil, want an error", k.what)
 			continue

@@ -54,7 +54,7 @@ const most = 6
 
 // Each is right to refuse where another asks as well, if nobody has the key then.
 func somebody(t *trial) {
-	for range t.often(10) {
+	for range often(t, 10) {
 		t.key += "'"
 		var won atomic.Bool
 		var wg sync.WaitGroup
@@ -110,7 +110,7 @@ func contention(t *trial) {
 	if t.ctx.Err() != nil {
 		t.Errorf("not every caller had held the key when the time was up")
 	}
-	t.judge()
+	judgeHistory(t)
 }
 
 func abandoned(t *trial) {
@@ -140,7 +140,7 @@ func abandoned(t *trial) {
 	if t.ctx.Err() != nil {
 		t.Errorf("not every caller had held the key when the time was up")
 	}
-	t.judge()
+	judgeHistory(t)
 }
 
 func manyKeys(t *trial) {

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -13,37 +12,13 @@ var inspectChecks = []check{
 	{"inspect/waiting", 13, "Inspect tells a holder whether somebody waits, or that this is not known.", inspecting | waiting, inspectWaiting},
 }
 
-// inspects reports whether the backend offers Inspect, and describes the same of Describe.
-func (t *trial) inspects() bool {
-	_, err := backend.Resolve(raw(t.b)).Inspect(t.ctx, t.key)
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-func (t *trial) describes() bool {
-	err := backend.Resolve(raw(t.b)).Describe(t.ctx, t.lease(long), backend.Holder{})
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-// inspect asks another client than the holder's.
-func (t *trial) inspect() (seen backend.Inspection) {
-	t.Helper()
-	err := t.persist(func() (err error) {
-		seen, err = backend.Resolve(raw(t.peer)).Inspect(t.ctx, t.key)
-		return err
-	})
-	if err != nil {
-		t.Fatalf("Inspect: %v, want nil", err)
-	}
-	return seen
-}
-
 func inspectHeld(t *trial) {
-	if seen := t.inspect(); seen.Held {
+	if seen := t.operator.inspect(); seen.Held {
 		t.Errorf("Inspect of a key that nobody holds: %+v", seen)
 	}
 	held := t.acquire(t.b, t.lease(long))
 	for range 3 {
-		seen := t.inspect()
+		seen := t.operator.inspect()
 		if !seen.Held || seen.Endless || seen.Left <= 0 {
 			t.Errorf("Inspect of a key that is held for %v: %+v", held.TTL, seen)
 		}
@@ -53,7 +28,7 @@ func inspectHeld(t *trial) {
 	}
 	t.holds(held)
 	t.release(t.b, held)
-	for deadline := time.Now().Add(soon); t.inspect().Held; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(soon); t.operator.inspect().Held; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("Inspect of a key that was released %v ago: it is held", soon)
 		}
@@ -68,14 +43,14 @@ func inspectHolder(t *trial) {
 	if err := t.persist(describe); err != nil {
 		t.Fatalf("Describe by the holder: %v, want nil", err)
 	}
-	if seen := t.inspect(); seen.Holder == nil || *seen.Holder != by || seen.Token != held.Token {
+	if seen := t.operator.inspect(); seen.Holder == nil || *seen.Holder != by || seen.Token != held.Token {
 		t.Errorf("Inspect after Describe: token %d of %+v, want %d of %+v", seen.Token, seen.Holder, held.Token, by)
 	}
 	t.holds(held)
 	t.release(t.b, held)
 	next := t.acquire(t.peer, t.lease(long))
 	t.lost("Describe after the hold", describe)
-	if seen := t.inspect(); seen.Holder != nil {
+	if seen := t.operator.inspect(); seen.Holder != nil {
 		t.Errorf("Inspect of a holder that has said nothing: %+v, as the one before said", *seen.Holder)
 	}
 	t.release(t.peer, next)
@@ -84,25 +59,11 @@ func inspectHolder(t *trial) {
 // inspectWaiting checks what mutex.Hold.Wanted relies on.
 func inspectWaiting(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.countsWaiters(0, "before anybody came")
-	next := t.queue(t.peer, long, 0)
-	t.countsWaiters(1, "while one waits")
+	t.operator.countsWaiters(0, "before anybody came")
+	next := t.waiters.queue(t.peer, long, 0)
+	t.operator.countsWaiters(1, "while one waits")
 	t.release(t.b, held)
-	held = t.served(next, waitLimit)
-	t.countsWaiters(0, "after the only waiter got the key")
+	held = t.waiters.served(next, waitLimit)
+	t.operator.countsWaiters(0, "after the only waiter got the key")
 	t.release(t.peer, held)
-}
-
-// countsWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
-func (t *trial) countsWaiters(want int, when string) {
-	t.Helper()
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(10 * time.Millisecond) {
-		got := t.inspect().Waiting
-		if got == want || got == -1 {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("Inspect %s: Waiting is %d, want %d, or -1 if that is not known", when, got, want)
-		}
-	}
 }

@@ -24,22 +24,22 @@ var odd = []string{
 	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
 }
 
-// oddKeys are keys of this run that differ in little.
-func (t *trial) oddKeys() []string {
+// oddKeys returns keys that contain key, and differ in little.
+func oddKeys(key string) []string {
 	var keys []string
 	for _, s := range odd {
-		keys = append(keys, t.key+s)
+		keys = append(keys, key+s)
 	}
-	filler := strings.Repeat("k", backend.MaxKey-len(t.key)-1)
+	filler := strings.Repeat("k", backend.MaxKey-len(key)-1)
 	keys = append(keys,
-		"{"+t.key+"}", "{"+t.key, "}"+t.key, "\xff"+t.key, " "+t.key, // and what comes before a key
-		"a:b"+t.key, "a:"+"b:"+t.key, "a"+":"+t.key+"b", // parts that meet elsewhere
-		t.key+filler, t.key+filler+"1", t.key+filler+"2") // the longest
+		"{"+key+"}", "{"+key, "}"+key, "\xff"+key, " "+key, // and what comes before a key
+		"a:b"+key, "a:"+"b:"+key, "a"+":"+key+"b", // parts that meet elsewhere
+		key+filler, key+filler+"1", key+filler+"2") // the longest
 	return keys
 }
 
 func anyBytes(t *trial) {
-	for _, key := range t.oddKeys() {
+	for _, key := range oddKeys(t.key) {
 		want := t.lease(long)
 		want.Key = key
 		got := t.acquire(t.b, want)
@@ -53,12 +53,12 @@ func anyBytes(t *trial) {
 
 func keysApart(t *trial) {
 	var all []backend.Lease
-	for _, key := range t.oddKeys() {
+	for _, key := range oddKeys(t.key) {
 		want := t.lease(long)
 		want.Key = key
 		got, err := t.tryAcquire(t.b, want)
 		if errors.Is(err, backend.ErrHeld) {
-			t.Fatalf("two keys are one lock: %s", t.collision(key, all))
+			t.Fatalf("two keys are one lock: %s", collision(t, key, all))
 		}
 		if err != nil {
 			t.Fatalf("Acquire of %q beside %d other keys: %v, want a grant", key, len(all), err)
@@ -87,7 +87,7 @@ func keysApart(t *trial) {
 }
 
 // collision names a key that was refused, and the one by whose release it can be had.
-func (t *trial) collision(key string, all []backend.Lease) string {
+func collision(t *trial, key string, all []backend.Lease) string {
 	name := func(key string) string {
 		if len(key) > 200 {
 			return fmt.Sprintf("%d bytes that end with %q", len(key), key[len(key)-5:])
@@ -108,10 +108,10 @@ func (t *trial) collision(key string, all []backend.Lease) string {
 func ownersWhole(t *trial) {
 	for i := range alike {
 		// Each with the first, and with the next.
-		t.unlike(alike[i], alike[(i+1)%len(alike)])
+		unlike(t, alike[i], alike[(i+1)%len(alike)])
 		if i > 1 {
-			t.unlike(alike[0], alike[i])
-			t.unlike(alike[i], alike[0])
+			unlike(t, alike[0], alike[i])
+			unlike(t, alike[i], alike[0])
 		}
 	}
 }
@@ -125,7 +125,7 @@ var alike = []string{
 }
 
 // unlike checks that other is not taken for the holder.
-func (t *trial) unlike(owner, other string) {
+func unlike(t *trial, owner, other string) {
 	t.Helper()
 	t.key += "'"
 	mine := t.lease(long)

@@ -19,45 +19,14 @@ var lateChecks = []check{
 // briefly is how long a call is waited for that cannot be answered.
 const briefly = 50 * time.Millisecond
 
-func (t *trial) holdBack(b backend.Backend) (deliver func()) {
-	t.silence = "Hold"
-	return t.during("requests of a client are held back", t.h.Faults.Hold, b)
-}
-
-// unanswered makes each call once while nothing is answered.
-func (t *trial) unanswered(b backend.Backend, end func()) (asked []backend.Lease) {
-	t.Helper()
-	calls := t.verbs(b)
-	if w := t.waiter(b); w != nil {
-		calls["Wait"] = func(ctx context.Context, l backend.Lease) error {
-			got, err := w.Wait(ctx, l)
-			if err == nil && got.TTL == 0 { // a hint, for no reason at all
-				<-ctx.Done()
-				return ctx.Err()
-			}
-			return err
-		}
-	}
-	for verb, call := range calls {
-		l := t.lease(long)
-		asked = append(asked, l)
-		t.note(l)
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		err := t.returns(verb, func() error { return call(ctx, l) }, end)
-		cancel()
-		t.answersNothing(verb+" that nobody answers", b, err)
-	}
-	return asked
-}
-
 func latePrompt(t *trial) {
-	deliver := t.holdBack(t.b)
-	asked := t.unanswered(t.b, deliver)
+	deliver := t.faults.holdBack(t.b)
+	asked := t.faults.unanswered(t.b, deliver)
 	deliver()
 	for _, l := range asked {
 		t.undo(t.b, l)
 	}
-	t.recovered()
+	t.faults.recovered()
 	t.free()
 }
 
@@ -65,20 +34,20 @@ func lateUndone(t *trial) {
 	for range 3 {
 		want := t.lease(long)
 		t.note(want)
-		deliver := t.holdBack(t.b)
+		deliver := t.faults.holdBack(t.b)
 		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		err := t.returns("Acquire", func() error { _, err := t.b.Acquire(ctx, want); return err }, deliver)
+		err := t.faults.returns("Acquire", func() error { _, err := t.b.Acquire(ctx, want); return err }, deliver)
 		cancel()
-		t.answersNothing("Acquire that nobody answers", t.b, err)
+		t.faults.answersNothing("Acquire that nobody answers", t.b, err)
 		ctx, cancel = context.WithTimeout(t.ctx, briefly)
-		err = t.returns("Release", func() error { return t.b.Release(ctx, want) }, deliver)
+		err = t.faults.returns("Release", func() error { return t.b.Release(ctx, want) }, deliver)
 		cancel()
 		deliver()
 		if err != nil {
 			t.undo(t.b, want)
 		}
 		time.Sleep(briefly) // for what is still on its way
-		t.recovered()
+		t.faults.recovered()
 		t.free()
 		next := t.acquire(t.peer, t.lease(long))
 		time.Sleep(briefly)
@@ -88,40 +57,40 @@ func lateUndone(t *trial) {
 	}
 }
 
-func lateRenew(t *trial) { t.overdue("Renew", t.b.Renew) }
+func lateRenew(t *trial) { overdue(t, "Renew", t.b.Renew) }
 
-func lateRelease(t *trial) { t.overdue("Release", t.b.Release) }
+func lateRelease(t *trial) { overdue(t, "Release", t.b.Release) }
 
 // overdue has a call of a holder arrive when its lease has run out and another
 // has the key.
-func (t *trial) overdue(verb string, call func(context.Context, backend.Lease) error) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+func overdue(t *trial, verb string, call func(context.Context, backend.Lease) error) {
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
-		deliver := t.holdBack(t.b)
+		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		ctx, cancel := context.WithTimeout(t.ctx, term/10)
 		defer cancel()
 		late := held
 		late.Start = time.Now()
-		err := t.returns(verb, func() error { return call(ctx, late) }, deliver)
+		err := t.faults.returns(verb, func() error { return call(ctx, late) }, deliver)
 		if !time.Now().Before(held.Until()) {
 			return stalled
 		}
-		t.answersNothing(verb+" that nobody answers", t.b, err)
-		if !t.lookBy(t.peer) {
+		t.faults.answersNothing(verb+" that nobody answers", t.b, err)
+		if !t.terms.lookBy(t.peer) {
 			return stalled
 		}
 		sleepUntil(surelyOver(time.Now(), term).Add(t.late))
-		next, ok := t.next(t.peer)
+		next, ok := t.terms.next(t.peer)
 		if !ok {
 			return stalled
 		}
 		deliver()
 		time.Sleep(briefly)
-		t.recovered()
+		t.faults.recovered()
 		t.refused(t.b)
 		t.renew(t.peer, next)
 		t.release(t.peer, next)
@@ -132,10 +101,10 @@ func (t *trial) overdue(verb string, call func(context.Context, backend.Lease) e
 }
 
 func lateGrant(t *trial) {
-	t.timed(func(term time.Duration) string {
+	t.terms.timed(func(term time.Duration) string {
 		want := t.lease(term)
 		t.note(want)
-		deliver := t.holdBack(t.b)
+		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		var got backend.Lease
 		answer := make(chan error, 1)
@@ -146,7 +115,7 @@ func lateGrant(t *trial) {
 		}()
 		time.Sleep(term / 2)
 		if len(answer) > 0 {
-			t.silences(t.b)
+			t.faults.silences(t.b)
 		}
 		deliver()
 		var err error
@@ -165,7 +134,7 @@ func lateGrant(t *trial) {
 			return refused
 		}
 		refusals := 0
-		for t.refusedUntil(got.Until()) == judged {
+		for t.terms.refusedUntil(got.Until()) == judged {
 			refusals++
 			time.Sleep(term / 20)
 		}

@@ -17,7 +17,7 @@ var lostChecks = []check{
 func lostAcquire(t *trial) {
 	for range 3 {
 		want := t.lease(long)
-		t.loseReply(t.b, want)
+		t.faults.loseReply(t.b, want)
 		first := t.acquire(t.b, want)
 		if again := t.acquire(t.b, want); again.Token != first.Token {
 			t.Errorf("repeated: token %d, want %d as the first time", again.Token, first.Token)
@@ -31,7 +31,7 @@ func lostAcquire(t *trial) {
 func lostRenew(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	for range 3 {
-		t.loseReply(t.b, held)
+		t.faults.loseReply(t.b, held)
 		t.renew(t.b, held)
 		t.refused(t.peer)
 	}
@@ -43,7 +43,7 @@ func lostRenew(t *trial) {
 func lostRelease(t *trial) {
 	for range 3 {
 		held := t.acquire(t.b, t.lease(long))
-		t.loseReply(t.b, held)
+		t.faults.loseReply(t.b, held)
 		t.release(t.b, held)
 		t.release(t.b, held)
 		t.free()
@@ -54,7 +54,7 @@ func lostRefusal(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	for range 3 {
 		other := t.lease(long)
-		t.loseReply(t.peer, other)
+		t.faults.loseReply(t.peer, other)
 		if got, err := t.tryAcquire(t.peer, other); err == nil {
 			t.Fatalf("an attempt whose refusal was lost: granted with token %d, want ErrHeld", got.Token)
 		} else if !errors.Is(err, backend.ErrHeld) {
@@ -69,7 +69,7 @@ func lostRefusal(t *trial) {
 func lostUndone(t *trial) {
 	for range 3 {
 		want := t.lease(long)
-		t.loseReply(t.b, want)
+		t.faults.loseReply(t.b, want)
 		_, _ = t.b.Acquire(t.ctx, want)
 		t.undo(t.b, want)
 		t.free()

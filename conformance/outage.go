@@ -24,16 +24,16 @@ var outageChecks = []check{
 
 func pausePrompt(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.silence = "Pause"
-	resume := t.during("the store is paused", t.h.Faults.Pause, t.b)
-	asked := t.unanswered(t.b, resume)
+	t.faults.silence = "Pause"
+	resume := t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+	asked := t.faults.unanswered(t.b, resume)
 	resume()
-	kept := t.recovered(held)
+	kept := t.faults.recovered(held)
 	for _, l := range asked {
 		t.undo(t.b, l)
 	}
 	if kept {
-		t.survived(held)
+		t.faults.survived(held)
 		t.release(t.b, held)
 	}
 	t.free()
@@ -41,10 +41,10 @@ func pausePrompt(t *trial) {
 
 func pauseTerm(t *trial) {
 	held := t.acquire(t.b, t.lease(t.short))
-	resume := t.during("the store is paused", t.h.Faults.Pause, t.b)
+	resume := t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
 	time.Sleep(t.short + backend.Drift(t.short))
 	resume()
-	t.recovered()
+	t.faults.recovered()
 	time.Sleep(t.short + t.late) // in case its clock was paused too
 	token, err := t.soonFree()
 	if err != nil {
@@ -56,7 +56,7 @@ func pauseTerm(t *trial) {
 }
 
 func minorityVerbs(t *trial) {
-	heal := t.during("a minority is sick", t.h.Faults.Minority, t.b)
+	heal := t.faults.during("a minority is sick", t.h.Faults.Minority, t.b)
 	defer heal()
 	var last backend.Token
 	for range 5 {
@@ -76,29 +76,14 @@ func minorityVerbs(t *trial) {
 	}
 }
 
-// soonAcquired takes a key that was just released. If only a bare majority is healthy, a refused
-// attempt or an unfinished release may block it for a moment.
-func (t *trial) soonAcquired(b backend.Backend) backend.Lease {
-	t.Helper()
-	for deadline := time.Now().Add(soon); ; time.Sleep(5 * time.Millisecond) {
-		got, err := t.tryAcquire(b, t.lease(long))
-		if err == nil {
-			return got
-		}
-		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
-			t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
-		}
-	}
-}
-
 func minorityAfter(t *trial) {
 	before := t.acquire(t.b, t.lease(long))
-	heal := t.during("a minority is sick", t.h.Faults.Minority, t.b)
+	heal := t.faults.during("a minority is sick", t.h.Faults.Minority, t.b)
 	t.release(t.b, before)
 	during := t.soonAcquired(t.peer)
 	t.release(t.peer, during)
 	heal()
-	t.recovered()
+	t.faults.recovered()
 	token, err := t.soonFree()
 	if err != nil {
 		t.Fatalf("the key should be free: %v", err)
@@ -108,17 +93,13 @@ func minorityAfter(t *trial) {
 	}
 }
 
-func (t *trial) crash() (restart func()) {
-	return t.during("the store crashes", t.h.Faults.Crash, t.b)
-}
-
 func crashHolds(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	restart := t.crash()
+	restart := t.faults.crash()
 	other := t.lease(long)
 	t.note(other)
 	ctx, cancel := context.WithTimeout(t.ctx, briefly)
-	err := t.returns("Acquire", func() error { _, err := t.peer.Acquire(ctx, other); return err }, restart)
+	err := t.faults.returns("Acquire", func() error { _, err := t.peer.Acquire(ctx, other); return err }, restart)
 	cancel()
 	if err == nil {
 		t.Fatalf("during the crash another was granted the key")
@@ -127,8 +108,8 @@ func crashHolds(t *trial) {
 	if !errors.Is(err, backend.ErrHeld) {
 		t.undo(t.peer, other)
 	}
-	if t.recovered(held) {
-		t.survived(held)
+	if t.faults.recovered(held) {
+		t.faults.survived(held)
 		t.release(t.b, held)
 	}
 	t.free()
@@ -143,24 +124,24 @@ func crashReleased(t *trial) {
 	if err != nil && !errors.Is(err, backend.ErrLost) && !t.unknown(err) { // where the machine stalls
 		t.Fatalf("Acquire and Release of a free key: %v, want nil", err)
 	}
-	t.crash()()
-	t.recovered()
+	t.faults.crash()()
+	t.faults.recovered()
 	time.Sleep(t.short + t.late)
 	t.free()
 }
 
 func crashTokens(t *trial) {
-	last := t.soonRising(t.b, 0)
+	last := soonRising(t, t.b, 0)
 	for range 2 {
-		t.crash()()
-		t.recovered()
-		last = t.soonRising(t.b, last)
-		last = t.soonRising(t.peer, last)
+		t.faults.crash()()
+		t.faults.recovered()
+		last = soonRising(t, t.b, last)
+		last = soonRising(t, t.peer, last)
 	}
 }
 
 // soonRising is rising during and after an outage.
-func (t *trial) soonRising(b backend.Backend, last backend.Token) backend.Token {
+func soonRising(t *trial, b backend.Backend, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.soonAcquired(b)
 	if got.Token <= last {
@@ -170,24 +151,18 @@ func (t *trial) soonRising(b backend.Backend, last backend.Token) backend.Token 
 	return got.Token
 }
 
-func (t *trial) forget() {
-	t.fault("the store loses its data")
-	t.h.Faults.Forget(t.TB, raw(t.b))
-	t.recovered()
-}
-
 func forgetTokens(t *trial) {
-	last := t.soonRising(t.b, 0)
+	last := soonRising(t, t.b, 0)
 	for range 2 {
-		t.forget()
-		last = t.soonRising(t.b, last)
-		last = t.soonRising(t.peer, last)
+		t.faults.forget()
+		last = soonRising(t, t.b, last)
+		last = soonRising(t, t.peer, last)
 	}
 }
 
 func forgetLoss(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.forget()
+	t.faults.forget()
 	next, err := t.tryAcquire(t.peer, t.lease(long))
 	switch {
 	case errors.Is(err, backend.ErrHeld): // it has not lost this one
@@ -203,27 +178,22 @@ func forgetLoss(t *trial) {
 	t.free()
 }
 
-func (t *trial) moveClock(by time.Duration) {
-	t.fault("the store's clock moves by " + by.String())
-	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
-}
-
 func clockTokens(t *trial) {
-	last := t.soonRising(t.b, 0)
+	last := soonRising(t, t.b, 0)
 	for _, by := range []time.Duration{time.Hour, -time.Hour, -time.Hour, time.Hour} {
-		t.moveClock(by)
-		t.recovered()
-		last = t.soonRising(t.b, last)
-		last = t.soonRising(t.peer, last)
+		t.faults.moveClock(by)
+		t.faults.recovered()
+		last = soonRising(t, t.b, last)
+		last = soonRising(t, t.peer, last)
 	}
 }
 
 func clockBack(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.moveClock(-time.Hour)
-	defer t.moveClock(time.Hour)
-	if t.recovered(held) {
-		t.survived(held)
+	t.faults.moveClock(-time.Hour)
+	defer t.faults.moveClock(time.Hour)
+	if t.faults.recovered(held) {
+		t.faults.survived(held)
 		t.release(t.b, held)
 	}
 	t.free()

@@ -44,10 +44,10 @@ func overtaken(t *trial) {
 		}
 		s.want = t.lease(long)
 		t.note(s.want)
-		t.faultOf("a request is late, of", s.want.Owner)
+		t.faults.recordOf("a request is late, of", s.want.Owner)
 		s.deliver = t.h.Faults.Delay(t.TB, raw(t.b), s.want)
 		overtook := make(chan struct{})
-		wg.Go(func() { defer close(overtook); t.overtakes(s) })
+		wg.Go(func() { defer close(overtook); overtakes(t, s) })
 		select {
 		case <-overtook:
 		case <-time.After(soon): // its Release waits for the late request
@@ -58,7 +58,7 @@ func overtaken(t *trial) {
 		if !s.deliver() {
 			t.harnessFailed("Faults.Delay has kept no request back")
 		}
-		t.fault("what was late arrives")
+		t.faults.record("what was late arrives")
 		if !s.told {
 			t.undo(t.b, s.want)
 		}
@@ -78,7 +78,7 @@ func overtaken(t *trial) {
 
 // overtakes releases the attempt after its first request got no answer. A backend whose Release
 // waits until that request has arrived is correct too.
-func (t *trial) overtakes(s *lateAcquire) {
+func overtakes(t *trial, s *lateAcquire) {
 	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly) // it may have to connect first
 	defer cancel()
 	held := s.want

@@ -29,69 +29,13 @@ const longPark = time.Hour
 // parker is the holder that the cases park with.
 var parker = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
 
-// parks reports whether the backend offers Park.
-func (t *trial) parks() bool {
-	return !errors.Is(backend.Resolve(raw(t.b)).Park(t.ctx, t.lease(long), backend.MinTTL, parker), errors.ErrUnsupported)
-}
-
-// tryPark parks a lease, and returns until when the key is certain to stay locked.
-func (t *trial) tryPark(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
-	held.Start = time.Now()
-	t.faultOf("a park for "+d.String()+" is asked for by", held.Owner)
-	err = t.persist(func() error { return backend.Resolve(raw(b)).Park(t.ctx, held, d, parker) })
-	return held.Start.Add(d - backend.Drift(d)), err
-}
-
-// park parks a lease that is valid until a time. It returns false if the answer came after that.
-func (t *trial) park(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
-	t.Helper()
-	until, err := t.tryPark(t.b, held, d)
-	if !time.Now().Before(valid) {
-		return until, false
-	}
-	if err != nil {
-		t.Fatalf("Park for %v by the holder: %v, want nil", d, err)
-	}
-	return until, true
-}
-
-// parked takes the key for a term and parks it for d. It returns false if the machine stalled.
-func (t *trial) parked(term, d time.Duration) (held backend.Lease, until time.Time, ok bool) {
-	t.Helper()
-	if held, ok = t.acquireShort(t.b, t.lease(term)); ok {
-		until, ok = t.park(held, held.Until(), d)
-	}
-	return held, until, ok
-}
-
-// afterTerm runs a scenario with a key that is parked for d, and whose holder's term is over.
-func (t *trial) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration) string) {
-	t.Helper()
-	t.timed(func(term time.Duration) string {
-		held, _, ok := t.parked(term, d)
-		if !ok {
-			return stalled
-		}
-		t.outlasts(term)
-		return scenario(held, term)
-	})
-}
-
-// outlasts checks that the key is still locked when a term that began before now is over.
-func (t *trial) outlasts(term time.Duration) {
-	t.Helper()
-	t.look()
-	sleepUntil(surelyOver(time.Now(), term).Add(t.late))
-	t.refused(t.peer)
-}
-
 func parkLasts(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, until, ok := t.parked(term, 3*term+t.late.Truncate(time.Millisecond))
-		if !ok || t.lockedUntil(until, term) != judged {
+	t.terms.timed(func(term time.Duration) string {
+		held, until, ok := t.parks.parked(term, 3*term+t.late.Truncate(time.Millisecond))
+		if !ok || t.terms.lockedUntil(until, term) != judged {
 			return stalled
 		}
-		if next := t.ends(term); !t.unfenced && next.Token <= held.Token {
+		if next := t.terms.ends(term); !t.unfenced && next.Token <= held.Token {
 			t.Errorf("token %d after a park with %d, want a larger one", next.Token, held.Token)
 		}
 		t.lost("Renew after the park", func() error { return t.b.Renew(t.ctx, held) })
@@ -100,13 +44,13 @@ func parkLasts(t *trial) {
 }
 
 func parkLongest(t *trial) {
-	t.afterTerm(backend.MaxPark, func(held backend.Lease, _ time.Duration) string {
-		if t.inspects() {
-			if seen := t.inspect(); seen.Left < backend.MaxPark-time.Hour {
+	t.parks.afterTerm(backend.MaxPark, func(held backend.Lease, _ time.Duration) string {
+		if inspects(t) {
+			if seen := t.operator.inspect(); seen.Left < backend.MaxPark-time.Hour {
 				t.Errorf("Inspect after a Park for %v: %v are left", backend.MaxPark, seen.Left)
 			}
 		}
-		if t.skipAhead(time.Minute) {
+		if t.terms.skipAhead(time.Minute) {
 			t.refused(t.peer)
 		}
 		t.release(t.b, held)
@@ -116,33 +60,33 @@ func parkLongest(t *trial) {
 
 func parkNeverShortens(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	if _, ok := t.park(held, held.Until(), backend.MinTTL); ok {
-		t.outlasts(5 * backend.MinTTL)
+	if _, ok := t.parks.park(held, held.Until(), backend.MinTTL); ok {
+		t.parks.outlasts(5 * backend.MinTTL)
 		t.release(t.b, held)
 	}
-	t.timed(func(term time.Duration) string {
-		held, until, ok := t.parked(term, longPark)
+	t.terms.timed(func(term time.Duration) string {
+		held, until, ok := t.parks.parked(term, longPark)
 		if !ok {
 			return stalled
 		}
-		t.park(held, until, backend.MinTTL)
-		t.outlasts(term)
+		t.parks.park(held, until, backend.MinTTL)
+		t.parks.outlasts(term)
 		t.release(t.b, held)
 		return judged
 	})
 }
 
 func parkRepeat(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, until, ok := t.parked(term, 3*term)
+	t.terms.timed(func(term time.Duration) string {
+		held, until, ok := t.parks.parked(term, 3*term)
 		if !ok {
 			return stalled
 		}
 		sleepUntil(until.Add(-3 * term / 2))
-		if until, ok = t.park(held, until, 3*term); !ok {
+		if until, ok = t.parks.park(held, until, 3*term); !ok {
 			return stalled
 		}
-		return t.lockedUntil(until, term)
+		return t.terms.lockedUntil(until, term)
 	})
 }
 
@@ -163,29 +107,13 @@ var restarts = []restart{
 	}},
 }
 
-// restarted starts the term of a parked lease anew. It returns false if the machine stalled.
-func (t *trial) restarted(r restart, held backend.Lease) (backend.Lease, bool) {
-	t.Helper()
-	began := time.Now()
-	got, err := r.call(t, held)
-	switch {
-	case time.Since(began) > held.TTL/2:
-		return got, false
-	case err != nil:
-		t.Fatalf("%s by the owner of a parked key: %v, want nil", r.verb, err)
-	case got.Token != held.Token:
-		t.Fatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
-	}
-	return got, true
-}
-
 func parkRenew(t *trial) {
-	t.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
 		for _, r := range restarts {
-			if _, ok := t.restarted(r, held); !ok {
+			if _, ok := t.parks.restarted(r, held); !ok {
 				return stalled
 			}
-			t.outlasts(term)
+			t.parks.outlasts(term)
 		}
 		t.release(t.b, held)
 		return judged
@@ -196,7 +124,7 @@ func parkForeign(t *trial) {
 	refuses := func(when string, b backend.Backend, l backend.Lease) {
 		t.Helper()
 		t.note(l)
-		if _, err := t.tryPark(b, l, longPark); !errors.Is(err, backend.ErrLost) {
+		if _, err := t.parks.try(b, l, longPark); !errors.Is(err, backend.ErrLost) {
 			t.Fatalf("Park %s: %v, want ErrLost", when, err)
 		}
 	}
@@ -205,15 +133,15 @@ func parkForeign(t *trial) {
 	refuses("after Release", t.b, released)
 	t.free()
 
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
 		other := t.lease(long)
 		other.Token = held.Token
 		refuses("by another than the holder", t.peer, other)
-		t.ends(term)
+		t.terms.ends(term)
 		refuses("after the end of the term", t.b, held)
 		t.free()
 		return judged
@@ -221,21 +149,21 @@ func parkForeign(t *trial) {
 }
 
 func parkRelease(t *trial) {
-	t.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
 		t.release(t.b, held)
 		t.free()
-		if _, ok := t.acquireShort(t.b, t.lease(term)); !ok {
+		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
 }
 
 func parkTransfer(t *trial) {
-	t.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
 		to := t.lease(term)
-		next, err := t.transfer(held, to)
+		next, err := transfer(t, held, to)
 		switch {
 		case time.Since(to.Start) > term/2:
 			return stalled
@@ -244,31 +172,31 @@ func parkTransfer(t *trial) {
 		case next.Token <= held.Token && !t.unfenced:
 			t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
 		}
-		if _, err := t.tryPark(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
+		if _, err := t.parks.try(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Park by the previous holder: %v, want ErrLost", err)
 		}
-		missed := t.refusedUntil(next.Until())
-		t.ends(term)
+		missed := t.terms.refusedUntil(next.Until())
+		t.terms.ends(term)
 		return missed
 	})
 }
 
 func parkRevoke(t *trial) {
-	t.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
-		if left, err := t.revoke(held.Token); err != nil || left > term+t.late+soon {
+	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+		if left, err := t.operator.revoke(held.Token); err != nil || left > term+t.late+soon {
 			t.Fatalf("Revoke of a parked key whose holder's term is over: %v left, %v; want nothing left, and nil", left, err)
 		}
-		if _, err := t.tryPark(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
+		if _, err := t.parks.try(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Park after a Revoke: %v, want ErrLost", err)
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
 }
 
 func parkRevokeTerm(t *trial) {
 	revoked := func(held backend.Lease, term time.Duration) string {
-		left, err := t.revoke(held.Token)
+		left, err := t.operator.revoke(held.Token)
 		relies := time.Until(held.Until())
 		switch {
 		case relies <= 0:
@@ -278,20 +206,20 @@ func parkRevokeTerm(t *trial) {
 		case left < relies:
 			t.Errorf("Revoke says that the term ends in %v, but the holder may rely on it for %v", left, relies)
 		}
-		missed := t.lockedUntil(held.Until(), term)
-		t.ends(term)
+		missed := t.terms.lockedUntil(held.Until(), term)
+		t.terms.ends(term)
 		return missed
 	}
-	t.timed(func(term time.Duration) string {
-		held, _, ok := t.parked(term, longPark)
+	t.terms.timed(func(term time.Duration) string {
+		held, _, ok := t.parks.parked(term, longPark)
 		if !ok {
 			return stalled
 		}
 		return revoked(held, term)
 	})
 	for _, r := range restarts {
-		t.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
-			held, ok := t.restarted(r, held)
+		t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
+			held, ok := t.parks.restarted(r, held)
 			if !ok {
 				return stalled
 			}
@@ -307,20 +235,20 @@ func isParked(seen backend.Inspection, held backend.Lease) bool {
 }
 
 func parkInspect(t *trial) {
-	t.afterTerm(longPark, func(held backend.Lease, _ time.Duration) string {
+	t.parks.afterTerm(longPark, func(held backend.Lease, _ time.Duration) string {
 		reports := func(when string) {
 			t.Helper()
-			if seen := t.inspect(); !isParked(seen, held) {
+			if seen := t.operator.inspect(); !isParked(seen, held) {
 				t.Fatalf("Inspect %s: %+v by %+v, want it parked for about %v with token %d by %+v", when, seen, seen.Holder, longPark, held.Token, parker)
 			}
 		}
 		reports("after the holder's term")
-		if t.skipAhead(backend.DescribedFor + time.Minute) {
+		if t.terms.skipAhead(backend.DescribedFor + time.Minute) {
 			reports("after DescribedFor")
 		}
 		t.release(t.b, held)
 		next := t.soonAcquired(t.peer)
-		if seen := t.inspect(); seen.Parked || seen.Holder != nil {
+		if seen := t.operator.inspect(); seen.Parked || seen.Holder != nil {
 			t.Errorf("Inspect of the next holder: %+v, want neither the park nor its holder", seen)
 		}
 		t.release(t.peer, next)
@@ -330,32 +258,32 @@ func parkInspect(t *trial) {
 
 func parkWaiter(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.park(held, held.Until(), longPark)
-	w := t.queue(t.peer, long, 0)
+	t.parks.park(held, held.Until(), longPark)
+	w := t.waiters.queue(t.peer, long, 0)
 	t.release(t.b, held)
-	t.release(t.peer, t.served(w, waitLimit))
+	t.release(t.peer, t.waiters.served(w, waitLimit))
 
 	if why, _ := (revoking | fencing | expiry).missing(t); why != "" {
 		return
 	}
-	t.timed(func(term time.Duration) string {
-		held, _, ok := t.parked(term, longPark)
+	t.terms.timed(func(term time.Duration) string {
+		held, _, ok := t.parks.parked(term, longPark)
 		if !ok {
 			return stalled
 		}
-		w := t.queue(t.b, long, 0)
-		if _, err := t.revoke(held.Token); err != nil {
+		w := t.waiters.queue(t.b, long, 0)
+		if _, err := t.operator.revoke(held.Token); err != nil {
 			t.Fatalf("Revoke of a parked key: %v, want nil", err)
 		}
-		t.release(t.b, t.served(w, term+t.late+waitLimit))
+		t.release(t.b, t.waiters.served(w, term+t.late+waitLimit))
 		return judged
 	})
 }
 
 func parkInput(t *trial) {
 	p, _ := backend.As[backend.Parker](raw(t.b)) // a backend.Stack would refuse the times itself
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -365,11 +293,11 @@ func parkInput(t *trial) {
 				t.Errorf("Park for %v: %v, want an *InvalidError", d, err)
 			}
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
 	held := t.acquire(t.b, t.lease(long))
-	for want, ctx := range t.dead() {
+	for want, ctx := range deadContexts(t) {
 		if err := p.Park(ctx, held, longPark, parker); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
 			t.Errorf("Park with a context that has ended: %v, want %v and not ErrLost", err, want)
 		}

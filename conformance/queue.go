@@ -15,18 +15,18 @@ var queueChecks = []check{
 	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", waiting | expiry, queueDeadHead},
 }
 
-func queueMany(t *trial) { t.turns(8, 3) }
+func queueMany(t *trial) { turns(t, 8, 3) }
 
-func queueHandOver(t *trial) { t.turns(2, 20) }
+func queueHandOver(t *trial) { turns(t, 2, 20) }
 
 // turns has some waiters take turns.
-func (t *trial) turns(waiters, each int) {
+func turns(t *trial, waiters, each int) {
 	var wg sync.WaitGroup
 	for i := range waiters {
 		b := []backend.Backend{t.b, t.peer}[i%2]
 		wg.Go(func() {
 			for n := range each {
-				got, err := t.lock(t.ctx, b, long, 0)
+				got, err := t.waiters.lock(t.ctx, b, long, 0)
 				if err != nil {
 					t.Errorf("a waiter had held the key %d times of %d when the time was up: %v", n, each, err)
 					return
@@ -39,20 +39,20 @@ func (t *trial) turns(waiters, each int) {
 		})
 	}
 	wg.Wait()
-	t.judge()
+	judgeHistory(t)
 }
 
 func queueCancelledHead(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	ctx, cancel := context.WithCancel(t.ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = t.lock(ctx, t.peer, long, 0) })
+	wg.Go(func() { _, _ = t.waiters.lock(ctx, t.peer, long, 0) })
 	time.Sleep(50 * time.Millisecond)
-	second := t.queue(t.b, long, 0)
+	second := t.waiters.queue(t.b, long, 0)
 	cancel()
 	wg.Wait() // gone, and its place given up
 	t.release(t.b, held)
-	t.release(t.b, t.served(second, waitLimit))
+	t.release(t.b, t.waiters.served(second, waitLimit))
 	t.free()
 }
 
@@ -61,12 +61,12 @@ func queueDeadHead(t *trial) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	dead := t.lease(time.Second)
 	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = t.waiter(t.peer).Wait(ctx, dead) })
+	wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
 	time.Sleep(50 * time.Millisecond)
-	second := t.queue(t.b, long, 0)
+	second := t.waiters.queue(t.b, long, 0)
 	cancel() // and no Release follows, as if its process had died
 	t.release(t.b, held)
 	wg.Wait()
-	t.release(t.b, t.served(second, dead.TTL+t.late+waitLimit))
+	t.release(t.b, t.waiters.served(second, dead.TTL+t.late+waitLimit))
 	t.free()
 }

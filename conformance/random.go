@@ -17,19 +17,19 @@ var historyChecks = []check{
 	{"history/long", 1, "In a long history too no two holds overlap, and tokens rise.", 0, historyLong},
 }
 
-func historyOrders(t *trial) { t.histories(player{rounds: 8, term: long}) }
+func historyOrders(t *trial) { histories(t, player{rounds: 8, term: long}) }
 
-func historyLapses(t *trial) { t.histories(player{rounds: 4, term: t.short, forgets: true}) }
+func historyLapses(t *trial) { histories(t, player{rounds: 4, term: t.short, forgets: true}) }
 
-func historyLossy(t *trial) { t.histories(player{rounds: 10, term: long, lossy: true}) }
+func historyLossy(t *trial) { histories(t, player{rounds: 10, term: long, lossy: true}) }
 
 // histories judges what four such players do, each time with a new key.
-func (t *trial) histories(p player) {
+func histories(t *trial, p player) {
 	t.Helper()
-	for range t.often(3) {
+	for range often(t, 3) {
 		t.key += "'"
-		t.playAll(4, p)
-		t.explained()
+		playAll(t, 4, p)
+		explained(t)
 	}
 }
 
@@ -38,12 +38,12 @@ func historyLong(t *trial) {
 	if t.h.Around == nil {
 		rounds = 9 // each takes real time
 	}
-	t.playAll(8, player{rounds: rounds, term: long})
-	t.judge()
+	playAll(t, 8, player{rounds: rounds, term: long})
+	judgeHistory(t)
 }
 
 // often returns n where waiting costs no time, and fewer in real time.
-func (t *trial) often(n int) int {
+func often(t *trial, n int) int {
 	if t.h.Around == nil {
 		return (n + 2) / 3
 	}
@@ -52,9 +52,9 @@ func (t *trial) often(n int) int {
 
 // explained judges a history that is short enough to look for an order of its
 // calls.
-func (t *trial) explained() {
+func explained(t *trial) {
 	t.Helper()
-	t.judge()
+	judgeHistory(t)
 	h := t.history.of(t.key)
 	v, done := h.explain(t.unfenced)
 	if v != nil {
@@ -84,7 +84,7 @@ type player struct {
 }
 
 // playAll has players play at the same time.
-func (t *trial) playAll(players int, p player) {
+func playAll(t *trial, players int, p player) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(soon + 10*t.short)
 	if t.h.Around != nil {
@@ -122,9 +122,9 @@ func (p *player) ask(want *backend.Lease) (got backend.Lease, err error) {
 	defer cancel()
 	p.t.note(*want)
 	if p.lossy && p.IntN(2) == 0 {
-		p.t.loseReply(p.b, *want)
+		p.t.faults.loseReply(p.b, *want)
 	}
-	if w := p.t.waiter(p.b); w != nil && p.IntN(3) == 0 {
+	if w := waiterOf(p.b); w != nil && p.IntN(3) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
 		got, err = w.Wait(ctx, *want)
 		cancel()
@@ -149,7 +149,7 @@ func (p *player) hold(want, got backend.Lease, forgets bool) {
 			renewed := got
 			renewed.Start = time.Now()
 			if p.lossy && p.IntN(2) == 0 {
-				p.t.loseReply(p.b, renewed)
+				p.t.faults.loseReply(p.b, renewed)
 			}
 			if p.b.Renew(p.t.ctx, renewed) == nil {
 				got.Start = renewed.Start

@@ -72,14 +72,14 @@ func hidesLosses(t *trial, token backend.Token) bool {
 }
 
 func releaseAfterExpiry(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.lapsed(term)
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.lapsed(term)
 		if !ok {
 			return stalled
 		}
 		missed := judged
 		if !t.unfenced { // without a token nil is right as well
-			missed = t.gone("Release", func() error { return t.b.Release(t.ctx, held) })
+			missed = t.terms.gone("Release", func() error { return t.b.Release(t.ctx, held) })
 		}
 		t.free()
 		return missed
@@ -87,8 +87,8 @@ func releaseAfterExpiry(t *trial) {
 }
 
 func releaseAfterRenewal(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -117,12 +117,12 @@ func releaseAfterRenewal(t *trial) {
 }
 
 func releaseTaken(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.lapsed(term)
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.lapsed(term)
 		if !ok {
 			return stalled
 		}
-		next, ok := t.next(t.peer)
+		next, ok := t.terms.next(t.peer)
 		if !ok {
 			return late
 		}

@@ -21,8 +21,8 @@ var renewChecks = []check{
 }
 
 func renewExtends(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -41,13 +41,13 @@ func renewExtends(t *trial) {
 			held = renewed
 		}
 		sleepUntil(held.Start.Add(term * 8 / 10))
-		return t.refusedUntil(held.Until())
+		return t.terms.refusedUntil(held.Until())
 	})
 }
 
 func renewLonger(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -61,7 +61,7 @@ func renewLonger(t *trial) {
 			t.Fatalf("Renew %v before the end of validity: %v", time.Until(held.Until()), err)
 		}
 		if err != nil {
-			return t.refusedUntil(held.Until())
+			return t.terms.refusedUntil(held.Until())
 		}
 		sleepUntil(surelyOver(time.Now(), term))
 		t.refused(t.peer)
@@ -71,8 +71,8 @@ func renewLonger(t *trial) {
 }
 
 func renewEnds(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
 			return stalled
 		}
@@ -88,7 +88,7 @@ func renewEnds(t *trial) {
 			}
 			held = renewed
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
 }
@@ -147,13 +147,13 @@ func renewAfterRelease(t *trial) {
 }
 
 func renewAfterExpiry(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.lapsed(term)
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.lapsed(term)
 		if !ok {
 			return stalled
 		}
 		held.TTL = t.long
-		missed := t.gone("Renew", func() error { return t.b.Renew(t.ctx, held) })
+		missed := t.terms.gone("Renew", func() error { return t.b.Renew(t.ctx, held) })
 		if missed == judged {
 			t.free()
 		}
@@ -162,13 +162,13 @@ func renewAfterExpiry(t *trial) {
 }
 
 func renewAfterAnother(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.lapsed(term)
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.lapsed(term)
 		if !ok {
 			return stalled
 		}
 		held.TTL = t.long
-		next, ok := t.next(t.peer)
+		next, ok := t.terms.next(t.peer)
 		if !ok {
 			return late
 		}

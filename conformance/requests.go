@@ -36,7 +36,7 @@ func lostEveryRequest(t *trial) {
 	} {
 		for answers := range mostAnswers {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
-			t.fault(fmt.Sprintf("the client loses the reply that follows %d others", answers))
+			t.faults.record(fmt.Sprintf("the client loses the reply that follows %d others", answers))
 			lost := sync.OnceValue(t.h.Faults.LoseReplyAfter(t.TB, raw(t.b), answers))
 			t.atEnd = append(t.atEnd, func() { lost() })
 			play()
@@ -48,7 +48,7 @@ func lostEveryRequest(t *trial) {
 			if !hit {
 				break
 			}
-			t.recovered()
+			t.faults.recovered()
 		}
 	}
 }
@@ -81,7 +81,7 @@ func lateEveryRequest(t *trial) {
 	for i, scene := range lateScenes {
 		for answers := range reach {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
-			hit := t.playLate(scene, answers)
+			hit := playLate(t, scene, answers)
 			if !hit && answers == 0 {
 				t.harnessFailed("the harness kept no request back")
 			}
@@ -97,7 +97,7 @@ func lateEveryRequest(t *trial) {
 
 // playLate plays a scene in which the request after that many answers is late, and reports whether
 // there was one.
-func (t *trial) playLate(scene lateScene, answers int) (hit bool) {
+func playLate(t *trial, scene lateScene, answers int) (hit bool) {
 	t.Helper()
 	if scene.used {
 		t.release(t.peer, t.acquire(t.peer, t.lease(long)))
@@ -120,11 +120,11 @@ func (t *trial) playLate(scene lateScene, answers int) (hit bool) {
 			held = got
 		}
 	}
-	deliver := t.delayDuring(verb, held, answers)
+	deliver := delayDuring(t, verb, held, answers)
 	if scene.repeat && t.unknown(err) {
 		verb()
 	}
-	if !t.releaseAnswered(held) { // it may wait for the late request, which is right too
+	if !releaseAnswered(t, held) { // it may wait for the late request, which is right too
 		deliver()
 		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", waitLimit))
 	}
@@ -133,7 +133,7 @@ func (t *trial) playLate(scene lateScene, answers int) (hit bool) {
 		next = t.soonAcquired(t.peer)
 	}
 	hit = deliver()
-	t.fault("the late request arrives")
+	t.faults.record("the late request arrives")
 	time.Sleep(briefly)
 
 	harm := fmt.Sprintf("request %d of %s and its Release arrived after the Release was answered", answers+1, scene.what)
@@ -146,13 +146,13 @@ func (t *trial) playLate(scene lateScene, answers int) (hit bool) {
 	if _, err := t.soonFree(); err != nil {
 		t.Fatalf("%s: now the key is not free (%v). Before it answers, a Release has to make every write of its owner fail that may still arrive", harm, err)
 	}
-	t.recovered()
+	t.faults.recovered()
 	return hit
 }
 
 // delayDuring calls verb, and keeps back the client's request that follows that many answers.
-func (t *trial) delayDuring(verb func(), l backend.Lease, answers int) (deliver func() bool) {
-	t.faultOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
+func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver func() bool) {
+	t.faults.recordOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
 	switch f := t.h.Faults; {
 	case f.DelayAfter != nil:
 		deliver = f.DelayAfter(t.TB, raw(t.b), answers)
@@ -161,7 +161,7 @@ func (t *trial) delayDuring(verb func(), l backend.Lease, answers int) (deliver 
 		deliver = f.Delay(t.TB, raw(t.b), l)
 		verb()
 	default: // Delay hits the second request if it begins while the first is held back
-		pass := t.holdBack(t.b)
+		pass := t.faults.holdBack(t.b)
 		returned := make(chan struct{})
 		go func() { defer close(returned); verb() }()
 		time.Sleep(briefly)
@@ -175,7 +175,7 @@ func (t *trial) delayDuring(verb func(), l backend.Lease, answers int) (deliver 
 }
 
 // releaseAnswered repeats a Release until it is answered, and reports whether it was in time.
-func (t *trial) releaseAnswered(held backend.Lease) bool {
+func releaseAnswered(t *trial, held backend.Lease) bool {
 	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
 	defer cancel()
 	for limit := 10 * briefly; patient.Err() == nil; limit = min(2*limit, soon) {

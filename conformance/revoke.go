@@ -13,26 +13,11 @@ var revokeChecks = []check{
 	{"revoke/other", 3, "A Revoke that is for another hold changes nothing.", revoking | fencing, revokeOther},
 }
 
-// revokes reports whether the backend offers Revoke.
-func (t *trial) revokes() bool {
-	_, err := backend.Resolve(raw(t.b)).Revoke(t.ctx, t.key, 1)
-	return !errors.Is(err, errors.ErrUnsupported)
-}
-
-// revoke has another client than the holder's take the key from the hold with a token.
-func (t *trial) revoke(token backend.Token) (left time.Duration, err error) {
-	err = t.persist(func() (err error) {
-		left, err = backend.Resolve(raw(t.peer)).Revoke(t.ctx, t.key, token)
-		return err
-	})
-	return left, err
-}
-
 func revokeHolder(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	for range 2 { // as after a lost reply
-		if _, err := t.revoke(held.Token); err != nil {
+		if _, err := t.operator.revoke(held.Token); err != nil {
 			t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
 		}
 	}
@@ -45,13 +30,13 @@ func revokeHolder(t *trial) {
 }
 
 func revokeTerm(t *trial) {
-	t.timed(func(term time.Duration) string {
+	t.terms.timed(func(term time.Duration) string {
 		want := t.lease(term)
-		held, ok := t.acquireShort(t.b, want)
+		held, ok := t.terms.acquireShort(t.b, want)
 		if !ok {
 			return stalled
 		}
-		left, err := t.revoke(held.Token)
+		left, err := t.operator.revoke(held.Token)
 		relies := time.Until(held.Until())
 		switch {
 		case relies <= 0:
@@ -61,10 +46,10 @@ func revokeTerm(t *trial) {
 		case left < relies:
 			t.Errorf("Revoke says that the term ends in %v, and the holder may rely on it for %v", left, relies)
 		}
-		if t.lockedUntil(held.Until(), term) != judged {
+		if t.terms.lockedUntil(held.Until(), term) != judged {
 			return stalled
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}
@@ -75,12 +60,12 @@ func revokeTerm(t *trial) {
 func revokeOther(t *trial) {
 	first := t.acquire(t.b, t.lease(long))
 	t.release(t.b, first)
-	if _, err := t.revoke(first.Token); !errors.Is(err, backend.ErrLost) {
+	if _, err := t.operator.revoke(first.Token); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("Revoke of a hold that is over: %v, want ErrLost", err)
 	}
 	held := t.acquire(t.b, t.lease(long))
 	for _, token := range []backend.Token{first.Token, held.Token + 1} {
-		if _, err := t.revoke(token); !errors.Is(err, backend.ErrLost) {
+		if _, err := t.operator.revoke(token); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Revoke of token %d, which is not the holder's: %v, want ErrLost", token, err)
 		}
 	}

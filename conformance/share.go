@@ -26,100 +26,26 @@ var shareChecks = []check{
 	{"share/lost", 16, "A reader that does not learn of its grant can undo it, and leaves the others alone.", sharing | losing, shareLost},
 }
 
-// shares reports whether the backend grants shared leases.
-func (t *trial) shares() bool {
-	want := t.reader(long)
-	want.Key += ":shares"
-	got := t.acquire(t.b, want)
-	t.undo(t.b, got)
-	return got.Shared
-}
-
-// reader is a new attempt to read the key of the trial.
-func (t *trial) reader(ttl time.Duration) backend.Lease {
-	want := t.lease(ttl)
-	want.Reader = true
-	return want
-}
-
-// read gets a shared lease of a key that no writer holds or wants. It outlasts a gap that the
-// backend leaves for writers.
-func (t *trial) read(b backend.Backend, ttl time.Duration) backend.Lease {
-	t.Helper()
-	got, _ := t.readShort(b, ttl)
-	return got
-}
-
-// readShort is read for a term that has to pass. It returns false if the call has failed after it
-// had taken half of that term, which a backend may find too little.
-func (t *trial) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) {
-		want := t.reader(ttl)
-		switch got, err := t.tryAcquire(b, want); {
-		case err == nil && (!got.Shared || !got.Reader):
-			t.Fatalf("a reader's grant has Reader %v and Shared %v, want both", got.Reader, got.Shared)
-		case err == nil:
-			t.fits(want, got)
-			return got, true
-		case ttl < t.long && t.unknown(err) && time.Since(want.Start) > ttl/2:
-			return got, false
-		case !errors.Is(err, backend.ErrHeld) || want.Start.After(deadline):
-			t.Fatalf("Acquire by a reader of a key that no writer holds or wants: %v, want a grant", err)
-		}
-	}
-}
-
-// readerRefused asks to read a key that another holds exclusively.
-func (t *trial) readerRefused(holder string) {
-	t.Helper()
-	if _, err := t.tryAcquire(t.peer, t.reader(long)); !errors.Is(err, backend.ErrHeld) {
-		t.Fatalf("Acquire by a reader of a key that %s: %v, want ErrHeld", holder, err)
-	}
-}
-
-// readersStopped waits until a writer that has begun to wait keeps new readers out. A gap for writers
-// is no proof of that, so they have to stay out for a while.
-func (t *trial) readersStopped() {
-	t.Helper()
-	const stay = 1500 * time.Millisecond
-	began := time.Now()
-	for since := began; time.Since(since) < stay; time.Sleep(stay / 20) {
-		want := t.reader(long)
-		got, err := t.tryAcquire(t.peer, want)
-		if err != nil {
-			continue
-		}
-		t.release(t.peer, got)
-		if since = time.Now(); want.Start.Sub(began) > waitLimit {
-			if !t.h.Wakes {
-				t.notChecked("readers overtake a writer, whose Wait may only poll: the harness does not say Wakes")
-			}
-			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", waitLimit)
-		}
-	}
-}
-
 func shareWriter(t *trial) {
 	writer := t.acquire(t.b, t.lease(long))
 	if writer.Shared {
 		t.Errorf("a writer's grant is Shared, want that only for a Reader")
 	}
-	t.readerRefused("a writer holds")
+	t.readers.keptOut("a writer holds")
 	t.release(t.b, writer)
 
-	reader := t.acquire(t.b, t.reader(long))
+	reader := t.acquire(t.b, t.readers.attempt(long))
 	reader.Reader = true // a backend may ignore the field
 	t.holds(reader)
 	if !reader.Shared {
-		t.readerRefused("another reader holds with a grant that is not Shared")
+		t.readers.keptOut("another reader holds with a grant that is not Shared")
 	}
 	t.release(t.b, reader)
 	t.free()
 }
 
 func shareTogether(t *trial) {
-	first, second, third := t.read(t.b, long), t.read(t.peer, long), t.read(t.b, long)
+	first, second, third := t.readers.read(t.b, long), t.readers.read(t.peer, long), t.readers.read(t.b, long)
 	t.holds(first)
 	t.release(t.b, first)
 	t.holds(third)
@@ -134,7 +60,7 @@ func shareTogether(t *trial) {
 }
 
 func shareOwnLease(t *trial) {
-	stays, leaves := t.read(t.b, long), t.read(t.peer, long)
+	stays, leaves := t.readers.read(t.b, long), t.readers.read(t.peer, long)
 	again := leaves
 	again.Token, again.Shared = 0, false
 	if got := t.acquire(t.peer, again); !got.Shared {
@@ -144,7 +70,7 @@ func shareOwnLease(t *trial) {
 		t.release(t.peer, leaves)
 	}
 	t.lost("Renew by a reader that has left", func() error { return t.peer.Renew(t.ctx, leaves) })
-	t.undo(t.peer, t.reader(long))
+	t.undo(t.peer, t.readers.attempt(long))
 	t.undo(t.peer, t.lease(long))
 	t.holds(stays)
 	t.release(t.b, stays)
@@ -154,47 +80,47 @@ func shareOwnLease(t *trial) {
 func shareTokens(t *trial) {
 	before := t.acquire(t.b, t.lease(long))
 	t.release(t.b, before)
-	first, second := t.read(t.b, long), t.read(t.peer, long)
+	first, second := t.readers.read(t.b, long), t.readers.read(t.peer, long)
 	t.release(t.peer, second)
 	t.release(t.b, first)
-	t.rising(t.b, t.lease(long), max(before.Token, first.Token, second.Token))
+	rising(t, t.b, t.lease(long), max(before.Token, first.Token, second.Token))
 }
 
 func shareDeadReader(t *trial) {
-	t.timed(func(term time.Duration) string {
-		dead, ok := t.readShort(t.b, term)
+	t.terms.timed(func(term time.Duration) string {
+		dead, ok := t.readers.readShort(t.b, term)
 		if !ok {
 			return stalled
 		}
-		live := t.read(t.peer, long)
-		t.look()
-		for end := surelyOver(time.Now(), term).Add(t.late + t.grace); time.Now().Before(end); time.Sleep(term / 4) {
+		live := t.readers.read(t.peer, long)
+		t.terms.look()
+		for end := surelyOver(time.Now(), term).Add(t.late + t.slack); time.Now().Before(end); time.Sleep(term / 4) {
 			t.renew(t.peer, live)
 		}
-		if missed := t.gone("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != judged {
+		if missed := t.terms.gone("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != judged {
 			return missed
 		}
 		t.release(t.peer, live)
 		t.free()
 
 		// The key does not keep the term of a reader that has left.
-		live = t.read(t.peer, long)
-		if _, ok := t.readShort(t.b, term); !ok {
+		live = t.readers.read(t.peer, long)
+		if _, ok := t.readers.readShort(t.b, term); !ok {
 			return stalled
 		}
 		t.release(t.peer, live)
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
 }
 
 func shareLiveReader(t *trial) {
-	t.timed(func(term time.Duration) string {
+	t.terms.timed(func(term time.Duration) string {
 		anotherReads := func() bool {
-			_, ok := t.readShort(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
+			_, ok := t.readers.readShort(t.peer, max(term/2, backend.MinTTL).Truncate(time.Millisecond))
 			return ok
 		}
-		live, ok := t.readShort(t.b, term)
+		live, ok := t.readers.readShort(t.b, term)
 		if !ok {
 			return stalled
 		}
@@ -215,14 +141,14 @@ func shareLiveReader(t *trial) {
 		if !anotherReads() {
 			return stalled
 		}
-		return t.lockedUntil(live.Until(), term)
+		return t.terms.lockedUntil(live.Until(), term)
 	})
 }
 
 func shareWriterWaits(t *trial) {
-	reader := t.read(t.peer, long)
-	writer := t.queue(t.b, long, 0)
-	t.readersStopped()
+	reader := t.readers.read(t.peer, long)
+	writer := t.waiters.queue(t.b, long, 0)
+	t.readers.stopped()
 	if len(writer) > 0 {
 		t.Fatalf("a waiting writer got the key from a reader")
 	}
@@ -230,21 +156,21 @@ func shareWriterWaits(t *trial) {
 	again := reader
 	again.Token, again.Shared = 0, false
 	t.release(t.peer, t.acquire(t.peer, again))
-	held := t.served(writer, waitLimit)
-	t.readerRefused("a writer holds")
+	held := t.waiters.served(writer, waitLimit)
+	t.readers.keptOut("a writer holds")
 	t.release(t.b, held)
 }
 
 func shareWriterLeaves(t *trial) {
-	first := t.read(t.b, long)
+	first := t.readers.read(t.b, long)
 	ctx, giveUp := context.WithCancel(t.ctx)
 	defer giveUp()
-	t.waiters.Go(func() { _, _ = t.lock(ctx, t.b, long, 0) })
-	t.readersStopped()
+	t.background.Go(func() { _, _ = t.waiters.lock(ctx, t.b, long, 0) })
+	t.readers.stopped()
 	t.renew(t.b, first)
-	second := t.queueReader(t.peer)
+	second := t.waiters.queueReader(t.peer)
 	giveUp()
-	t.release(t.peer, t.served(second, waitLimit))
+	t.release(t.peer, t.waiters.served(second, waitLimit))
 	t.release(t.b, first)
 	t.free()
 }
@@ -254,12 +180,12 @@ func shareAfterWriter(t *trial) {
 	clients := []backend.Backend{t.peer, t.b, t.peer}
 	var waiting []<-chan backend.Lease
 	for _, b := range clients {
-		waiting = append(waiting, t.queueReader(b))
+		waiting = append(waiting, t.waiters.queueReader(b))
 	}
 	t.release(t.b, writer)
 	var readers []backend.Lease
 	for i, got := range waiting {
-		readers = append(readers, t.served(got, waitLimit))
+		readers = append(readers, t.waiters.served(got, waitLimit))
 		t.renew(clients[i], readers[i]) // a grant by Wait may have a short term
 	}
 	t.refused(t.peer)
@@ -277,13 +203,13 @@ func shareMany(t *trial) {
 	var inside atomic.Int64 // 1 for each reader, and writing for each writer
 	var wg sync.WaitGroup
 	for i := range 6 {
-		b, attempt, weight := []backend.Backend{t.b, t.peer}[i%2], t.reader, int64(1)
+		b, attempt, weight := []backend.Backend{t.b, t.peer}[i%2], t.readers.attempt, int64(1)
 		if i < 2 {
 			attempt, weight = t.lease, writing
 		}
 		wg.Go(func() {
 			for n := range 4 {
-				got, err := t.lockAs(t.ctx, b, func() backend.Lease { return attempt(long) })
+				got, err := t.waiters.lockAs(t.ctx, b, func() backend.Lease { return attempt(long) })
 				if err != nil {
 					t.Errorf("a waiter had held the key %d times of 4 when the time was up: %v", n, err)
 					return
@@ -308,21 +234,21 @@ func shareInspect(t *trial) {
 		t.Helper()
 		for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
 			late := time.Now().After(deadline)
-			if seen := t.inspect(); seen.Readers == want && seen.Held == (want > 0) && (want == 0 || seen.Left > 0) {
+			if seen := t.operator.inspect(); seen.Readers == want && seen.Held == (want > 0) && (want == 0 || seen.Left > 0) {
 				return
 			} else if late {
 				t.Fatalf("Inspect of a key with %d readers: Held %v, Readers %d, Left %v", want, seen.Held, seen.Readers, seen.Left)
 			}
 		}
 	}
-	first, second := t.read(t.b, long), t.read(t.peer, long)
+	first, second := t.readers.read(t.b, long), t.readers.read(t.peer, long)
 	counts(2)
 	t.release(t.b, first)
 	counts(1)
 	t.release(t.peer, second)
 	counts(0)
 	writer := t.acquire(t.b, t.lease(long))
-	if seen := t.inspect(); seen.Readers != 0 {
+	if seen := t.operator.inspect(); seen.Readers != 0 {
 		t.Errorf("Inspect of a key that a writer holds: Readers %d, want 0", seen.Readers)
 	}
 	t.release(t.b, writer)
@@ -331,15 +257,15 @@ func shareInspect(t *trial) {
 func shareRevoke(t *trial) {
 	writer := t.acquire(t.b, t.lease(long))
 	t.release(t.b, writer)
-	first := t.read(t.b, long)
-	if _, err := t.revoke(writer.Token); !errors.Is(err, backend.ErrLost) {
+	first := t.readers.read(t.b, long)
+	if _, err := t.operator.revoke(writer.Token); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("Revoke of the writer before the readers: %v, want ErrLost", err)
 	}
 	t.holds(first)
-	token := t.inspect().Token
-	second := t.read(t.b, long)
+	token := t.operator.inspect().Token
+	second := t.readers.read(t.b, long)
 	for range 2 { // as after a lost reply
-		left, err := t.revoke(token)
+		left, err := t.operator.revoke(token)
 		if relies := time.Until(second.Until()); err != nil || left < relies {
 			t.Fatalf("Revoke of readers, of which one may rely on its lease for %v: %v and %v, want that time at least", relies, left, err)
 		}
@@ -347,14 +273,14 @@ func shareRevoke(t *trial) {
 	for _, reader := range []backend.Lease{first, second} {
 		t.lost("Renew by a reader after a Revoke", func() error { return t.b.Renew(t.ctx, reader) })
 	}
-	t.readerRefused("is revoked")
+	t.readers.keptOut("is revoked")
 	t.refused(t.peer)
 }
 
 func shareLost(t *trial) {
-	stays := t.read(t.peer, long)
-	want := t.reader(long)
-	t.loseReply(t.b, want)
+	stays := t.readers.read(t.peer, long)
+	want := t.readers.attempt(long)
+	t.faults.loseReply(t.b, want)
 	_, _ = t.b.Acquire(t.ctx, want)
 	t.undo(t.b, want)
 	t.refused(t.b)

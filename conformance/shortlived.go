@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// shortLived is a client that ends before its case does. It is also the testing.TB that the client
+// newShortLived is a client that ends before its case does. It is also the testing.TB that the client
 // is made with, and runs the client's cleanups when end is called.
 //
 // The client's goroutines have a pprof label, which their children inherit. That distinguishes them
@@ -33,8 +33,8 @@ type shortLived struct {
 	cleanups []func()
 }
 
-// shortLived makes a client, for a key of its own.
-func (t *trial) shortLived() *shortLived {
+// newShortLived makes a client, for a key of its own.
+func newShortLived(t *trial) *shortLived {
 	t.Helper()
 	m := &shortLived{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
@@ -122,7 +122,7 @@ func eventually(bound time.Duration, ok func() bool) bool {
 }
 
 // noLeaks checks that the ended clients have left no goroutine behind.
-func (t *trial) noLeaks(all []*shortLived) {
+func noLeaks(t *trial, all []*shortLived) {
 	t.Helper()
 	var left []string
 	if !eventually(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {

@@ -15,38 +15,38 @@ var slowChecks = []check{
 }
 
 func slowRepeat(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.acquireShort(t.b, t.lease(4*term))
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(4*term))
 		if !ok {
 			return stalled
 		}
 		again := held
 		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
-		t.slowly(held.TTL/8, func() {
+		slowly(t, held.TTL/8, func() {
 			again.Start = time.Now()
 			_, _ = t.b.Acquire(t.ctx, again) // the answer may come too late for so short a term
 		})
-		return t.lockedUntil(held.Until(), term)
+		return t.terms.lockedUntil(held.Until(), term)
 	})
 }
 
 func slowPark(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, until, ok := t.parked(term, 4*term)
+	t.terms.timed(func(term time.Duration) string {
+		held, until, ok := t.parks.parked(term, 4*term)
 		if !ok {
 			return stalled
 		}
-		t.slowly(term/2, func() {
+		slowly(t, term/2, func() {
 			held.Start = time.Now()
 			_ = t.b.Renew(t.ctx, held)
 		})
-		return t.lockedUntil(until, term)
+		return t.terms.lockedUntil(until, term)
 	})
 }
 
 // slowly makes a call whose first replies are each late by a time.
-func (t *trial) slowly(by time.Duration, call func()) {
-	restore := t.during("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
+func slowly(t *trial, by time.Duration, call func()) {
+	restore := t.faults.during("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
 		return t.h.Faults.Slow(tb, b, by)
 	}, t.b)
 	returned := make(chan struct{})

@@ -1,8 +1,6 @@
 package conformance
 
 import (
-	"fmt"
-	"runtime"
 	"sync"
 	"time"
 )
@@ -45,56 +43,6 @@ func excuseFor(n int, stall, earlier time.Duration) excuse {
 		return stalledTooOften
 	}
 	return noExcuse
-}
-
-// excused reports whether the trial's failures are put down to the machine. Its first failure
-// decides, since the others may follow from it.
-func (t *trial) excused() bool {
-	t.decide.Do(func() {
-		switch {
-		case t.found != nil && t.found.call == nil: // no stall explains two holders, or tokens that go back
-		case t.h.pastDeadline() && !t.virtual:
-			t.excuse = timeIsUp
-		default:
-			t.excuse = excuseFor(t.number, t.stall(), t.earlierStall)
-		}
-	})
-	return t.excuse != noExcuse
-}
-
-// fail fails the test, unless the failure is excused. Then it only logs it.
-func (t *trial) fail(heading, format string, args ...any) {
-	t.Helper()
-	if t.excused() {
-		t.Logf("not counted (longest stall of the machine: %v): %s", t.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
-		return
-	}
-	t.out.fail(heading, format, args...)
-}
-
-func (t *trial) Logf(format string, args ...any) {
-	t.Helper()
-	t.out.log(format, args...)
-}
-
-func (t *trial) Errorf(format string, args ...any) {
-	t.Helper()
-	law := t.breaks()
-	heading := fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", t.id, t.rule, law, laws[law-1].name, t.h.Seed)
-	t.fail(heading, format, args...)
-}
-
-func (t *trial) Fatalf(format string, args ...any) {
-	t.Helper()
-	t.Errorf(format, args...)
-	runtime.Goexit()
-}
-
-// harnessFailed ends a case whose fault did not do what it says. It does not blame the backend.
-func (t *trial) harnessFailed(format string, args ...any) {
-	t.Helper()
-	t.fail("wrong harness: nothing was checked in "+t.id, format, args...)
-	runtime.Goexit()
 }
 
 // watchStalls measures how late a goroutine is woken, until stop is called. longest includes a stall

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -21,51 +20,25 @@ func termLasts(t *trial) {
 		begin   time.Duration
 		percent time.Duration
 	}{{lateInSecond, 100}, {lateInSecond - time.Second/2, 145}} {
-		t.timed(func(term time.Duration) string {
+		t.terms.timed(func(term time.Duration) string {
 			sleepUntilFraction(c.begin)
-			held, ok := t.acquireShort(t.b, t.lease((term * c.percent / 100).Truncate(time.Millisecond)))
+			held, ok := t.terms.acquireShort(t.b, t.lease((term * c.percent / 100).Truncate(time.Millisecond)))
 			if !ok {
 				return stalled
 			}
-			return t.lockedUntil(held.Until(), term)
+			return t.terms.lockedUntil(held.Until(), term)
 		})
 	}
 }
 
 func termEnds(t *trial) {
-	t.timed(func(term time.Duration) string {
-		if _, ok := t.acquireShort(t.b, t.lease(term)); !ok {
+	t.terms.timed(func(term time.Duration) string {
+		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
-		t.ends(term)
+		t.terms.ends(term)
 		return judged
 	})
-}
-
-// ends checks that a term which the server began before now, and that nobody
-// renews, ends by itself, however often others ask for the key. One that ends too
-// late is awaited, to say how late. It returns the next grant, which it has released.
-func (t *trial) ends(term time.Duration) (next backend.Lease) {
-	t.Helper()
-	answered := time.Now()
-	for {
-		began := time.Now()
-		got, err := t.tryAcquire(t.peer, t.lease(long))
-		over := (began.Sub(answered) - term).Round(time.Millisecond)
-		switch {
-		case err == nil && over > soon+t.late:
-			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, sayLate)
-		case err == nil:
-			t.release(t.peer, got)
-			return got
-		case !errors.Is(err, backend.ErrHeld):
-			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
-		case over > waitLimit+t.late:
-			t.endless = !t.excused()
-			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
-		}
-		time.Sleep(term / 10)
-	}
 }
 
 func termShortest(t *trial) {
@@ -80,11 +53,11 @@ func termShortest(t *trial) {
 }
 
 func termAgain(t *trial) {
-	t.timed(func(term time.Duration) string {
-		if _, ok := t.lapsed(term); !ok {
+	t.terms.timed(func(term time.Duration) string {
+		if _, ok := t.terms.lapsed(term); !ok {
 			return stalled
 		}
-		next, ok := t.next(t.b)
+		next, ok := t.terms.next(t.b)
 		if !ok {
 			return late
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// judge looks for what is wrong in the history of the trial's key.
-func (t *trial) judge() {
+// judgeHistory looks for what is wrong in the history of the trial's key.
+func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.of(t.key).scan(t.unfenced); v != nil {
 		t.found = v
@@ -20,9 +20,9 @@ func (t *trial) judge() {
 	}
 }
 
-// show prints the end of the history, and draws it where there is a folder for
+// showHistory prints the end of the history, and draws it where there is a folder for
 // that.
-func (t *trial) show() {
+func showHistory(t *trial) {
 	t.Helper()
 	h := t.history.of(t.key)
 	if len(h.calls) == 0 {

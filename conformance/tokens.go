@@ -16,7 +16,7 @@ var tokenChecks = []check{
 }
 
 // rising takes the key and releases it, and checks that its token is above last.
-func (t *trial) rising(b backend.Backend, want backend.Lease, last backend.Token) backend.Token {
+func rising(t *trial, b backend.Backend, want backend.Lease, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.acquire(b, want)
 	if got.Token <= last {
@@ -29,23 +29,23 @@ func (t *trial) rising(b backend.Backend, want backend.Lease, last backend.Token
 func tokensOverRelease(t *trial) {
 	var last backend.Token
 	for range 10 {
-		last = t.rising(t.b, t.lease(long), last)
-		last = t.rising(t.peer, t.lease(long), last)
+		last = rising(t, t.b, t.lease(long), last)
+		last = rising(t, t.peer, t.lease(long), last)
 	}
 }
 
 func tokensOverExpiry(t *trial) {
-	t.timed(func(term time.Duration) string {
+	t.terms.timed(func(term time.Duration) string {
 		var last backend.Token
 		for range 2 {
-			held, ok := t.lapsed(term)
+			held, ok := t.terms.lapsed(term)
 			if !ok {
 				return stalled
 			}
 			if held.Token <= last {
 				t.Fatalf("token %d after a lease with %d ran out, want a larger one", held.Token, last)
 			}
-			next, ok := t.next(t.peer)
+			next, ok := t.terms.next(t.peer)
 			if !ok {
 				return late
 			}
@@ -79,18 +79,18 @@ func tokensOverRepeats(t *trial) {
 func tokenFloor(t *trial) {
 	want := t.lease(long)
 	want.Token = 1 << 40
-	last := t.rising(t.b, want, want.Token-1)
+	last := rising(t, t.b, want, want.Token-1)
 	for _, floor := range []backend.Token{0, 1, last - 1, last, last + 1, last + 500} {
 		want := t.lease(long)
 		want.Token = floor
-		last = t.rising(t.peer, want, max(last, floor-1))
+		last = rising(t, t.peer, want, max(last, floor-1))
 	}
 }
 
 // A double has 53 bits, Lua's tostring fourteen digits. The floor is above
 // all tokens from clocks and leaves room for those who share the store.
 func tokensExact(t *trial) {
-	last := t.rising(t.b, t.lease(long), 0)
+	last := rising(t, t.b, t.lease(long), 0)
 	want := t.lease(long)
 	want.Token = max(last, 1<<52) + 101
 	held := t.acquire(t.b, want)
@@ -104,7 +104,7 @@ func tokensExact(t *trial) {
 	t.release(t.b, held)
 	last = held.Token
 	for range 20 {
-		last = t.rising(t.peer, t.lease(long), last)
+		last = rising(t, t.peer, t.lease(long), last)
 	}
 }
 
@@ -113,7 +113,7 @@ func tokensFastClock(t *trial) {
 	for _, ahead := range []time.Duration{time.Hour, 0, 24 * 365 * time.Hour, time.Minute, 0} {
 		want := t.lease(long)
 		want.Start = want.Start.Add(ahead)
-		last = t.rising(t.b, want, last)
+		last = rising(t, t.b, want, last)
 	}
 }
 
@@ -127,7 +127,7 @@ var raiseChecks = []check{
 }
 
 // raise asks for the holder's key again, with a token.
-func (t *trial) raise(want backend.Lease, to, result backend.Token) {
+func raise(t *trial, want backend.Lease, to, result backend.Token) {
 	t.Helper()
 	want.Token = to
 	if got := t.acquire(t.b, want); got.Token != result {
@@ -138,8 +138,8 @@ func (t *trial) raise(want backend.Lease, to, result backend.Token) {
 func raiseLarger(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
-	t.raise(want, held.Token+1, held.Token+1)
-	t.raise(want, held.Token+1000, held.Token+1000)
+	raise(t, want, held.Token+1, held.Token+1)
+	raise(t, want, held.Token+1000, held.Token+1000)
 	t.holds(held)
 	t.release(t.b, held)
 }
@@ -149,7 +149,7 @@ func raiseSmaller(t *trial) {
 	want.Token = 1 << 40
 	held := t.acquire(t.b, want)
 	for _, to := range []backend.Token{0, 1, held.Token - 1, held.Token} {
-		t.raise(want, to, held.Token)
+		raise(t, want, to, held.Token)
 	}
 	t.release(t.b, held)
 }
@@ -158,9 +158,9 @@ func raiseRepeat(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	to := held.Token + 100
-	t.raise(want, to, to)
-	t.raise(want, to, to)
-	t.raise(want, 0, to)
+	raise(t, want, to, to)
+	raise(t, want, to, to)
+	raise(t, want, 0, to)
 	t.release(t.b, held)
 }
 
@@ -168,32 +168,32 @@ func raiseNextAbove(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	to := held.Token + 1000
-	t.raise(want, to, to)
+	raise(t, want, to, to)
 	t.release(t.b, held) // by its first token: the owner counts
-	t.rising(t.peer, t.lease(long), to)
+	rising(t, t.peer, t.lease(long), to)
 }
 
 func raiseFirst(t *trial) {
-	t.timed(func(term time.Duration) string {
-		held, ok := t.lapsed(term)
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.lapsed(term)
 		if !ok {
 			return stalled
 		}
-		t.claims(held, 0)
-		other, ok := t.next(t.peer)
+		claims(t, held, 0)
+		other, ok := t.terms.next(t.peer)
 		if !ok {
 			return late
 		}
-		t.claims(other, held.Token)
+		claims(t, other, held.Token)
 		raised := other
 		raised.Token += 100
 		raised = t.acquire(t.peer, raised)
-		t.claims(raised, held.Token)
+		claims(t, raised, held.Token)
 		t.release(t.peer, raised)
 
 		held.Token, held.TTL = raised.Token+100, t.long // so that no answer comes too late
 		if again, err := t.tryAcquire(t.b, held); err == nil {
-			t.claims(again, raised.Token)
+			claims(t, again, raised.Token)
 		}
 		t.undo(t.b, held)
 		return judged
@@ -201,7 +201,7 @@ func raiseFirst(t *trial) {
 }
 
 // claims checks that a grant claims no token up to last, and ends at its own.
-func (t *trial) claims(got backend.Lease, last backend.Token) {
+func claims(t *trial, got backend.Lease, last backend.Token) {
 	t.Helper()
 	if got.First != 0 && (got.First <= last || got.First > got.Token) {
 		t.Errorf("a grant of token %d says that all from %d on are its own; %d was another's", got.Token, got.First, last)
@@ -217,6 +217,6 @@ func raiseForeign(t *trial) {
 		t.Fatalf("a raise by another than the holder: granted with token %d, want ErrHeld", got.Token)
 	}
 	t.lost("Renew by another than the holder", func() error { return t.peer.Renew(t.ctx, other) })
-	t.raise(want, 0, held.Token)
+	raise(t, want, 0, held.Token)
 	t.release(t.b, held)
 }

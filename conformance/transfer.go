@@ -13,7 +13,7 @@ var transferChecks = []check{
 }
 
 // transfer has the peer, as another process, make the owner of a new lease the holder.
-func (t *trial) transfer(from, to backend.Lease) (got backend.Lease, err error) {
+func transfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
 	t.note(to)
 	err = t.persist(func() (err error) {
 		got, err = backend.Resolve(raw(t.peer)).Transfer(t.ctx, from, to)
@@ -22,9 +22,9 @@ func (t *trial) transfer(from, to backend.Lease) (got backend.Lease, err error) 
 	return got, err
 }
 
-func (t *trial) mustTransfer(from, to backend.Lease) backend.Lease {
+func mustTransfer(t *trial, from, to backend.Lease) backend.Lease {
 	t.Helper()
-	got, err := t.transfer(from, to)
+	got, err := transfer(t, from, to)
 	if err != nil {
 		t.Fatalf("Transfer by a caller that knows the owner: %v, want a grant", err)
 	}
@@ -34,7 +34,7 @@ func (t *trial) mustTransfer(from, to backend.Lease) backend.Lease {
 func transferHolder(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
-	next := t.mustTransfer(held, t.lease(long))
+	next := mustTransfer(t, held, t.lease(long))
 	if next.Token <= held.Token && !t.unfenced {
 		t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
 	}
@@ -55,17 +55,17 @@ func transferHolder(t *trial) {
 func transferOnce(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	to := t.lease(long)
-	first := t.mustTransfer(held, to)
-	if again := t.mustTransfer(held, to); again.Token != first.Token {
+	first := mustTransfer(t, held, to)
+	if again := mustTransfer(t, held, to); again.Token != first.Token {
 		t.Errorf("the second call gives token %d, want %d as the first", again.Token, first.Token)
 	}
-	if _, err := t.transfer(held, t.lease(long)); !errors.Is(err, backend.ErrLost) {
+	if _, err := transfer(t, held, t.lease(long)); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("another Transfer of the same lease: %v, want ErrLost", err)
 	}
 	t.renew(t.peer, first)
 	t.release(t.peer, first)
 	time.Sleep(time.Millisecond)
-	if _, err := t.transfer(held, to); !errors.Is(err, backend.ErrLost) {
+	if _, err := transfer(t, held, to); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("a late copy of the call, after the Release: %v, want ErrLost", err)
 	}
 	t.free()

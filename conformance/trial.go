@@ -5,7 +5,6 @@ import (
 	crand "crypto/rand"
 	"hash/fnv"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -23,46 +22,40 @@ const (
 	budget = 60 * time.Second       // no case waits much longer, whatever the backend does
 )
 
-// trial is one run of a case. It is a testing.TB that prints the rule first, and has two clients of
-// the store and the helpers that cases use. All calls for one owner go through one client, which
-// keeps them in order.
+// trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
+// basic contract. All calls for one owner go through one client, which keeps them in order.
 type trial struct {
-	testing.TB
-	check
+	*referee
 	b, peer backend.Backend
 	ctx     context.Context // ends with the budget, or with the case
 	cancel  context.CancelFunc
-	key     string         // unique to this run; only the cases about keys use odd characters
-	waiters sync.WaitGroup // the goroutines that still use the trial
+	key     string // unique to this run; only the cases about keys use odd characters
 
-	h           Harness
+	// The steps of the cases that need more than the basic contract.
+	terms    termSteps
+	faults   *faultSteps
+	waiters  waiterSteps
+	readers  readerSteps
+	batches  batchSteps
+	parks    parkSteps
+	operator operatorSteps
+
 	unfenced    bool
-	virtual     bool          // waiting costs no time
 	long        time.Duration // the constant, or the backend's largest term if that is less
 	short, late time.Duration
-	grace       time.Duration // how late a server may be besides, in the scenario that runs
+	slack       time.Duration // added to late in the scenario that runs
 
-	instead sync.Map // maps an owner that met a split vote to the owner that replaced it
-	history history
-	out     *output
-	atEnd   []func() // ends the faults and clients that a failed case leaves behind
-	silence string   // the fault of the harness that lets no answer through
-	why     string   // why nothing could be checked
+	instead    sync.Map // maps an owner that met a split vote to the owner that replaced it
+	history    history
+	background sync.WaitGroup // the goroutines that still use the trial
+	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
 
 	handOver time.Duration // as in outcome
 	endless  bool          // as in outcome
 
-	number       int                  // counts the trials of the case, from 1
-	stall        func() time.Duration // returns the machine's longest stall in this trial
-	earlierStall time.Duration        // the longest stall in the trials before
-	decide       sync.Once
-	excuse       excuse // for the first failure
-
 	mu     sync.Mutex
-	found  *violation      // what the history shows to be wrong
 	owners []string        // all that were drawn
 	asked  []backend.Lease // what may have been granted
-	losses []func() bool   // report whether LoseReply has lost a reply
 }
 
 func newTrial(tb testing.TB, h Harness, c check) *trial {
@@ -70,8 +63,19 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	if raw == nil {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
-	t := &trial{TB: tb, out: newOutput(tb), check: c, number: 1, key: "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text()}
-	t.h, t.unfenced, t.late = h, h.Unfenced, h.Late
+	t := &trial{
+		referee:  &referee{TB: tb, check: c, h: h, out: newOutput(tb), number: 1},
+		key:      "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
+		unfenced: h.Unfenced,
+		late:     h.Late,
+	}
+	t.terms = termSteps{t}
+	t.faults = &faultSteps{trial: t}
+	t.waiters = waiterSteps{t}
+	t.readers = readerSteps{t}
+	t.batches = batchSteps{t}
+	t.parks = parkSteps{t}
+	t.operator = operatorSteps{t}
 	t.long = min(long, backend.MaxTTLOf(raw))
 	t.short = min(h.Term, t.long)
 	t.b = &recorded{raw, "client", &t.history}
@@ -107,7 +111,7 @@ func (t *trial) play() {
 	wg.Go(func() {
 		defer t.cleanUp()
 		t.run(t)
-		t.tookEffect()
+		t.faults.tookEffect()
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
 			t.notChecked(outOfTime)
 		}
@@ -122,20 +126,6 @@ func (t *trial) randomly(goroutine int) *rand.Rand {
 	return rand.New(rand.NewPCG(t.h.Seed, id.Sum64()+uint64(goroutine)))
 }
 
-// breaks is the law that the case has seen broken, if any.
-func (t *trial) breaks() int {
-	if t.found != nil && t.found.law > 0 {
-		return t.found.law
-	}
-	return t.law
-}
-
-// notChecked ends a case that can't be judged.
-func (t *trial) notChecked(why string) {
-	t.why = why
-	runtime.Goexit()
-}
-
 // cleanUp ends the faults and the waiters, and releases what the case may have left on a shared
 // server.
 func (t *trial) cleanUp() {
@@ -143,9 +133,9 @@ func (t *trial) cleanUp() {
 		end()
 	}
 	t.cancel()
-	t.waiters.Wait()
+	t.background.Wait()
 	if t.out.failed() {
-		t.show()
+		showHistory(t)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), soon)
 	defer cancel()
@@ -162,8 +152,8 @@ func (t *trial) note(l backend.Lease) {
 	t.asked = append(t.asked, l)
 }
 
-// waiter is the Waiter of a client, nil if it has none.
-func (t *trial) waiter(b backend.Backend) backend.Waiter {
+// waiterOf is the Waiter of a client, nil if it has none.
+func waiterOf(b backend.Backend) backend.Waiter {
 	w := backend.Resolve(raw(b)).Waiter()
 	if r, is := b.(*recorded); is && w != nil {
 		return recordedWaiter{r, w}

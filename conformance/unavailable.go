@@ -17,7 +17,7 @@ const unmarked = "the error of a broken connection is not ErrUnavailable, so Loc
 
 func lostUnavailable(t *trial) {
 	if t.h.Faults.Disconnect == nil {
-		t.guessUnavailable()
+		guessUnavailable(t)
 	}
 	kept := t.acquire(t.b, t.lease(long))
 	given, asked, waited := t.lease(long), t.lease(long), t.lease(long)
@@ -26,10 +26,10 @@ func lostUnavailable(t *trial) {
 	t.note(asked)
 	t.note(waited)
 
-	reconnect := t.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
-	for verb, call := range t.verbs(t.b) {
+	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+	for verb, call := range verbsOf(t.b) {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
-		err := t.returns(verb, func() error { return call(ctx, leases[verb]) }, reconnect)
+		err := t.faults.returns(verb, func() error { return call(ctx, leases[verb]) }, reconnect)
 		waitedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // a backend may wait for its server itself
 		cancel()
 		switch {
@@ -41,18 +41,18 @@ func lostUnavailable(t *trial) {
 		}
 	}
 	reconnect()
-	if t.recovered(kept) {
-		t.survived(kept)
+	if t.faults.recovered(kept) {
+		t.faults.survived(kept)
 		t.release(t.b, kept)
 	}
 }
 
 // guessUnavailable reports what a lost reply shows, and ends the case. It fails nothing: the
 // error may be the harness's own, and the first release of the contract had no ErrUnavailable.
-func (t *trial) guessUnavailable() {
+func guessUnavailable(t *trial) {
 	t.Helper()
 	want := t.lease(long)
-	t.loseReply(t.b, want)
+	t.faults.loseReply(t.b, want)
 	_, err := t.b.Acquire(t.ctx, want)
 	t.undo(t.b, want)
 	if t.unknown(err) && !errors.Is(err, backend.ErrUnavailable) {

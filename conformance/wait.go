@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -26,7 +25,7 @@ var waitChecks = []check{
 
 func waitFree(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		t.promptly("Wait for a free key", func() { t.release(b, t.locked(b, long, 0)) })
+		t.promptly("Wait for a free key", func() { t.release(b, t.waiters.locked(b, long, 0)) })
 	}
 	t.free()
 }
@@ -35,7 +34,7 @@ func waitOwn(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	t.promptly("Wait by the holder", func() {
-		got, err := t.waiter(t.b).Wait(t.ctx, want)
+		got, err := waiterOf(t.b).Wait(t.ctx, want)
 		switch {
 		case err != nil:
 			t.Errorf("Wait by the holder: %v, want nil", err)
@@ -54,29 +53,29 @@ func waitOwn(t *trial) {
 func waitRelease(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		held := t.acquire(t.b, t.lease(long))
-		w := t.queue(b, long, 0)
+		w := t.waiters.queue(b, long, 0)
 		t.release(t.b, held)
-		t.release(b, t.served(w, waitLimit))
+		t.release(b, t.waiters.served(w, waitLimit))
 		t.free()
 	}
 }
 
 func waitExpiry(t *trial) {
-	t.timed(func(term time.Duration) string {
-		if _, ok := t.acquireShort(t.b, t.lease(term)); !ok {
+	t.terms.timed(func(term time.Duration) string {
+		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
-		w := t.queue(t.peer, long, 0)
-		t.release(t.peer, t.served(w, term+t.late+waitLimit))
+		w := t.waiters.queue(t.peer, long, 0)
+		t.release(t.peer, t.waiters.served(w, term+t.late+waitLimit))
 		return judged
 	})
 }
 
 func waitGrant(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	w := t.queue(t.b, long, 0)
+	w := t.waiters.queue(t.b, long, 0)
 	t.release(t.b, held)
-	got := t.served(w, waitLimit)
+	got := t.waiters.served(w, waitLimit)
 	if !t.unfenced && got.Token <= held.Token {
 		t.Errorf("token %d for a waiter, want more than the %d before", got.Token, held.Token)
 	}
@@ -92,23 +91,23 @@ func waitGrant(t *trial) {
 
 func waitFloor(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	w := t.queue(t.b, long, held.Token+1000)
+	w := t.waiters.queue(t.b, long, held.Token+1000)
 	t.release(t.b, held)
-	got := t.served(w, waitLimit) // lock has looked at its token
+	got := t.waiters.served(w, waitLimit) // lock has looked at its token
 	t.release(t.b, got)
-	t.rising(t.peer, t.lease(long), got.Token)
+	rising(t, t.peer, t.lease(long), got.Token)
 }
 
 func waitTerm(t *trial) {
-	t.timed(func(term time.Duration) string {
+	t.terms.timed(func(term time.Duration) string {
 		held := t.acquire(t.b, t.lease(long))
-		w := t.queue(t.b, term, 0)
+		w := t.waiters.queue(t.b, term, 0)
 		t.release(t.b, held)
-		got := t.served(w, waitLimit)
+		got := t.waiters.served(w, waitLimit)
 		if time.Until(got.Until()) < term/2 {
 			return stalled
 		}
-		missed := t.lockedUntil(got.Until(), term)
+		missed := t.terms.lockedUntil(got.Until(), term)
 		time.Sleep(t.late)
 		t.free()
 		return missed
@@ -118,27 +117,17 @@ func waitTerm(t *trial) {
 func waitCancel(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		t.promptly("cancelling a Wait", func() { t.cancelled(b) })
+		t.promptly("cancelling a Wait", func() { t.waiters.cancelled(b) })
 	}
 	t.holds(held)
 	t.release(t.b, held)
 	t.free()
 }
 
-// cancelled waits for the held key in vain. Hints are followed by another Wait.
-func (t *trial) cancelled(b backend.Backend) {
-	ctx, cancel := context.WithCancel(t.ctx)
-	defer cancel()
-	time.AfterFunc(50*time.Millisecond, cancel)
-	if _, err := t.lock(ctx, b, long, 0); !errors.Is(err, context.Canceled) {
-		t.Errorf("a cancelled Wait: %v, want context.Canceled", err)
-	}
-}
-
 func waitSeen(t *trial) {
-	for because, ctx := range t.dead() {
+	for because, ctx := range deadContexts(t) {
 		want := t.lease(long)
-		got, err := t.waiter(t.b).Wait(ctx, want)
+		got, err := waiterOf(t.b).Wait(ctx, want)
 		switch {
 		case err == nil:
 			t.Errorf("a Wait whose context has ended: nil, want %v", because)
@@ -156,7 +145,7 @@ func waitCancelRace(t *trial) {
 		want := t.lease(long)
 		ctx, cancel := context.WithCancel(t.ctx)
 		var wg sync.WaitGroup
-		wg.Go(func() { _, _ = t.waiter(t.peer).Wait(ctx, want) })
+		wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, want) })
 		wg.Go(func() { time.Sleep(rand.N(3 * time.Millisecond)); cancel() })
 		time.Sleep(rand.N(3 * time.Millisecond))
 		t.release(t.b, held)

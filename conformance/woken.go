@@ -22,14 +22,14 @@ const (
 func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
-		hands, cycles, refusal := t.handOvers()
+		hands, cycles, refusal := handOvers(t)
 		if median := hands[len(hands)/2]; t.handOver == 0 || median < t.handOver {
 			t.handOver = max(median, 1) // in a bubble it takes no time
 		}
 		slow := hands[len(hands)-2] // a poll is just in time now and then
 		slack := 10*refusal + quick
 		if slow < slack {
-			t.notByPolling(slow)
+			notByPolling(t, slow)
 			return
 		}
 		// A hand-over writes twice, and may wait for a disk where a refusal only reads. It then varies as
@@ -48,13 +48,13 @@ func waitWoken(t *trial) {
 
 // notByPolling gives no credit for quick hand-overs that frequent polls may explain. Their times
 // can't show that, but the number of a waiter's requests can.
-func (t *trial) notByPolling(handOver time.Duration) {
+func notByPolling(t *trial, handOver time.Duration) {
 	t.Helper()
 	countable, _ := t.h.Faults.missing(cutting, t.h.Peer != nil)
 	switch {
 	case handOver < instant:
 	case countable == "":
-		if window := min(50*handOver, soon); t.asksOften(window) {
+		if window := min(50*handOver, soon); asksOften(t, window) {
 			t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", fewPolls, window.Round(time.Millisecond)))
 		}
 	case !t.h.Wakes:
@@ -66,19 +66,19 @@ func (t *trial) notByPolling(handOver time.Duration) {
 const fewPolls = 10
 
 // asksOften reports whether a waiter for a held key gets more than fewPolls answers in a time.
-func (t *trial) asksOften(window time.Duration) bool {
+func asksOften(t *trial, window time.Duration) bool {
 	t.Helper()
 	t.key += "?"
 	t.acquire(t.b, t.lease(long))
 	b := &recorded{t.h.Peer(t.TB, raw(t.b)), "victim", &t.history}
-	t.cancelled(b) // it makes its connections
+	t.waiters.cancelled(b) // it makes its connections
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
-	t.waiters.Go(func() {
+	t.background.Go(func() {
 		for ticket := ""; ctx.Err() == nil; time.Sleep(time.Millisecond) {
 			want := t.lease(t.short)
 			want.Ticket = ticket
-			if hint, err := t.waiter(b).Wait(ctx, want); err == nil {
+			if hint, err := waiterOf(b).Wait(ctx, want); err == nil {
 				ticket, want.Ticket = hint.Ticket, hint.Ticket
 				_, _ = b.Acquire(ctx, want)
 			}
@@ -93,21 +93,21 @@ func (t *trial) asksOften(window time.Duration) bool {
 // handOvers returns the times of some hand-overs and of as many cycles of Acquire and Release, the
 // quickest first, and the usual time of a refusal. The Releases come at random, or a poll might be
 // just in time for each.
-func (t *trial) handOvers() (hands, cycles []time.Duration, refusal time.Duration) {
+func handOvers(t *trial) (hands, cycles []time.Duration, refusal time.Duration) {
 	t.Helper()
 	var refusals []time.Duration
 	for range 7 {
 		began := time.Now()
 		held := t.acquire(t.b, t.lease(long))
 		grant := time.Since(began)
-		w := t.queue(t.peer, long, 0)
+		w := t.waiters.queue(t.peer, long, 0)
 		began = time.Now()
 		t.refused(t.b)
 		refusals = append(refusals, time.Since(began))
 		time.Sleep(rand.N(100 * time.Millisecond))
 		began = time.Now()
 		t.release(t.b, held)
-		got := t.served(w, waitLimit)
+		got := t.waiters.served(w, waitLimit)
 		hands = append(hands, time.Since(began))
 		began = time.Now()
 		t.release(t.peer, got)

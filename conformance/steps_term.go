@@ -7,6 +7,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
+// termSteps let terms pass, and check that they last and end.
+type termSteps struct{ *trial }
+
 // What a timed scenario returns: nothing, or why nothing could be judged.
 const (
 	judged  = ""
@@ -21,13 +24,13 @@ const sayLate = "it is safe to free a key late: then Harness.Late has to say by 
 // timed runs a scenario with a term that ends while it runs. If the scenario misses a moment, it
 // returns why and judges nothing. It is then repeated with twice the term, and the server may be
 // late by the previous term.
-func (t *trial) timed(scenario func(term time.Duration) string) {
+func (t termSteps) timed(scenario func(term time.Duration) string) {
 	t.Helper()
 	if t.virtual {
 		sleepUntilFraction(lateInSecond) // a bubble begins at a whole second, where rounding does no harm
 	}
 	key := t.key
-	t.grace = 0
+	t.slack = 0
 	var missed string
 	for term := t.short; term == t.short || term < t.long; term *= 2 {
 		t.key = key + term.String()
@@ -35,20 +38,20 @@ func (t *trial) timed(scenario func(term time.Duration) string) {
 			return
 		}
 		t.Logf("with a term of %v: %s", term, missed)
-		t.grace = term
+		t.slack = term
 	}
 	if missed == refused || missed == stalled && t.stall() >= minorStall {
 		t.notChecked(missed)
 	}
 	if missed == stalled {
-		t.harnessFailed("with every term up to %v, the calls took too much of it", t.grace)
+		t.harnessFailed("with every term up to %v, the calls took too much of it", t.slack)
 	}
-	t.Fatalf("%s, with every term up to %v (%s)", missed, t.grace, sayLate)
+	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, sayLate)
 }
 
 // gone expects ErrLost from a call after the end of the term. A server may end a term late, but not
 // every time.
-func (t *trial) gone(what string, call func() error) string {
+func (t termSteps) gone(what string, call func() error) string {
 	t.Helper()
 	err := t.persist(call)
 	if err == nil {
@@ -62,7 +65,7 @@ func (t *trial) gone(what string, call func() error) string {
 
 // acquireShort takes the key for a term that has to pass. It returns false if so much
 // of it has passed already that nothing can be judged.
-func (t *trial) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
+func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, want)
 	if time.Since(want.Start) > want.TTL/2 {
@@ -75,22 +78,22 @@ func (t *trial) acquireShort(b backend.Backend, want backend.Lease) (backend.Lea
 }
 
 // lapsed takes the key and lets the term pass.
-func (t *trial) lapsed(term time.Duration) (backend.Lease, bool) {
+func (t termSteps) lapsed(term time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	held, ok := t.acquireShort(t.b, t.lease(term))
 	if ok = ok && t.look(); ok {
-		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.grace))
+		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.slack))
 	}
 	return held, ok
 }
 
 // look lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
 // count its term. It returns false if that was over already.
-func (t *trial) look() bool {
+func (t termSteps) look() bool {
 	return t.lookBy(t.peer) && t.lookBy(t.b)
 }
 
-func (t *trial) lookBy(b backend.Backend) bool {
+func (t termSteps) lookBy(b backend.Backend) bool {
 	if !t.h.ObservedExpiry {
 		return true
 	}
@@ -102,15 +105,15 @@ func (t *trial) lookBy(b backend.Backend) bool {
 }
 
 // soonAfterLook is how long a client may take to get a key whose lease is over, from its first try.
-func (t *trial) soonAfterLook() time.Duration {
+func (t termSteps) soonAfterLook() time.Duration {
 	if !t.h.ObservedExpiry {
 		return soon
 	}
-	return soon + max(t.short, 2*t.grace) + t.late
+	return soon + max(t.short, 2*t.slack) + t.late
 }
 
 // lockedUntil checks that a peer is refused again and again until a time, twenty times in a term.
-func (t *trial) lockedUntil(end time.Time, term time.Duration) string {
+func (t termSteps) lockedUntil(end time.Time, term time.Duration) string {
 	t.Helper()
 	refusals := 0
 	for t.refusedUntil(end) == judged {
@@ -132,7 +135,7 @@ func sleepUntilFraction(fraction time.Duration) {
 }
 
 // skipAhead lets minutes pass if time is virtual, and reports whether it is.
-func (t *trial) skipAhead(d time.Duration) bool {
+func (t termSteps) skipAhead(d time.Duration) bool {
 	if t.virtual {
 		t.cancel()
 		time.Sleep(d)
@@ -142,7 +145,7 @@ func (t *trial) skipAhead(d time.Duration) bool {
 }
 
 // next takes a key whose lease has lapsed, where the server has ended it in time.
-func (t *trial) next(b backend.Backend) (backend.Lease, bool) {
+func (t termSteps) next(b backend.Backend) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, t.lease(long))
 	if err != nil && !errors.Is(err, backend.ErrHeld) {
@@ -159,16 +162,47 @@ func surelyOver(answered time.Time, term time.Duration) time.Time {
 
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
-// promptly checks that a call does not wait. A machine may stall once, hardly
-// three times.
-func (t *trial) promptly(what string, call func()) {
+// refusedUntil checks that a peer is refused, where the answer came in time to
+// judge it.
+func (t termSteps) refusedUntil(end time.Time) string {
 	t.Helper()
-	for range 3 {
-		began := time.Now()
-		call()
-		if time.Since(began) < soon {
-			return
+	got, err := t.tryAcquire(t.peer, t.lease(long))
+	switch {
+	case !time.Now().Before(end):
+		if err == nil {
+			t.release(t.peer, got)
 		}
+		return stalled
+	case err == nil:
+		t.Fatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
+	case !errors.Is(err, backend.ErrHeld):
+		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 	}
-	t.Errorf("%s took more than %v three times", what, soon)
+	return judged
+}
+
+// ends checks that a term which the server began before now, and that nobody
+// renews, ends by itself, however often others ask for the key. One that ends too
+// late is awaited, to say how late. It returns the next grant, which it has released.
+func (t termSteps) ends(term time.Duration) (next backend.Lease) {
+	t.Helper()
+	answered := time.Now()
+	for {
+		began := time.Now()
+		got, err := t.tryAcquire(t.peer, t.lease(long))
+		over := (began.Sub(answered) - term).Round(time.Millisecond)
+		switch {
+		case err == nil && over > soon+t.late:
+			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, sayLate)
+		case err == nil:
+			t.release(t.peer, got)
+			return got
+		case !errors.Is(err, backend.ErrHeld):
+			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
+		case over > waitLimit+t.late:
+			t.endless = !t.excused()
+			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
+		}
+		time.Sleep(term / 10)
+	}
 }
