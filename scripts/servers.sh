@@ -11,6 +11,7 @@
 #
 #   scripts/servers.sh           fetches what is missing; prints one line a flavour
 #   scripts/servers.sh promtool  does the same for the tool that tests alert rules
+#   scripts/servers.sh spin      and for the model checker of test/model
 #
 # It exits with 0 if all are there, else with 1 after having said what is
 # missing and why. internal/redistest and test/internal/sqltest look in the same
@@ -28,7 +29,7 @@ package() {
     redis*) echo redis-tools ;;
     valkey*) echo valkey-tools ;;
     postgres) apt-cache depends postgresql | awk '$2 ~ /^postgresql-[0-9]+$/ { print $2; exit }' ;;
-    pgbouncer | promtool) echo "$1" ;;
+    pgbouncer | promtool | spin) echo "$1" ;;
     mariadb) echo mariadb-server-core ;;
   esac
 }
@@ -37,7 +38,7 @@ fits() {
     redis7) echo '^([0-9]+:)?7\.' ;;
     redis8) echo '^([0-9]+:)?8\.([4-9]|[1-9][0-9])\.' ;;
     valkey9) echo '^([0-9]+:)?9\.' ;;
-    postgres | pgbouncer | mariadb | promtool) echo . ;;
+    postgres | pgbouncer | mariadb | promtool | spin) echo . ;;
   esac
 }
 
@@ -57,16 +58,17 @@ executables() {
   case $1 in
     postgres) command -v postgres || true; ls -d /usr/lib/postgresql/*/bin/postgres "$dir"/postgres/usr/lib/postgresql/*/bin/postgres 2>/dev/null || true ;;
     pgbouncer | mariadb) echo "$dir/$1/server" ;;
-    promtool) echo "$dir/$1/$1" ;;
+    promtool | spin) echo "$dir/$1/$1" ;;
     *) echo "$dir/bin/$1-server" ;;
   esac
 }
 
 # A flavour is there if its executable runs.
 version() {
-  local exe v
+  local exe v flag=--version
+  [ "$1" != spin ] || flag=-V
   while read -r exe; do
-    v=$("$exe" --version 2>/dev/null) && [[ $v =~ ((Redis|Valkey)' server v='|'postgres (PostgreSQL) '|'PgBouncer '|'Ver '|'promtool, version ')[0-9.]+ ]] && echo "${BASH_REMATCH[0]}" && return
+    v=$("$exe" "$flag" 2>/dev/null) && [[ $v =~ ((Redis|Valkey)' server v='|'postgres (PostgreSQL) '|'PgBouncer '|'Ver '|'promtool, version '|'Spin Version ')[0-9.]+ ]] && echo "${BASH_REMATCH[0]}" && return
   done < <(executables "$1")
   return 1
 }
@@ -200,7 +202,7 @@ fetch() {
     postgres) wrap_postgres "$new" || return 1 ;;
     pgbouncer) wrap_server "$f" "$new" usr/sbin/pgbouncer || return 1 ;;
     mariadb) wrap_server "$f" "$new" usr/sbin/mariadbd || return 1 ;;
-    promtool) wrapper "$f" "$new" usr/bin/promtool . promtool >"$new/promtool" && chmod 755 "$new/promtool" || return 1 ;;
+    promtool | spin) wrapper "$f" "$new" "usr/bin/$f" . "$f" >"$new/$f" && chmod 755 "$new/$f" || return 1 ;;
     *) wrap_redis "$f" "$new" || return 1 ;;
   esac
   rm -rf "${dir:?}/$f"
