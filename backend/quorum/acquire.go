@@ -226,11 +226,12 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 		got, err = nr.backend.Acquire(ctx, nr.withOwnerSuffix(want))
 		return err
 	})
-	return got, nr.judge(want, got, err)
+	return got, nr.judge(c, want, got, err)
 }
 
-// judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not.
-func (nr nodeRequest) judge(want, got backend.Lease, err error) error {
+// judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. It
+// records the promise of such a grant.
+func (nr nodeRequest) judge(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err
 	}
@@ -239,6 +240,9 @@ func (nr nodeRequest) judge(want, got backend.Lease, err error) error {
 	}
 	if err == nil && got.Token < want.Token && !got.Shared {
 		err = nr.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
+	}
+	if err == nil {
+		c.notePromise(nr.index, promiseOf(want, got))
 	}
 	return err
 }

@@ -112,7 +112,7 @@ func (s *batch) send(ctx context.Context, all []part) {
 		r, sent := results[i], err == nil
 		x.to.noteOutcome(x.ballot.call, sent, r.Err)
 		if sent {
-			r.Err = x.to.judge(x.ballot.want, r.Lease, x.to.wrap(r.Err))
+			r.Err = x.to.judge(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
 		} else {
 			r.Err = forKey(wants[i].Key, err)
 		}

@@ -118,6 +118,21 @@ func ExampleUncountedError() {
 	// true recovering
 }
 
+// During its quarantine, a node stores only repairs. No answer of its Acquire counts.
+func ExampleIsRepair() {
+	ctx, store := context.Background(), memory.New(nil)
+	acquire := func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		if quorum.IsRepair(ctx) {
+			store.Acquire(ctx, want)
+		}
+		return backend.Lease{}, &quorum.UncountedError{Reason: quorum.Recovering}
+	}
+	_, err := acquire(ctx, report("a"))
+	seen, _ := store.Inspect(ctx, "report")
+	fmt.Println(seen.Held, err)
+	// Output: false quarantined: it may have forgotten locks
+}
+
 func ExampleBackend_Inspect() {
 	ctx, q := context.Background(), three()
 	defer q.Close(ctx)

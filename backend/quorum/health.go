@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"cmp"
+	"errors"
 	"sync"
 	"time"
 
@@ -37,9 +38,10 @@ type health struct {
 	reportedAside      bool // OnNode was last told that the node is not used
 	reportedQuarantine bool // and has been told of a quarantine since it was last in use
 
-	quarantine error     // why the node is quarantined; nil if it is not
-	unchecked  bool      // a Guard has failed since that was known, so it may have restarted
-	checkedAt  time.Time // when the last recheck began
+	quarantine     error     // why the node is quarantined; nil if it is not
+	quarantineEnds time.Time // the end of that quarantine; in the past if it is unknown
+	unchecked      bool      // a Guard has failed since that was known, so it may have restarted
+	checkedAt      time.Time // when the last recheck began
 
 	identityFailures int   // failures of Identity in a row
 	identityErr      error // the last such failure
@@ -196,7 +198,18 @@ func (h *health) endSilenceLocked(now time.Time) {
 func (h *health) setQuarantine(why error) {
 	h.mu.Lock()
 	h.quarantine, h.unchecked = why, false
+	h.quarantineEnds = time.Time{}
+	if u, ok := errors.AsType[*UncountedError](why); ok {
+		h.quarantineEnds = time.Now().Add(u.Left)
+	}
 	h.unlockAndReport(!h.usableLocked(time.Now()))
+}
+
+// lastQuarantine returns what setQuarantine has recorded.
+func (h *health) lastQuarantine() (ends time.Time, why error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.quarantineEnds, h.quarantine
 }
 
 // startRecheck reports whether it is time to ask if the node is quarantined.

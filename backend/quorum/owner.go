@@ -46,6 +46,7 @@ type ownerOnNode struct {
 	holds      bool          // its last answer was that the owner has the lease
 	refusedIn  *call         // the call whose Acquire was the last request, if the node has refused it
 	released   bool          // the owner was released on this node, while the hold goes on elsewhere
+	promise    promise       // the one that ends last
 	described  *description  // the last that the node has stored, unless it has lost the lease since
 	last       chan struct{} // closed when the last request is done; nil if it is
 }
@@ -148,6 +149,22 @@ func (c *call) noteGrant(l backend.Lease) {
 	}
 	s.granted, s.token, s.shared = true, max(s.token, l.Token), s.shared || l.Shared
 	s.extend(l.Start.Add(l.TTL))
+}
+
+// notePromise records that a grant or a renewal by the node counts.
+func (c *call) notePromise(node int, p promise) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	if n := &c.owner.nodes[node]; p.until.After(n.promise.until) {
+		n.promise = p
+	}
+}
+
+// dropPromise records that the node's grant should not have counted.
+func (c *call) dropPromise(node int) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.nodes[node].promise = promise{}
 }
 
 // noteTransfer records that the lease is requested by a Transfer. It returns the token that the

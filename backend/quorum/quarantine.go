@@ -19,8 +19,9 @@ const (
 
 // UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may
 // have lost leases or ended them early. Its grants and refusals do not count until those leases
-// would have ended. Its renewals and releases do count. errors.As finds this error in the error of
-// the quorum's Acquire.
+// would have ended. Its releases count, and a renewal does if it comes within the term of the node's
+// last grant or renewal that counted. errors.As finds this error in the errors of the quorum's
+// Acquire and Renew.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // the rest of the quarantine; zero if it is unknown
@@ -49,15 +50,24 @@ func isQuarantined(err error) bool {
 }
 
 // Guard is an optional interface of a node whose Acquire may return an UncountedError. With it, the
-// quorum learns of a quarantine without asking for a lease.
+// quorum learns of a quarantine without asking for a lease. Every such node should offer it: otherwise
+// the quorum goes by the last Acquire that was answered, and may count a renewal that it should not.
 type Guard interface {
 	// Quarantined returns an *UncountedError if the node may have lost a lease that is still valid.
 	// It writes nothing.
 	Quarantined(ctx context.Context) error
 }
 
-// vouch is called after the node has said that a key is free. It returns why that is no evidence, or
-// nil. That a key is held needs no such check, since a node can only lose leases.
+// repairKey marks the context of a repair.
+type repairKey struct{}
+
+// IsRepair reports whether ctx is that of an Acquire by which a quorum gives a node a lease that a
+// majority has just confirmed. A quarantined node should grant no other. Its tokens may still be below
+// those that it has lost, and a call that is repeated after the quarantine would win with such a token.
+func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }
+
+// vouch is called after an answer that is no evidence if the node has lost a lease, such as that a key
+// is free. It returns nil if the node can't have lost one that is still valid.
 func (n *node) vouch(ctx context.Context) error {
 	if n.guard != nil {
 		if err := n.guard.Quarantined(ctx); err != nil {
@@ -151,10 +161,15 @@ func (n *node) setQuarantine(why error) {
 // out to be ahead when the clocks of the others became known.
 func (b *ballot) dropSkewed() {
 	for i, n := range b.q.nodes {
-		if !b.replies[i].has(isOK) || n.clock == nil {
+		if n.clock == nil {
 			continue
 		}
-		if err := b.q.checkSkew(n); err != nil {
+		err := b.q.checkSkew(n)
+		if err == nil {
+			continue
+		}
+		b.call.dropPromise(i) // even if its vote is unread, or was for an earlier call
+		if b.replies[i].has(isOK) {
 			n.setQuarantine(err)
 			b.replies[i].discard(n.wrap("acquire", b.want.Key, err))
 		}

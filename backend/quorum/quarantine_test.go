@@ -177,20 +177,19 @@ func TestMajorityThatDoesNotCount(t *testing.T) {
 }
 
 // A hold survives if its nodes forget it one after the other. A quarantined node gets the key
-// again, and its renewals count.
+// again, and its renewals count since they continue its term.
 func TestHoldOutlivesNodesThatForget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes, _ := doubt(t, 3)
 		held := mustAcquire(t, q, "a")
+		time.Sleep(10 * ms) // until all nodes have granted it
 		for _, n := range nodes {
-			synctest.Wait()
-			if l := n.granted(); l.Owner != "" { // else it was not asked yet
-				if err := n.Inner.Release(t.Context(), l); err != nil {
-					t.Fatal(err)
-				}
+			if err := n.Inner.Release(t.Context(), n.granted()); err != nil {
+				t.Fatal(err)
 			}
 			n.set(recovering, 0)
 			for range 2 {
+				time.Sleep(ms) // the node refuses a lease that began before its release
 				held.Start = time.Now()
 				if err := q.Renew(t.Context(), held); err != nil {
 					t.Fatal(err)

@@ -9,7 +9,8 @@ import (
 )
 
 // Renew succeeds when a majority has renewed the lease. A node that lost the key or never had it is
-// then given the key and its description, while the hold is valid.
+// then given the key and its description, while the hold is valid. A quarantined node counts only if
+// it has backed the lease without a gap: see [UncountedError].
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := q.begin(ctx, "renew", held.Key, held.Validate()); err != nil {
 		return err
@@ -18,24 +19,41 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	held = held.Started()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	err := q.extend(ctx, "renew", c, func(nr nodeRequest) error {
-		if nr.round.failed() || !c.trySend(nr.index) {
-			return nr.wrap(backend.ErrLost)
-		}
-		err := nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
-		if err == nil {
-			nr.catchUp(ctx, c)
-		}
-		return err
-	}, func(nr nodeRequest) {
-		if c.noteDescribed(nr.index, nil); nr.refill(ctx, held, held.Until(), c, nr.round) {
-			nr.catchUp(ctx, c)
-		}
-	})
+	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
+	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
+	err := q.extend(ctx, "renew", c, ask, restore)
 	if err == nil {
 		c.noteGrant(held)
 	}
 	return err
+}
+
+// renew renews the lease on one node, and returns nil if that counts.
+func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) error {
+	if nr.round.failed() || !c.trySend(nr.index) {
+		return nr.wrap(backend.ErrLost)
+	}
+	err := nr.runCounted(ctx, c, func(ctx context.Context) error { return nr.backend.Renew(ctx, nr.withOwnerSuffix(held)) })
+	if err != nil {
+		return err
+	}
+	nr.catchUp(ctx, c)
+	return nr.judgeRenewal(ctx, c, held)
+}
+
+// restore gives a node the lease and its description again.
+func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) {
+	c.noteDescribed(nr.index, nil)
+	if !nr.refill(ctx, held, held.Until(), c, nr.round) {
+		return
+	}
+	// A quarantined node's grant extends no promise, and the next renewal may be too late for that.
+	_, quarantine := nr.health.lastQuarantine()
+	if quarantine != nil && c.on(nr.index).promise.lasts(time.Now()) {
+		_ = nr.renew(ctx, c, held) // the next renewal tries again
+		return
+	}
+	nr.catchUp(ctx, c)
 }
 
 // extend is the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for
@@ -51,7 +69,9 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 		q.sendInOrder(c.queue(i, true), func() {
 			err := ask(nr)
 			nr.done()
-			if v.cast(i, struct{}{}, err); errors.Is(err, backend.ErrLost) {
+			v.cast(i, struct{}{}, err)
+			// Without a Guard, only an Acquire shows that a quarantine is over.
+			if errors.Is(err, backend.ErrLost) || nr.guard == nil && isQuarantined(err) {
 				restore(nr)
 			}
 		})
@@ -77,7 +97,7 @@ func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, 
 		return false
 	}
 	held.Ticket, held.Shared = "", false // a token without a ticket passes the node's waiters
-	_, err = nr.acquire(ctx, held, c)
+	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
 		return err == nil || isQuarantined(err) // such a node may have granted it, although that does not count
 	}

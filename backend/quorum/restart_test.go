@@ -42,7 +42,7 @@ func (w *wary) Quarantined(context.Context) (err error) {
 
 func (w *wary) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	why := w.Quarantined(ctx)
-	if why != nil && want.Token == 0 {
+	if why != nil && !quorum.IsRepair(ctx) {
 		return backend.Lease{}, why
 	}
 	got, err := w.remote.Acquire(ctx, want)

@@ -44,9 +44,10 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 		case p.Unguarded():
 			return s.runScript(ctx, c.unguarded, c.keys, value, c.args...)
 		}
-		// A quarantined server grants nothing new. Otherwise a retry after the quarantine
+		// A quarantined server grants only repairs. Otherwise a retry after the quarantine
 		// could win with a token that was issued during it.
-		checkOnly, flag := want.Token == 0 && s.guard.Uncounted(p, time.Now()) != nil, any("0")
+		checkOnly := s.guard.Uncounted(p, time.Now()) != nil && !quorum.IsRepair(ctx)
+		flag := any("0")
 		if checkOnly {
 			flag = "1"
 		}

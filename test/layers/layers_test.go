@@ -30,7 +30,7 @@ var layers = map[string]layer{
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep", "internal/receipt"}},
-	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair", "internal/mask", "internal/receipt"}, libs: []string{"golang.org/x/sync"}},
+	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair", "internal/mask", "internal/receipt"}, libs: []string{"golang.org/x/sync"}},
 	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent", "internal/bypass", "internal/mask", "internal/receipt"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},

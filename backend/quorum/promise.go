@@ -1,0 +1,60 @@
+package quorum
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+)
+
+// promise is the term of a node's grant or renewal that has counted. During it the node gives no rival
+// a vote that counts: it either has the lease, or has lost it and is quarantined.
+//
+// Having the lease is not enough. A repair may have put it in the place of a grant that the node has
+// forgotten, and that a rival still counts.
+type promise struct {
+	start, until time.Time
+}
+
+// promiseOf returns the promise of a grant. A node may shorten the term, or count it from earlier.
+func promiseOf(want, got backend.Lease) promise {
+	if got.Start.IsZero() || got.Start.After(want.Start) {
+		got.Start = want.Start
+	}
+	return promise{got.Start, got.Until()}
+}
+
+// lasts reports whether the promise still holds. The node's time runs on while this machine sleeps.
+func (p promise) lasts(now time.Time) bool {
+	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
+}
+
+// judgeRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise why
+// not. It counts if it continues a promise, or if the node is not quarantined.
+func (nr nodeRequest) judgeRenewal(ctx context.Context, c *call, held backend.Lease) error {
+	if !c.on(nr.index).promise.lasts(time.Now()) {
+		if err := nr.checkQuarantine(ctx); err != nil {
+			return err
+		}
+	}
+	c.notePromise(nr.index, promise{held.Start, held.Until()})
+	return nil
+}
+
+// checkQuarantine returns nil if the node is not quarantined. It does not ask during a quarantine whose
+// end is known, since all locks of the process would ask with each renewal.
+func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
+	ends, why := nr.health.lastQuarantine()
+	if why != nil && (nr.guard == nil || time.Now().Before(ends)) {
+		return nr.wrap(why)
+	}
+	if nr.guard == nil {
+		return nr.wrap(nr.vouch(ctx)) // only compares clocks
+	}
+	err := nr.run(ctx, nr.vouch)
+	if isQuarantined(err) {
+		nr.setQuarantine(err)
+	}
+	return err
+}

@@ -1,0 +1,199 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+// way is one client's connection to a node. It hides that the node is a Guard.
+type way struct {
+	to    *wary
+	delay time.Duration // of an Acquire
+	cut   atomic.Bool
+}
+
+func (w *way) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	time.Sleep(w.delay)
+	if w.cut.Load() {
+		return backend.Lease{}, backend.ErrUnavailable
+	}
+	return w.to.Acquire(ctx, want)
+}
+
+func (w *way) Renew(ctx context.Context, held backend.Lease) error {
+	if w.cut.Load() {
+		return backend.ErrUnavailable
+	}
+	return w.to.Renew(ctx, held)
+}
+
+func (w *way) Release(ctx context.Context, held backend.Lease) error { return w.to.Release(ctx, held) }
+
+// connect returns a quorum with its own ways to the nodes.
+func connect(t *testing.T, nodes []*wary, guards bool) (*quorum.Backend, []*way) {
+	type guardedWay struct {
+		*way
+		quorum.Guard
+	}
+	var ways []*way
+	var all []backend.Backend
+	for _, n := range nodes {
+		w := &way{to: n}
+		ways = append(ways, w)
+		if guards {
+			all = append(all, guardedWay{w, n})
+		} else {
+			all = append(all, w)
+		}
+	}
+	return quorumOf(t, all...), ways
+}
+
+func withAndWithoutGuards(t *testing.T, test func(t *testing.T, guards bool)) {
+	for _, guards := range []bool{true, false} {
+		t.Run(fmt.Sprint("guards=", guards), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, guards) })
+		})
+	}
+}
+
+// renewAfter waits, and then renews the lease. It moves its Start if that succeeds.
+func renewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *backend.Lease) error {
+	time.Sleep(d)
+	next := *held
+	next.Start = time.Now()
+	err := q.Renew(t.Context(), next)
+	synctest.Wait()
+	if err == nil {
+		*held = next
+	}
+	return err
+}
+
+func mustRenewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *backend.Lease) {
+	t.Helper()
+	if err := renewAfter(t, d, q, held); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Node 1 grants B and forgets that. A repairs it, and loses node 0, where B's slow request then arrives.
+func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
+	for name, tc := range map[string]struct{ reader, hadNode bool }{
+		"a writer":                          {},
+		"a reader":                          {reader: true},
+		"a writer that had the node before": {hadNode: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAndWithoutGuards(t, func(t *testing.T, guards bool) {
+				nodes := newWary(3)
+				a, fromA := connect(t, nodes, guards)
+				b, fromB := connect(t, nodes, guards)
+				fromB[0].delay = 900 * ms
+				fromA[1].cut.Store(!tc.hadNode)
+				held := holdOnAll(t, a, backend.Lease{Key: "k", Owner: "a", TTL: 600 * ms, Reader: tc.reader})
+				fromA[1].cut.Store(true)
+				mustRenewAfter(t, 300*ms, a, &held)
+				mustRenewAfter(t, 300*ms, a, &held)
+
+				rival := make(chan error, 1)
+				go func() {
+					// With a floor all nodes grant the same token, so B does not ask node 1 again.
+					_, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "b", TTL: 8 * time.Second, Token: backend.MaxToken / 2})
+					rival <- err
+				}()
+				time.Sleep(50 * ms)
+				nodes[1].restart()
+				fromA[1].cut.Store(false)
+				mustRenewAfter(t, 150*ms, a, &held)
+				if !nodes[1].sees("k").Held {
+					t.Fatal("A has not repaired node 1")
+				}
+				fromA[0].cut.Store(true)
+				err := renewAfter(t, 300*ms, a, &held)
+				if _, ok := errors.AsType[*quorum.UncountedError](err); !ok || !errors.Is(err, backend.ErrUnavailable) {
+					t.Errorf("A's renewal: got %v, want ErrUnavailable because of the quarantine", err)
+				}
+				if err := <-rival; err != nil {
+					t.Fatal("B:", err)
+				}
+				if left := time.Until(held.Until()); left > 0 {
+					t.Errorf("B has the lock, and so has A for another %v", left)
+				}
+			})
+		})
+	}
+}
+
+// Each node misses a renewal, and is back for the last one within its term. Nobody waits for a quarantine.
+func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
+	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
+		nodes := newWary(3)
+		q, _ := connect(t, nodes, guards)
+		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
+		for _, n := range nodes {
+			n.setDown(true)
+			mustRenewAfter(t, time.Second, q, &held)
+			n.restart()
+			mustRenewAfter(t, time.Second, q, &held)
+		}
+		renewFor(t, q, held, 15*time.Second)
+	})
+}
+
+func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
+	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
+		nodes := newWary(3)
+		q, _ := connect(t, nodes, guards)
+		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
+		for _, n := range nodes {
+			n.setDown(true)
+			renewFor(t, q, held, 5*time.Second)
+			n.restart()
+			renewFor(t, q, held, 10*time.Second)
+			if !guards {
+				renewFor(t, q, held, time.Second) // its repair shows that the quarantine is over
+			}
+		}
+	})
+}
+
+// The node has run a repair whose reply was lost, so no Acquire has told of its quarantine.
+func TestRenewalWithoutAPromiseAsksTheGuard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newWary(3)
+		q, ways := connect(t, nodes, true)
+		ways[1].cut.Store(true)
+		held := holdOnAll(t, q, lease("a"))
+		nodes[1].restart()
+		if _, err := nodes[1].remote.Acquire(t.Context(), held); err != nil {
+			t.Fatal(err)
+		}
+		ways[1].cut.Store(false)
+		ways[0].cut.Store(true)
+		if err := renewAfter(t, time.Second, q, &held); !errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("got %v, want ErrUnavailable", err)
+		}
+	})
+}
+
+func TestFloorIsNoRepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newWary(3)
+		nodes[1].restart()
+		want := lease("a")
+		want.Token = 1
+		holdOnAll(t, quorumOf(t, nodes...), want)
+		if nodes[1].sees("k").Held {
+			t.Error("a quarantined node has granted a new lease")
+		}
+	})
+}
