@@ -52,6 +52,7 @@ var layers = map[string]layer{
 	"adapters/internal/options": {ours: []string{"mutex"}},
 	"adapters/internal/watch":   {ours: []string{"backend", "mutex"}},
 
+	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// These parts of the Redis backend don't import each other.

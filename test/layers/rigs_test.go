@@ -15,7 +15,8 @@ var rigs = []string{"internal/backendtest", "internal/effort", "internal/faultli
 //   - The product, with its commands and examples, imports no rig.
 //   - Nothing outside test/ imports a package of test/, not even a test.
 //   - A package of internal/ imports nothing of the product, except that a rig may
-//     import the contract, package backend. What drives the product belongs in test/.
+//     import the contract, package backend. What drives the product belongs in test/,
+//     except for internal/progress, which package conformance offers to its users.
 //   - A package of internal/ that the root module does not use belongs in test/ too.
 func TestProductAndRigsStayApart(t *testing.T) {
 	for _, v := range crossings(list(t, ".")) {
@@ -47,6 +48,7 @@ func crossings(pkgs []listed) (all []string) {
 			case fromTest:
 			case within(imp, rigs...) && !within(name, rigs...):
 				all = append(all, name+" imports the test rig "+imp)
+			case name == "internal/progress": // its row in layers limits it
 			case within(name, "internal") && !within(imp, "internal") && (imp != "backend" || !within(name, rigs...)):
 				all = append(all, name+" imports the product's "+imp)
 			}

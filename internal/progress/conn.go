@@ -1,0 +1,79 @@
+package progress
+
+import (
+	"bytes"
+	"net"
+	"time"
+)
+
+// RemoteDialer puts a link into the connections that dial returns, for a real client of a simulated
+// server. Each Write of the client is one request, and takes as long as a write. The client has to keep
+// to the returned number of connections, unless that is zero.
+func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (net.Conn, error), connections int) {
+	l := p.newLink()
+	return func() (net.Conn, error) {
+		if p.isKilled() {
+			return nil, errKilled
+		}
+		server, err := dial()
+		if err != nil {
+			return nil, err
+		}
+		client, wire := net.Pipe()
+		go l.carry(server, wire, l.oneWay)
+		go l.carry(wire, server, func() time.Duration {
+			l.requests.Add(1)
+			return l.oneWay() + l.commit
+		})
+		return client, nil
+	}, l.connections
+}
+
+// packet is the data of one Write.
+type packet struct {
+	data []byte
+	due  time.Time
+}
+
+// carry copies one direction of a connection, until that is closed or the process is killed.
+func (l *link) carry(from, to net.Conn, delay func() time.Duration) {
+	// In a bubble no time passes while a goroutine waits for a mutex, and clients hold one while they
+	// write. So a Write must not block.
+	packets := make(chan packet, 4096)
+	go receive(from, packets, delay)
+	defer from.Close()
+	defer to.Close()
+	for {
+		select {
+		case <-l.process.killed:
+			return
+		case p, open := <-packets:
+			if !open || l.process.isKilled() {
+				return
+			}
+			time.Sleep(time.Until(p.due))
+			if _, err := to.Write(p.data); err != nil {
+				return
+			}
+		}
+	}
+}
+
+// receive reads packets until from is closed. The first is due at once, since a client may hold a
+// mutex during its handshake too.
+func receive(from net.Conn, packets chan<- packet, delay func() time.Duration) {
+	defer close(packets)
+	defer from.Close()
+	buffer := make([]byte, 32<<10)
+	for first := true; ; first = false {
+		n, err := from.Read(buffer)
+		if err != nil {
+			return
+		}
+		p := packet{data: bytes.Clone(buffer[:n]), due: time.Now()}
+		if !first {
+			p.due = p.due.Add(delay())
+		}
+		packets <- p
+	}
+}

@@ -1,0 +1,91 @@
+package progress
+
+import "fmt"
+
+// Figures are the result of a run.
+type Figures struct {
+	// Idle is the part of the time, from 0 to 1, in which nobody held the lock although a caller
+	// waited for it. It includes hand-overs. Of several locks the worst counts.
+	Idle float64
+
+	// Share is the part of its due turns, from 0 to 1, that the worst caller got. A caller in a loop is
+	// due the mean of all such callers. Any other is due a turn for each call that has returned.
+	Share float64
+
+	// Requests is the number that one caller sends to one store in a second, in the process that sends
+	// most. In a load whose holds never end, that is the cost of an idle waiter.
+	Requests float64
+
+	// Lost is the number of holds that ended before their Unlock.
+	Lost int
+}
+
+func (f Figures) String() string {
+	text := fmt.Sprintf("idle %.0f %%, worst share %.0f %%, %.1f requests/s", 100*f.Idle, 100*f.Share, f.Requests)
+	if f.Lost > 0 {
+		text += fmt.Sprintf(", %d locks lost", f.Lost)
+	}
+	return text
+}
+
+// Figure names a field of Figures.
+type Figure string
+
+// The fields of Figures.
+const (
+	Idle     Figure = "idle time"
+	Share    Figure = "worst share"
+	Requests Figure = "requests a second"
+	Lost     Figure = "lost locks"
+)
+
+// Traits is a set of the promises of a backend on which a fair share depends.
+type Traits uint8
+
+// The members of Traits.
+const (
+	Ordered Traits = 1 << iota // waiters are served in the order of their arrival
+	Sharing                    // readers of different processes hold a key together
+)
+
+// Miss is a figure on the wrong side of its bound.
+type Miss struct {
+	Figure     Figure
+	Got, Bound float64
+}
+
+func (m Miss) String() string {
+	side := "at most"
+	if m.Figure == Share {
+		side = "at least"
+	}
+	return fmt.Sprintf("%s: got %.3g, want %s %.3g", m.Figure, m.Got, side, m.Bound)
+}
+
+// Bounds returns the worst figures that are right for a backend with the given traits. The share is
+// zero if the backend promises none under this load.
+func (l Load) Bounds(has Traits) Figures {
+	bounds := l.bounds
+	if has&l.shareNeeds != l.shareNeeds {
+		bounds.Share = 0
+	}
+	return bounds
+}
+
+// Judge returns the figures that miss their [Load.Bounds].
+func (l Load) Judge(got Figures, has Traits) (misses []Miss) {
+	bounds := l.Bounds(has)
+	if got.Idle > bounds.Idle {
+		misses = append(misses, Miss{Idle, got.Idle, bounds.Idle})
+	}
+	if got.Share < bounds.Share {
+		misses = append(misses, Miss{Share, got.Share, bounds.Share})
+	}
+	if got.Requests > bounds.Requests {
+		misses = append(misses, Miss{Requests, got.Requests, bounds.Requests})
+	}
+	if got.Lost > bounds.Lost {
+		misses = append(misses, Miss{Lost, float64(got.Lost), float64(bounds.Lost)})
+	}
+	return misses
+}

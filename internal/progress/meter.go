@@ -1,0 +1,171 @@
+package progress
+
+import (
+	"errors"
+	"sync"
+	"time"
+)
+
+// ErrOverlap is the error of a run in which exclusion was broken.
+var ErrOverlap = errors.New("a writer held a lock beside another holder")
+
+// meter turns the events of a run into Figures. It is safe for concurrent use.
+type meter struct {
+	mu       sync.Mutex
+	began    time.Time
+	locks    map[string]*usage
+	accounts []*account
+	lost     int
+	overlap  bool
+}
+
+func newMeter() *meter { return &meter{locks: make(map[string]*usage)} }
+
+// usage is the state of one lock, as its callers see it.
+type usage struct {
+	waiters, readers, writers int
+
+	idle    time.Duration // in which it had waiters and no holder
+	counted time.Time     // idle includes the time before this
+}
+
+// advance brings idle up to date. It has to precede each change.
+func (u *usage) advance() {
+	if u.waiters > 0 && u.readers+u.writers == 0 {
+		u.idle += time.Since(u.counted)
+	}
+	u.counted = time.Now()
+}
+
+// account has the results of one caller.
+type account struct {
+	caller
+	process         *Process
+	lock            *usage
+	turns, failures int
+}
+
+func (a *account) addWaiters(n int) {
+	a.lock.advance()
+	if !a.process.excused {
+		a.lock.waiters += n
+	}
+}
+
+func (a *account) addHolders(n int) {
+	a.lock.advance()
+	if a.reads {
+		a.lock.readers += n
+	} else {
+		a.lock.writers += n
+	}
+}
+
+func (m *meter) open(p *Process, c caller) *account {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.locks[c.key] == nil {
+		m.locks[c.key] = new(usage)
+	}
+	a := &account{caller: c, process: p, lock: m.locks[c.key]}
+	m.accounts = append(m.accounts, a)
+	return a
+}
+
+func (m *meter) asks(a *account) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a.addWaiters(1)
+}
+
+func (m *meter) givesUp(a *account) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a.addWaiters(-1)
+	a.failures++
+}
+
+func (m *meter) enters(a *account) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a.addWaiters(-1)
+	a.addHolders(1)
+	a.turns++
+	if a.lock.writers > 0 && a.lock.writers+a.lock.readers > 1 {
+		m.overlap = true
+	}
+}
+
+func (m *meter) leaves(a *account, lost bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	a.addHolders(-1)
+	if lost {
+		m.lost++
+	}
+}
+
+// reset ends the warm-up. Losses and overlaps from that time still count.
+func (m *meter) reset() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.began = time.Now()
+	for _, u := range m.locks {
+		u.advance()
+		u.idle = 0
+	}
+	for _, a := range m.accounts {
+		a.process.resetRequests()
+		if a.pace != once { // its only call has to count
+			a.turns = 0
+			a.failures = 0
+		}
+	}
+}
+
+// figures returns what was measured since reset.
+func (m *meter) figures() (Figures, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.overlap {
+		return Figures{}, ErrOverlap
+	}
+	seconds := time.Since(m.began).Seconds()
+	f := Figures{Share: m.worstShare(), Lost: m.lost}
+	for _, u := range m.locks {
+		u.advance()
+		f.Idle = max(f.Idle, u.idle.Seconds()/seconds)
+	}
+	callers := make(map[*Process]float64)
+	for _, a := range m.accounts {
+		callers[a.process]++
+	}
+	for p, n := range callers {
+		f.Requests = max(f.Requests, float64(p.requests())/n/seconds)
+	}
+	return f, nil
+}
+
+// worstShare returns Figures.Share.
+func (m *meter) worstShare() float64 {
+	worst := 1.0
+	var loops []*account
+	var loopTurns int
+	for _, a := range m.accounts {
+		switch {
+		case a.process.excused, a.process.isKilled():
+		case a.pace == loop:
+			loops = append(loops, a)
+			loopTurns += a.turns
+		case a.pace == stream, a.failures > 0: // a single call may rightly be waiting still
+			worst = min(worst, ratio(a.turns, a.turns+a.failures))
+		}
+	}
+	for _, a := range loops {
+		worst = min(worst, ratio(a.turns*len(loops), loopTurns))
+	}
+	return worst
+}
+
+// ratio returns zero for none of none.
+func ratio(part, whole int) float64 { return float64(part) / float64(max(whole, 1)) }

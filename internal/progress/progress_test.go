@@ -1,0 +1,113 @@
+package progress_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+func loadNamed(name string) progress.Load {
+	all := progress.Loads()
+	return all[slices.IndexFunc(all, func(l progress.Load) bool { return l.Name == name })]
+}
+
+// fault runs before each call of a process, and may fail it.
+type fault func(context.Context, *progress.Process, backend.Call) error
+
+func (f fault) open(store backend.Backend) progress.Open {
+	return func(p *progress.Process) (backend.Backend, error) {
+		return p.Remote(backend.Wrap(store, backend.NewLayer(backend.Hooks{
+			Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+				if err := f(ctx, p, c); err != nil {
+					return backend.Reply{}, err
+				}
+				return c.Next(ctx)
+			},
+		}))), nil
+	}
+}
+
+func healthy(context.Context, *progress.Process, backend.Call) error { return nil }
+
+func slowRelease(ctx context.Context, _ *progress.Process, c backend.Call) error {
+	if c.Op == backend.OpRelease {
+		sleep.For(ctx, 50*time.Millisecond)
+	}
+	return nil
+}
+
+func oneIsIgnored(ctx context.Context, p *progress.Process, c backend.Call) error {
+	if p.Index == 3 && c.Op == backend.OpAcquire {
+		<-ctx.Done()
+	}
+	return nil
+}
+
+func waitFails(_ context.Context, _ *progress.Process, c backend.Call) error {
+	if c.Wait {
+		return backend.ErrUnavailable
+	}
+	return nil
+}
+
+func renewalFails(_ context.Context, p *progress.Process, c backend.Call) error {
+	if p.Index == 0 && c.Op == backend.OpRenew {
+		return backend.ErrLost
+	}
+	return nil
+}
+
+func TestEachFigureFindsItsFault(t *testing.T) {
+	const both = progress.Ordered | progress.Sharing
+	for _, c := range []struct {
+		name, load string
+		fault      fault
+		traits     progress.Traits
+		want       progress.Figure // empty: no miss
+	}{
+		{"no fault", "no deadlines", healthy, both, ""},
+		{"slow hand-overs", "no deadlines", slowRelease, both, progress.Idle},
+		{"a loop starves", "no deadlines", oneIsIgnored, both, progress.Share},
+		{"no order was promised", "no deadlines", oneIsIgnored, progress.Sharing, ""},
+		{"a stream starves", "readers alone", oneIsIgnored, both, progress.Share},
+		{"waiters poll", "standbys", waitFails, both, progress.Requests},
+		{"a lock is lost", "standbys", renewalFails, both, progress.Lost},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				load := loadNamed(c.load)
+				got, err := progress.Run(t.Context(), load, c.fault.open(memory.New(nil)))
+				if err != nil {
+					t.Fatal(err)
+				}
+				misses := load.Judge(got, c.traits)
+				found := slices.ContainsFunc(misses, func(m progress.Miss) bool { return m.Figure == c.want })
+				if c.want == "" && len(misses) > 0 || c.want != "" && !found {
+					t.Errorf("%v: got the misses %v, want %q", got, misses, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestRunFails(t *testing.T) {
+	errOpen := errors.New("no such store")
+	for want, open := range map[error]progress.Open{
+		errOpen:             func(*progress.Process) (backend.Backend, error) { return nil, errOpen },
+		progress.ErrOverlap: func(*progress.Process) (backend.Backend, error) { return memory.New(nil), nil },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if _, err := progress.Run(t.Context(), loadNamed("standbys"), open); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		})
+	}
+}

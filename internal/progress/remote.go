@@ -1,0 +1,84 @@
+package progress
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// Remote returns b as a server at the far end of a link. Each call is one request, and so is a Wait,
+// however long it lasts. The server notices at once that a waiter was killed.
+func (p *Process) Remote(b backend.Backend) backend.Backend {
+	l := p.newLink()
+	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
+		Around: func(ctx context.Context, c backend.Call) (reply backend.Reply, err error) {
+			failure := l.send(ctx, kindOf(c), func() { reply, err = c.Next(ctx) })
+			return reply, cmp.Or(failure, err)
+		},
+	}))
+}
+
+func kindOf(c backend.Call) requestKind {
+	switch {
+	case c.Wait:
+		return wait
+	case c.Op == backend.OpInspect, c.Op == backend.OpList, c.Op == backend.OpProbe:
+		return read
+	default:
+		return write
+	}
+}
+
+var errDown = backend.Unavailable(errors.New("connection refused"))
+
+// Down returns b as a server that refuses all connections. The process is then due no turns, so the
+// figures show what it costs the other processes and stores.
+func (p *Process) Down(b backend.Backend) backend.Backend {
+	p.excused = true
+	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
+		Around: func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
+			sleep.For(ctx, p.network.roundTrip)
+			return backend.Reply{}, cmp.Or(ctx.Err(), errDown)
+		},
+	}))
+}
+
+// RemoteStore returns s at the far end of a link. Of its optional interfaces only cas.Watcher remains.
+func (p *Process) RemoteStore(s cas.Store) cas.Store {
+	remote := remoteStore{s, p.newLink()}
+	if w, ok := s.(cas.Watcher); ok {
+		return remoteWatcher{remote, w}
+	}
+	return remote
+}
+
+type remoteStore struct {
+	store cas.Store
+	link  *link
+}
+
+func (r remoteStore) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+	failure := r.link.send(ctx, read, func() { e, err = r.store.Get(ctx, key) })
+	return e, cmp.Or(failure, err)
+}
+
+func (r remoteStore) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
+	failure := r.link.send(ctx, write, func() { next, err = r.store.Swap(ctx, key, version, data) })
+	return next, cmp.Or(failure, err)
+}
+
+type remoteWatcher struct {
+	remoteStore
+	watcher cas.Watcher
+}
+
+// Watch is no request, as with a subscription that all waiters of a process share.
+func (r remoteWatcher) Watch(ctx context.Context, key, version, waiter string) error {
+	err := r.watcher.Watch(ctx, key, version, waiter)
+	sleep.For(ctx, r.link.oneWay())
+	return err
+}

@@ -1,0 +1,164 @@
+// Package progress measures whether the callers of a lock get on: whether the lock is in use while
+// they wait, whether each of them gets turns, and what waiting costs the store.
+//
+// [Run] puts one of the [Loads] on a backend, through real sessions of package mutex, and returns
+// [Figures]. [Load.Judge] compares them with the load's bounds. A run is not repeatable, since the
+// product and the simulated network draw random pauses.
+package progress
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// Open returns the backend of one process. All backends of a run share their stores, which are empty
+// at first, and reach them through [Process.Remote] or one of its kin. The caller of Run closes them.
+type Open func(*Process) (backend.Backend, error)
+
+const (
+	startSpread = 50 * time.Millisecond // callers that start together do so within this time
+	breather    = time.Millisecond      // between the calls of a loop
+	windDown    = time.Minute           // for the requests that are under way at the end
+)
+
+// Run measures one load. It takes minutes by the clock, so call it in a bubble of testing/synctest.
+// It fails if open does, if ctx ends, or if two holds overlap that should exclude each other.
+func Run(ctx context.Context, load Load, open Open) (Figures, error) {
+	r := &run{meter: newMeter()}
+	running, stop := context.WithCancel(ctx)
+	defer r.close(context.WithoutCancel(ctx))
+	defer stop()
+
+	for _, group := range load.groups {
+		for range group.processes {
+			if err := r.addClient(group, open); err != nil {
+				return Figures{}, err
+			}
+		}
+	}
+	for _, c := range r.clients {
+		c.start(running)
+	}
+	sleep.For(ctx, load.warmUp)
+	r.meter.reset()
+	if !sleep.For(ctx, load.length) {
+		return Figures{}, ctx.Err()
+	}
+	return r.meter.figures()
+}
+
+// run is one call of Run.
+type run struct {
+	meter      *meter
+	clients    []*client
+	goroutines sync.WaitGroup
+}
+
+func (r *run) addClient(g group, open Open) error {
+	p := newProcess(len(r.clients), g.network)
+	b, err := open(p)
+	if err != nil {
+		return fmt.Errorf("opening the backend of process %d: %w", p.Index, err)
+	}
+	// The meter counts lost locks, and other reports are expected of a process that was killed.
+	session, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
+	if err != nil {
+		return fmt.Errorf("opening the session of process %d: %w", p.Index, err)
+	}
+	r.clients = append(r.clients, &client{run: r, group: g, process: p, session: session})
+	return nil
+}
+
+// close waits for the callers, which were told to stop, and closes their sessions.
+func (r *run) close(ctx context.Context) {
+	r.goroutines.Wait()
+	ctx, cancel := context.WithTimeout(ctx, windDown)
+	defer cancel()
+	for _, c := range r.clients {
+		r.goroutines.Go(func() { _ = c.session.Close(ctx) }) // it fails if a store is out of reach
+	}
+	r.goroutines.Wait()
+	time.Sleep(windDown)
+}
+
+// client is the program of one process.
+type client struct {
+	*run
+	group   group
+	process *Process
+	session *mutex.Session
+}
+
+// start runs the client's callers until ctx ends or the process is killed.
+func (c *client) start(ctx context.Context) {
+	ctx, stop := context.WithCancel(ctx)
+	c.goroutines.Go(func() {
+		defer stop()
+		if c.group.killedAt == 0 {
+			<-ctx.Done()
+		} else if sleep.For(ctx, c.group.killedAt) {
+			c.process.kill()
+		}
+	})
+	for _, caller := range c.group.callers {
+		account := c.meter.open(c.process, caller)
+		c.goroutines.Go(func() { c.play(ctx, caller, account) })
+	}
+}
+
+// play makes the calls of one caller.
+func (c *client) play(ctx context.Context, caller caller, a *account) {
+	if !sleep.For(ctx, caller.start+rand.N(startSpread)) {
+		return
+	}
+	switch caller.pace {
+	case once:
+		c.call(ctx, caller, a)
+	case loop:
+		for sleep.For(ctx, breather) {
+			c.call(ctx, caller, a)
+		}
+	case stream:
+		for sleep.For(ctx, caller.every) {
+			c.goroutines.Go(func() { c.call(ctx, caller, a) })
+		}
+	}
+}
+
+// call asks for the lock, and works under it if it gets it.
+func (c *client) call(ctx context.Context, caller caller, a *account) {
+	c.meter.asks(a)
+	hold, err := c.lock(ctx, caller)
+	if err != nil {
+		c.meter.givesUp(a)
+		return
+	}
+	c.meter.enters(a)
+	select {
+	case <-time.After(caller.work):
+	case <-hold.Lost():
+	case <-ctx.Done():
+	}
+	c.meter.leaves(a, hold.Err() != nil)
+	_ = hold.Unlock(ctx) // a release that fails shows as idle time
+}
+
+func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
+	if caller.deadline > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, caller.deadline)
+		defer cancel()
+	}
+	key := "progress/" + caller.key
+	if caller.reads {
+		return c.session.RWMutex(key).RHold(ctx)
+	}
+	return c.session.Mutex(key).Hold(ctx)
+}
