@@ -90,7 +90,7 @@ func TestAcquiredLockIsParkedAndCanBeRevoked(t *testing.T) {
 			}
 			release(t, flags, acquire(t, flags, "--for", "31d", "a")).want(0, "")
 			credential := acquire(t, flags, "-n", "--for", "30min", "--label", "pipeline 7", "a")
-			shows("status", `a  held, by pipeline 7 \(process .*, for another (30m|29m)\d+s unless renewed, parked$`)
+			shows("status", `a  held, by pipeline 7 \(process .*, for another (30m|29m)\d+s, parked$`)
 			shows("status", `{"name":"a","held":true,.*"parked":true`, "--json")
 			shows("list", `a +parked .* pipeline 7 `)
 			verb(t, "revoke", flags, "--token", "1", "a").want(76, "was left alone")

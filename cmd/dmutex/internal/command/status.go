@@ -216,7 +216,7 @@ func (s status) String() string {
 		words = append(words, "by "+who)
 	}
 	left := fmt.Sprintf("for another %v", s.left())
-	if !s.Blocked {
+	if !s.Blocked && !s.Parked {
 		left += " unless renewed"
 	}
 	words = append(words, left)

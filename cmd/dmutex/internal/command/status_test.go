@@ -23,7 +23,7 @@ func TestEachStateIsDescribed(t *testing.T) {
 		{backend.Inspection{Held: true, Token: 5, Left: term, Waiting: -1}, "held, for another 9s unless renewed", "held - 9s - 5 -"},
 		{backend.Inspection{Held: true, Token: 5, Left: term, Waiting: 2, Holder: ours}, "held, by " + by + ", for another 9s unless renewed, while 2 wait", "9s 2 5 report (process 7) on web-1"},
 		{backend.Inspection{Held: true, Token: 5, Left: term, Holder: ours, Revoked: true}, "held, by " + by + ", for another 9s, revoked", "a revoked"},
-		{backend.Inspection{Held: true, Token: 5, Left: term, Holder: ours, Parked: true}, "held, by " + by + ", for another 9s unless renewed, parked", "a parked"},
+		{backend.Inspection{Held: true, Token: 5, Left: term, Holder: ours, Parked: true}, "held, by " + by + ", for another 9s, parked", "a parked"},
 		{backend.Inspection{Held: true, Left: term, Holder: foreign}, "held, by old-pod, for another 9s unless renewed", "held - 9s 0 - old-pod\n"},
 		{backend.Inspection{Held: true, Token: 5, Left: term, Readers: 2}, "held, by 2 readers, for another 9s unless renewed", "a shared:2"},
 		{backend.Inspection{Held: true, Token: 5, Left: term, Readers: 1, Holder: ours}, "held, by 1 reader: " + by + ", for another 9s unless renewed", "a shared:1"},
