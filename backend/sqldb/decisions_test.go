@@ -5,6 +5,7 @@ import (
 	"errors"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -77,14 +78,15 @@ func TestChooseSchema(t *testing.T) {
 		{name: "later in the path", path: []string{"me", "public"}, tables: []string{"a", "public"}, want: "public", exists: true},
 		{name: "a tenant's table", path: []string{"a"}, tables: []string{"a", "public"}, want: "a", exists: true},
 		{name: "hidden by a SET", path: []string{"a"}, tables: []string{"public"}, err: ErrSearchPath},
-		{name: "the user's, hidden by an empty path", tables: []string{"me"}, err: ErrSearchPath},
+		{name: "an empty path, and one table", tables: []string{"me"}, want: "me", exists: true},
+		{name: "an empty path, and two tables", tables: []string{"a", "me"}, err: ErrSearchPath},
 		{name: "known, and a SET", known: "public", path: []string{"a"}, tables: []string{"a", "public"}, want: "public", exists: true},
 		{name: "dropped", known: "public", path: []string{"a"}, want: "public"},
 		{name: "dropped, and a SET", known: "public", path: []string{"a"}, tables: []string{"a"}, want: "public"},
 		{name: "a tenant's was dropped", known: "a", path: []string{"a"}, tables: []string{"public"}, want: "a"},
 		{name: "moved within the path", known: "public", path: []string{"me", "public"}, tables: []string{"me"}, want: "me", exists: true},
 	} {
-		row := catalogRow{user: "me", defaultPath: `"$user", public`, wasSet: true}
+		row := catalogRow{user: "me", defaultPath: `"$user", public`, path: strings.Join(test.path, ", "), tables: len(test.tables)}
 		if len(test.path) > 0 {
 			row.current = test.path[0]
 		}

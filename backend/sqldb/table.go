@@ -95,10 +95,11 @@ func (s *store) createTable(ctx context.Context) error {
 func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error) {
 	// One statement, since the next one may get a connection with another path.
 	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
-		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.wasSet, &r.schema, &r.visible)
+		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
 		return r, err
-	}, "", `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, s.setting <> s.reset_val,`+
-		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false)`+
+	}, "", `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, s.setting,`+
+		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false),`+
+		` (SELECT count(*) FROM pg_catalog.pg_class WHERE relname = '`+s.table.name+`')`+
 		` FROM pg_catalog.pg_settings s LEFT JOIN (pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)`+
 		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.pg_table_is_visible(c.oid) OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
 		` WHERE s.name = 'search_path'`, nil)
@@ -119,16 +120,23 @@ type catalogRow struct {
 	current     string // the first schema of the present path; empty if it has none
 	user        string
 	defaultPath string // search_path without any SET
-	wasSet      bool   // the present path is another
+	path        string // the present search_path
 	schema      string // empty if no schema has such a table
 	visible     bool   // the present path leads to this table
+	tables      int    // the tables of that name in the database, even where the user can't reach them
+}
+
+// pathIsEmpty reports whether the present path names no schema at all, as after a file of pg_dump.
+func (r catalogRow) pathIsEmpty() bool {
+	return r.path == "" || r.path == `""`
 }
 
 // chooseSchema decides where the table is, or else where to create it. known is the schema in
 // which it was found before, if any.
 func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, exists bool, _ error) {
 	var current, present, byDefault string
-	var astray bool // connections without the SET would not find a table in current
+	var astray bool      // connections without the SET would not find a table in current
+	var unambiguous bool // the present path chooses no table, and there is only one
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
 	}
@@ -141,7 +149,9 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		if i := slices.IndexFunc(path, has); i >= 0 {
 			byDefault = path[i]
 		}
-		astray = rows[0].wasSet && current != "" && !slices.Contains(path, current)
+		wasSet := rows[0].path != rows[0].defaultPath
+		astray = wasSet && current != "" && !slices.Contains(path, current)
+		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
 	}
 	switch {
 	case has(known):
@@ -150,6 +160,8 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		return present, true, nil
 	case known != "":
 		return known, false, nil
+	case byDefault != "" && unambiguous:
+		return byDefault, true, nil
 	case byDefault != "": // a tenant's own SET looks just like one that a pooler has passed on
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, byDefault)
 	case astray && pooled:

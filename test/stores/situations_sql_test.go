@@ -162,7 +162,7 @@ func testLeakedSearchPath(t *testing.T, s *site) {
 	held := trySQL(t, creator, "k", nil)
 	trySQL(t, finder, "k", backend.ErrHeld)
 	execute(t, s.sql.Open(t), "CREATE SCHEMA stranger")
-	for _, path := range []string{"stranger", "''"} { // a dump sets the empty path
+	for _, path := range []string{"stranger", "not_created_yet"} {
 		execute(t, pooler.Open(t), "SET search_path = "+path)
 		must(t, creator.Renew(t.Context(), held))
 		trySQL(t, finder, "k", backend.ErrHeld)
@@ -172,7 +172,19 @@ func testLeakedSearchPath(t *testing.T, s *site) {
 			t.Errorf("Inspect: got %v, want ErrSearchPath", err)
 		}
 	}
-	execute(t, s.sql.Open(t), "DROP TABLE leaked")
+
+	// A dump empties the path. That leaves no doubt while there is only one table.
+	for _, empty := range []string{"SET search_path = ''", "SELECT pg_catalog.set_config('search_path', '', false)"} {
+		execute(t, pooler.Open(t), empty)
+		must(t, creator.Renew(t.Context(), held))
+		trySQL(t, finder, "k", backend.ErrHeld)
+		trySQL(t, process("leaked"), "k", backend.ErrHeld)
+	}
+	execute(t, s.sql.Open(t), "CREATE TABLE stranger.leaked (LIKE public.leaked)")
+	trySQL(t, process("leaked"), "k", sqldb.ErrSearchPath)
+	trySQL(t, process("public.leaked"), "k", backend.ErrHeld)
+
+	execute(t, s.sql.Open(t), "DROP TABLE public.leaked, stranger.leaked")
 	trySQL(t, finder, "k", nil)
 	hasSchemas(t, s, "leaked", "public")
 }
