@@ -19,16 +19,17 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 			}
 			got := make(chan served, 1)
 			c.queue(c.t.Context(), 1, got)
-			within := unpolled
+			queued := c.inQueue("k")
 			if released {
 				holder.Ticket = "1 1-holder" // it has waited, so it tells whose turn it is
 				c.release(c.clients[0], holder)
 			} else {
 				c.each("del", "k")
-				within = 4 * time.Second // the next looks after two seconds at the latest
+				// The time of its next poll grows with its last round trip, and so with any stall.
+				eventually(c.t, "the waiter polls", func() bool { return c.inQueue("k") < queued })
 			}
-			if !c.soon(got, within) {
-				c.t.Errorf("released %v: the next was not served within %v", released, within)
+			if !c.soon(got, unpolled) {
+				c.t.Errorf("released %v: the next was not served within %v", released, unpolled)
 			}
 			next := c.await(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
