@@ -86,7 +86,7 @@ func TestSoundStoresPass(t *testing.T) {
 	for _, kind := range []mistake{"", "is no Pager, and uses Scan", "has a coarse clock", "has no clock"} {
 		for id := range conformance.StoreRules() {
 			r := recordOf(t, func(t testing.TB) { conformance.CheckStore(t, casHarness(kind), id) })
-			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not applicable")) {
+			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not offered")) {
 				t.Errorf("case %s on a store that %q:\n%s", id, kind, r)
 			}
 		}
@@ -116,7 +116,7 @@ func TestRunOfABrokenStore(t *testing.T) {
 		"returns the database's error for a duplicate and New checks": {"duplicate key", "ErrConflict", "nothing was checked"},
 		"has a Check that fails":                                      {"forbidden"},
 		"Delete reports no conflict": {"broken rule", "on conformance_test.casPager: the contract is BROKEN",
-			"store       github.com/distmutex/distmutex/conformance unreleased"},
+			"store        github.com/distmutex/distmutex/conformance unreleased"},
 	} {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestRunOfABrokenStore$")
 		cmd.Env = append(os.Environ(), storeGuestEnv+"="+m)

@@ -26,7 +26,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -106,13 +105,16 @@ func (h Harness) withDefaults() Harness {
 // run one case, pass its id: -run 'TestConformance/term/ends'.
 //
 // It ends with a one-page report to publish with a release, which -v prints and Harness.Dir stores.
-// The report says what was tested, which laws held, and which could not be checked and why, and has
-// a badge for a README. With go test -buildvcs=true it names the commit. If the harness itself
-// skips a case although it claims what the case needs, the test fails.
+// The report says of each law whether it is kept, broken, not offered by the backend, or not checked,
+// and has a badge for a README. With go test -buildvcs=true it names the commit.
+//
+// The test fails if a rule is broken. It also fails, with the verdict "incomplete", if the harness
+// does not fit its backend, fails, or skips some cases, and if go test's time-out cuts the run off.
+// If most cases could not be checked for other reasons, the test is skipped.
 //
 // It first logs how long it will take. A case that fails after a stall of this process is repeated
 // with new clients, twice at most. If it keeps failing while the process stalls for a second or more,
-// it is not checked. Neither are the cases that are left shortly before go test's time-out.
+// it is not checked.
 func Run(t *testing.T, h Harness) {
 	if h.New == nil {
 		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")
@@ -120,104 +122,9 @@ func Run(t *testing.T, h Harness) {
 	h = h.withDefaults()
 	h.deadline = deadlineOf(t)
 	t.Log(h.forecast())
-	r := newReport(t, h)
-	if r.setUp(t, h) {
-		t.Run("store", func(t *testing.T) { group{"store", storeChecks()}.run(t, h, r) })
-		if slices.ContainsFunc(r.runs, func(o *outcome) bool { return o.Result == broken }) {
-			r.halted = brokenStore
-		}
-	}
-	// The groups run one after the other, so Run returns after the last case although the cases of a
-	// group run in parallel.
-	for _, g := range groups() {
-		if r.halted != "" {
-			r.omit(g.cases...)
-			continue
-		}
-		t.Run(g.name, func(t *testing.T) { g.run(t, h, r) })
-		// Within a group, the order of the goroutines would decide which cases learn of it.
-		h.endless = slices.ContainsFunc(r.runs, func(o *outcome) bool { return o.endless })
-	}
-	r.end(t, h)
-}
-
-// setUp makes the first client, and halts the run if that fails, since each case would say the same.
-// It reports whether the backend may be one of package cas: -run or the harness may skip it.
-func (r *report) setUp(t *testing.T, h Harness) (mayHaveStore bool) {
-	mayHaveStore = true
-	look := func(t *testing.T) {
-		b := h.New(t)
-		if b == nil {
-			t.Fatal("Harness.New returned nil, want a client of the backend")
-		}
-		r.identify(b)
-		mayHaveStore = r.Store != ""
-	}
-	made := t.Run("setup", func(t *testing.T) {
-		if h.Around == nil {
-			look(t)
-		} else {
-			h.Around(t, look)
-		}
-	})
-	if !made {
-		r.halted = notMade
-	}
-	return made && mayHaveStore
-}
-
-// group is the cases whose ids begin with its name.
-type group struct {
-	name  string
-	cases []check
-}
-
-func groups() (all []group) {
-	for _, c := range checks() {
-		name, _, _ := strings.Cut(c.id, "/")
-		i := slices.IndexFunc(all, func(g group) bool { return g.name == name })
-		if i < 0 {
-			i, all = len(all), append(all, group{name: name})
-		}
-		all[i].cases = append(all[i].cases, c)
-	}
-	return all
-}
-
-func (g group) run(t *testing.T, h Harness, r *report) {
-	for _, c := range g.cases {
-		if r.halted != "" {
-			r.omit(c)
-			continue
-		}
-		_, name, _ := strings.Cut(c.id, "/")
-		passed := t.Run(name, func(t *testing.T) {
-			if !h.runsAlone(c) && c.needs&storing == 0 {
-				t.Parallel()
-			}
-			o := &outcome{ID: c.id, Rule: c.rule, law: c.law, Result: notChecked}
-			began := time.Now()
-			defer func() {
-				o.Seconds = time.Since(began).Seconds()
-				if t.Failed() && o.Result == notChecked {
-					o.Why = notMade
-				}
-				r.add(o)
-			}()
-			if h.pastDeadline() {
-				o.Why = outOfTime
-				t.Skip(notChecked + ": " + outOfTime)
-			}
-			if h.Around == nil {
-				c.on(t, h, o)
-				return
-			}
-			h.Around(t, func(t *testing.T) { c.on(t, h, o) })
-		})
-		if !passed && c.needs&basic != 0 {
-			r.halted = brokenStore
-		}
-	}
+	r := &runner{h: h, report: newReport(t, h)}
+	r.runAll(t)
+	r.report.end(t, h)
 }
 
 // check is one case.
@@ -238,46 +145,4 @@ func checks() []check {
 		inspectChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks,
 		lostChecks, unavailableChecks, lateChecks, overtakenChecks, requestChecks, slowChecks, cutChecks, endingChecks, outageChecks,
 	)
-}
-
-// on runs the case against the backend of h, and stores the result in o.
-func (c check) on(tb testing.TB, h Harness, o *outcome) {
-	tb.Helper()
-	skip := func(result, why string) {
-		tb.Helper()
-		o.Result, o.Why = result, why
-		tb.Skip(result + ": " + why)
-	}
-	t := newTrial(tb, h, c)
-	o.backend = raw(t.b)
-	if why, applies := c.missing(t); why != "" {
-		defer t.cleanUp()
-		if seen := unclaimed[c.id]; seen != nil {
-			o.works = seen(t)
-		}
-		if applies {
-			skip(notChecked, why)
-		}
-		skip(notApplicable, why)
-	}
-	for t.play(); t.excuse == repeatCase && !tb.Failed(); t.play() {
-		number, stall := t.number+1, max(t.stall(), t.earlierStall)
-		t = newTrial(tb, h, c)
-		t.number, t.earlierStall = number, stall
-	}
-	o.broke, o.handOver = t.breaks(), t.handOver
-	o.endless = t.endless
-	switch {
-	case tb.Failed():
-		o.Result = broken
-	case tb.Skipped(): // by the harness
-	case t.excuse == stalledTooOften:
-		skip(notChecked, stalled)
-	case t.excuse == timeIsUp:
-		skip(notChecked, outOfTime)
-	case t.why != "":
-		skip(notChecked, t.why)
-	default:
-		o.Result = held
-	}
 }

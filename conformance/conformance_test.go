@@ -78,9 +78,9 @@ func TestExemptionsAreVisible(t *testing.T) {
 		}
 	}
 	for id, want := range map[string]string{
-		"tokens/over-release":  "not applicable: the harness says that the backend is Unfenced",
-		"term/ends":            "not checked: the harness says that the backend has NoExpiry",
-		"wait/release":         "not applicable: the backend has no Waiter",
+		"tokens/over-release":  "not offered: the backend has no tokens",
+		"term/ends":            "not offered: the backend has no expiry",
+		"wait/release":         "not offered: the backend has no Waiter",
 		"exclusion/one-holder": "",
 		"release/spares-next":  "",
 	} {

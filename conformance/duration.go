@@ -38,7 +38,7 @@ func (h Harness) forecast() string {
 		text += " take a few seconds if Harness.Around runs them in virtual time"
 	}
 	if !h.deadline.IsZero() {
-		text += fmt.Sprintf("; those that are left after %v will be reported as not checked", time.Until(h.deadline).Round(time.Second))
+		text += fmt.Sprintf("; the run fails as incomplete if any are left after %v", time.Until(h.deadline).Round(time.Second))
 	}
 	return text
 }
@@ -46,10 +46,10 @@ func (h Harness) forecast() string {
 // estimate adds up the waiting in the cases that the harness can run. The figures are rough:
 // a case lets about three terms pass, and a fault takes about a second.
 func (h Harness) estimate(parallel int) (total time.Duration) {
-	for _, g := range groups() {
+	for _, g := range groupsOf(checks()) {
 		var together, longest time.Duration
 		for _, c := range g.cases {
-			if why, _ := h.Faults.missing(c.needs, h.Peer != nil); why != "" {
+			if h.Faults.missing(c.needs, h.Peer != nil) != (finding{}) {
 				continue
 			}
 			d := 100 * time.Millisecond

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -45,4 +46,18 @@ func WithStalls(h Harness, longest func() time.Duration) Harness {
 func WithDeadline(h Harness, at time.Time) Harness {
 	h.deadline = at
 	return h
+}
+
+// RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
+func RunCutOff(t *testing.T, h Harness, last string) {
+	h = h.withDefaults()
+	r := &runner{h: h, report: newReport(t, h)}
+	r.h.Around = func(t *testing.T, run func(*testing.T)) {
+		h.Around(t, run)
+		if strings.HasSuffix(t.Name(), last) {
+			r.h.deadline = time.Now()
+		}
+	}
+	r.runAll(t)
+	r.report.end(t, h)
 }

@@ -123,19 +123,18 @@ func (f *Faults) impossible(o offer) bool {
 	return slices.Contains(f.NotApplicable, o.name) || !o.offered && o.with != "" && slices.Contains(f.NotApplicable, o.with)
 }
 
-// missing says which fault a case needs and the harness does not offer, and whether
-// it could happen to the backend at all.
-func (f *Faults) missing(n needs, peer bool) (why string, applies bool) {
+// missing returns the reason why the harness can't cause the faults of a case, or the zero finding.
+func (f *Faults) missing(n needs, peer bool) finding {
 	for _, k := range f.offers() {
 		switch {
 		case n&k.needs == 0:
 		case f.impossible(k):
-			return "Faults." + k.name + " can't happen to the backend", false
+			return finding{Result: notApplicable, Why: "Faults." + k.name + " can't happen to the backend"}
 		case !k.offered:
-			return "no Faults." + k.name, true
+			return needsField("Faults." + k.name)
 		case k.peer && !peer:
-			return "no Peer, which Faults." + k.name + " requires", true
+			return needsField("Harness.Peer")
 		}
 	}
-	return "", true
+	return finding{}
 }

@@ -83,7 +83,7 @@ func overdue(t *trial, verb string, call func(context.Context, backend.Lease) er
 		if !t.terms.lookBy(t.peer) {
 			return stalled
 		}
-		sleepUntil(surelyOver(time.Now(), term).Add(t.late))
+		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.slack))
 		next, ok := t.terms.next(t.peer)
 		if !ok {
 			return stalled

@@ -50,64 +50,63 @@ const (
 		pausing | sickness | crashing | forgetting | clock
 )
 
-// missing says what keeps a case from being run, and whether its rule means anything
-// for the backend.
-func (n needs) missing(t *trial) (why string, applies bool) {
-	if why := n.missingInStore(t); why != "" {
-		return why, false
+// missing returns the reason why a case can't be run, or the zero finding.
+func (n needs) missing(t *trial) finding {
+	if feature := n.missingInStore(t); feature != "" {
+		return notOffered(feature)
 	}
 	switch {
 	case n&fencing != 0 && t.h.Unfenced:
-		return "the harness says that the backend is Unfenced", false
+		return notOffered(tokensFeature)
 	case n&waiting != 0 && waiterOf(t.b) == nil:
-		return "the backend has no Waiter", false
+		return notOffered(waiterFeature)
 	case n&inspecting != 0 && !inspects(t):
-		return "the backend has no Inspector", false
+		return notOffered("Inspector")
 	case n&describing != 0 && !describes(t):
-		return "the backend has no Describer", false
+		return notOffered("Describer")
 	case n&revoking != 0 && !revokes(t):
-		return "the backend has no Revoker", false
+		return notOffered("Revoker")
 	case n&transferring != 0 && !backend.Resolve(raw(t.b)).CanTransfer():
-		return "the backend has no Transferrer", false
+		return notOffered("Transferrer")
 	case n&parking != 0 && !parks(t):
-		return "the backend has no Parker", false
+		return notOffered("Parker")
 	case n&listing != 0 && !lists(t):
-		return "the backend has no Lister", false
+		return notOffered("Lister")
 	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
-		return "the backend has no Batcher", false
+		return notOffered("Batcher")
 	case n&sharing != 0 && !shares(t):
-		return "the backend grants no shared leases", false
+		return notOffered(readersFeature)
 	case n&expiry != 0 && t.h.NoExpiry:
-		return "the harness says that the backend has NoExpiry", true
+		return notOffered(expiryFeature)
 	case n&expiry != 0 && t.h.endless:
-		return "leases do not end with their terms", true
+		return unchecked("leases do not end with their terms")
 	}
 	return t.h.Faults.missing(n, t.h.Peer != nil)
 }
 
-// missingInStore says why the rule of a case means nothing for the store, or returns "".
+// missingInStore returns the feature that a case needs and the store lacks, or "".
 func (n needs) missingInStore(t *trial) string {
 	switch s := storeOf(raw(t.b)); {
 	case n&storing == 0:
 	case s == nil:
-		return "the backend is not one of package cas"
+		return "cas.Store"
 	case n&watching != 0 && !has[cas.Watcher](s):
-		return "the store is no Watcher"
+		return "cas.Watcher"
 	case n&scanning != 0 && !has[cas.Scanner](s):
-		return "the store is no Scanner"
+		return "cas.Scanner"
 	case n&paging != 0 && !has[cas.Pager](s):
-		return "the store is no Pager"
+		return "cas.Pager"
 	case n&enumerating != 0 && !has[cas.Scanner](s) && !has[cas.Pager](s):
-		return "the store is no Scanner or Pager"
+		return "cas.Scanner"
 	case n&deleting != 0 && !has[cas.Deleter](s) && !has[cas.BatchDeleter](s):
-		return "the store is no Deleter or BatchDeleter"
+		return "cas.Deleter"
 	case n&batchDeleting != 0 && !has[cas.BatchDeleter](s):
-		return "the store is no BatchDeleter"
+		return "cas.BatchDeleter"
 	case n&entrySwapping != 0 && !has[cas.EntrySwapper](s):
-		return "the store is no EntrySwapper"
+		return "cas.EntrySwapper"
 	case n&storeClock != 0:
 		if e, err := s.Get(t.ctx, t.key); err == nil && e.Earliest.IsZero() && e.Latest.IsZero() {
-			return "the store has no clock"
+			return "clock in its store"
 		}
 	}
 	return ""

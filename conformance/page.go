@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -15,17 +16,20 @@ func (r *report) String() string {
 	if r.Store != "" {
 		subject += " on " + r.Store
 	}
-	fmt.Fprintf(&b, "conformance of %s: %s\n\n", subject, r.verdict())
+	fmt.Fprintf(&b, "conformance of %s: %s\n\n", subject, r.headline())
 	r.origin(&b)
 	for _, v := range r.Laws {
-		v.print(&b)
+		v.print(&b, r.Incomplete)
 	}
 	for _, s := range r.Unclaimed {
 		fmt.Fprintf(&b, "\n  not claimed, and seen to work: %s", s)
 	}
-	fmt.Fprintf(&b, "\n  %d cases held, %d broken, %d not checked", r.Held, r.Broken, r.NotChecked)
-	if r.NotApplied > 0 {
-		fmt.Fprintf(&b, ", %d not applicable", r.NotApplied)
+	fmt.Fprintf(&b, "\n  %d cases kept, %d broken, %d not checked", r.Held, r.Broken, r.NotChecked)
+	if r.NotOffered > 0 {
+		fmt.Fprintf(&b, ", %d not offered", r.NotOffered)
+	}
+	if impossible := r.NotApplied - r.NotOffered; impossible > 0 {
+		fmt.Fprintf(&b, ", %d not applicable", impossible)
 	}
 	if r.NotRun > 0 {
 		fmt.Fprintf(&b, ", %d not run", r.NotRun)
@@ -47,7 +51,13 @@ func (r *report) origin(b *strings.Builder) {
 	if r.Observed {
 		late += ", counted from when a client first sees them"
 	}
+	needs := strings.Join(r.Needs, ", ")
+	if strings.Contains(needs, "Faults.") {
+		needs += " (or name a fault that can't happen in Faults.NotApplicable)"
+	}
 	for _, line := range [][2]string{
+		{"yet to set", needs},
+		{"not offered", strings.Join(r.Lacks, ", ")},
 		{"backend", strings.TrimSpace(r.Package + " " + r.Version)},
 		{"store", strings.TrimSpace(r.StorePackage + " " + r.StoreVersion)},
 		{"server", cmp.Or(r.Server, "not named (Harness.Server)")},
@@ -57,56 +67,73 @@ func (r *report) origin(b *strings.Builder) {
 		{"hand-over", handOver},
 	} {
 		if line[1] != "" {
-			fmt.Fprintf(b, "  %-12s%s\n", line[0], line[1])
+			fmt.Fprintf(b, "  %-13s%s\n", line[0], line[1])
 		}
 	}
 	b.WriteString("\n")
 }
 
-func (v *verdict) print(b *strings.Builder) {
-	fmt.Fprintf(b, "  %-14s  %2d %-15s  %s\n", strings.ToUpper(v.Result), v.Law, v.Name, v.Text)
-	switch v.Result {
-	case broken:
+// print writes the law and its details. It does not repeat the reason that the headline gives.
+func (v *verdict) print(b *strings.Builder, inHeadline string) {
+	fmt.Fprintf(b, "  %-11s  %2d %-15s  %s\n", strings.ToUpper(v.Says), v.Law, v.Name, v.Text)
+	detail := func(text string) { fmt.Fprintf(b, "%35s%s\n", "", text) }
+	switch {
+	case v.Says == saysBroken:
 		for _, o := range v.Cases {
 			if o.Result == broken {
-				fmt.Fprintf(b, "%38s%s: %s\n", "", o.ID, o.Rule)
+				detail(o.ID + ": " + o.Rule)
 			}
 		}
-	case inPart:
-		missed, all := v.count(notChecked)+v.NotRun, len(v.Cases)+v.NotRun
-		fmt.Fprintf(b, "%38snot checked in %d of %d cases: %s\n", "", missed, all, v.Why)
-	case notChecked, notApplicable, elsewhere:
-		fmt.Fprintf(b, "%38s%s\n", "", v.Why)
+	case v.Says == saysNotOffered, v.Says == saysElsewhere:
+		detail(v.Why)
+	case v.missed() == 0:
+	case v.Why == inHeadline:
+		detail(v.coverage())
+	default:
+		detail(v.coverage() + "; for the rest: " + v.Why)
 	}
 }
 
-func (r *report) verdict() string {
-	kept := "the contract is kept"
-	if r.unfenced {
-		kept += ", without tokens"
-	}
+func (r *report) headline() string {
 	switch {
-	case r.Broken > 0:
+	case r.Verdict == saysKept:
+		return "the contract is " + r.kept()
+	case r.Verdict == saysBroken && r.Incomplete == "":
 		return "the contract is BROKEN"
+	case r.Verdict == saysBroken:
+		return fmt.Sprintf("the contract is BROKEN, %s: %s", r.coverage(), r.Incomplete)
 	case r.Held == 0:
-		return "nothing was checked"
-	case r.NotChecked+r.NotRun > 0:
-		return kept + ", as far as it was checked"
+		return "INCOMPLETE, nothing was checked: " + r.Incomplete
 	}
-	return kept
+	return fmt.Sprintf("INCOMPLETE, %s: %s", r.coverage(), r.Incomplete)
+}
+
+// kept is the verdict of a run that passed, with the limits that a user of the backend has to know.
+func (r *report) kept() string {
+	text := saysKept
+	for _, feature := range []string{tokensFeature, expiryFeature} {
+		if slices.Contains(r.Lacks, feature) {
+			text += ", without " + feature
+		}
+	}
+	if r.missed() > 0 {
+		text += ", " + r.coverage()
+	}
+	return text
 }
 
 // badge is an image for a README that leads to this page.
 func (r *report) badge() string {
-	if r.Broken > 0 || r.Held == 0 || r.NotRun > 0 {
+	says := r.kept()
+	color := "brightgreen"
+	switch {
+	case r.Verdict == saysBroken, r.Held == 0:
 		return ""
-	}
-	says, color := "kept", "brightgreen"
-	if r.unfenced {
-		says += " without tokens"
-	}
-	if r.NotChecked > 0 {
-		says, color = fmt.Sprintf("%s in %d of %d cases", says, r.Held, r.Held+r.NotChecked), "green"
+	case r.Verdict == saysIncomplete:
+		says = saysIncomplete + ", " + r.coverage()
+		color = "orange"
+	case r.missed() > 0:
+		color = "green"
 	}
 	label := "distmutex contract"
 	return fmt.Sprintf("[![%s: %s](https://img.shields.io/badge/%s-%s-%s)](%s)",

@@ -263,7 +263,7 @@ func parkWaiter(t *trial) {
 	t.release(t.b, held)
 	t.release(t.peer, t.waiters.served(w, waitLimit))
 
-	if why, _ := (revoking | fencing | expiry).missing(t); why != "" {
+	if (revoking | fencing | expiry).missing(t) != (finding{}) {
 		return
 	}
 	t.terms.timed(func(term time.Duration) string {

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"sync"
@@ -23,8 +24,8 @@ type referee struct {
 	decide       sync.Once
 	excuse       excuse // for the first failure
 
-	found *violation // what the history shows to be wrong
-	why   string     // why nothing could be checked
+	found    *violation // what the history shows to be wrong
+	unjudged finding    // the reason why the case could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -34,9 +35,12 @@ func (r *referee) Logf(format string, args ...any) {
 
 func (r *referee) Errorf(format string, args ...any) {
 	r.Helper()
+	if r.forgives(format, args...) {
+		return
+	}
 	law := r.breaks()
 	heading := fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", r.id, r.rule, law, laws[law-1].name, r.h.Seed)
-	r.fail(heading, format, args...)
+	r.out.fail(heading, format, args...)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {
@@ -45,27 +49,47 @@ func (r *referee) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// harnessFailed ends a case whose fault did not do what it says. It does not blame the backend.
+// harnessFailed ends a case that has found a mistake of the harness. It does not blame the backend.
 func (r *referee) harnessFailed(format string, args ...any) {
 	r.Helper()
-	r.fail("wrong harness: nothing was checked in "+r.id, format, args...)
+	why := "wrong harness: " + fmt.Sprintf(format, args...)
+	if !r.forgives("%s", why) {
+		r.TB.Errorf("%s", why)
+	}
+	r.end(aborted(why))
+}
+
+// notChecked ends a case that can't be judged, which is nobody's mistake.
+func (r *referee) notChecked(why string) { r.end(unchecked(why)) }
+
+// end ends the case before it is judged.
+func (r *referee) end(f finding) {
+	r.unjudged = f
 	runtime.Goexit()
 }
 
-// notChecked ends a case that can't be judged.
-func (r *referee) notChecked(why string) {
-	r.why = why
-	runtime.Goexit()
+// ruling returns the finding of a trial that is over.
+func (r *referee) ruling() finding {
+	switch {
+	case r.out.failed():
+		return finding{Result: broken}
+	case r.Skipped():
+		return aborted(skippedByHarness)
+	case r.excuse == stalledTooOften:
+		return unchecked(stalled)
+	case r.excuse == timeIsUp:
+		return aborted(outOfTime)
+	}
+	return cmp.Or(r.unjudged, finding{Result: held})
 }
 
-// fail fails the test, unless the failure is excused. Then it only logs it.
-func (r *referee) fail(heading, format string, args ...any) {
+// forgives reports whether a failure is excused, and logs it if so.
+func (r *referee) forgives(format string, args ...any) bool {
 	r.Helper()
 	if r.excused() {
 		r.Logf("not counted (longest stall of the machine: %v): %s", r.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
-		return
 	}
-	r.out.fail(heading, format, args...)
+	return r.excused()
 }
 
 // excused reports whether the trial's failures are put down to the machine. Its first failure

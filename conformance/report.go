@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -33,38 +32,25 @@ type report struct {
 	Began      time.Time `json:"began"`
 	Seconds    float64   `json:"seconds"`
 	Seed       uint64    `json:"seed"`
-	Held       int       `json:"held"` // cases
-	Broken     int       `json:"broken"`
-	NotChecked int       `json:"not_checked"`
-	NotRun     int       `json:"not_run"`        // left out by -run
-	NotApplied int       `json:"not_applicable"` // their rules mean nothing for the backend
+	tally
+	Verdict    string    `json:"verdict"`              // kept, broken or incomplete
+	Incomplete string    `json:"incomplete,omitempty"` // the reason why too little was checked
+	Lacks      []string  `json:"features_not_offered"`
+	Needs      []string  `json:"harness_needs"` // the fields with which more would be checked
 	Laws       []verdict `json:"laws"`
 	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
-	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract was not kept
+	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
 	// These are set only for a backend of package cas.
 	Store        string `json:"store,omitempty"` // its type
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
-	unfenced bool
-	halted   string // why no further case is run
-
-	mu   sync.Mutex
-	runs []*outcome
+	runs []*outcome // in the order of the table, whichever ends first
 }
 
-// skippedByHarness is why a case was not checked that the suite did not skip.
-const skippedByHarness = "skipped by the harness, which claims what it needs"
-
-// notMade is why a case was not checked that had no backend.
-const notMade = "the harness could not make a client: New or Peer failed"
-
-// brokenStore is why a case was not checked that would only have repeated a failure.
-const brokenStore = "the store breaks a rule of package cas"
-
 func newReport(t *testing.T, h Harness) *report {
-	r := &report{Test: t.Name(), Began: time.Now(), Seed: h.Seed, Server: h.Server, Term: h.Term.String(), Late: h.Late.String(), unfenced: h.Unfenced}
+	r := &report{Test: t.Name(), Began: time.Now(), Seed: h.Seed, Server: h.Server, Term: h.Term.String(), Late: h.Late.String()}
 	r.Observed = h.ObservedExpiry
 	r.Suite = versionOf(reflect.TypeFor[Harness]().PkgPath(), reflect.ValueOf(Run).Pointer())
 	r.Faults, r.Impossible = []string{}, []string{}
@@ -79,22 +65,6 @@ func newReport(t *testing.T, h Harness) *report {
 	return r
 }
 
-func (r *report) add(o *outcome) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if o.Result == notChecked && o.Why == "" {
-		o.Why = skippedByHarness
-	}
-	r.runs = append(r.runs, o)
-}
-
-// omit notes cases that are not run after a halt.
-func (r *report) omit(cases ...check) {
-	for _, c := range cases {
-		r.add(&outcome{ID: c.id, Rule: c.rule, law: c.law, Result: notChecked, Why: r.halted})
-	}
-}
-
 func (r *report) identify(b backend.Backend) {
 	r.Backend = fmt.Sprintf("%T", b)
 	r.Package, r.Version = packageOf(b)
@@ -104,79 +74,99 @@ func (r *report) identify(b backend.Backend) {
 	}
 }
 
-// end sums up the run and prints the report.
+func (r *report) add(o *outcome) { r.runs = append(r.runs, o) }
+
+func (r *report) has(match func(*outcome) bool) bool { return slices.ContainsFunc(r.runs, match) }
+
+// end sums up the run, prints the report, and lets the test pass only if enough was checked.
 func (r *report) end(t *testing.T, h Harness) {
 	t.Helper()
-	r.sum()
+	r.sum(checks())
 	if h.Dir != "" {
 		r.write(t, h.Dir)
 	}
 	t.Logf("%s", r)
-	var missed []string
+	var skipped []string
 	for _, o := range r.runs {
 		if o.Why == skippedByHarness {
-			missed = append(missed, o.ID)
+			skipped = append(skipped, o.ID)
 		}
 	}
 	switch {
-	case len(missed) == 0:
-	case len(missed) == len(r.runs):
+	case len(skipped) > 0 && len(skipped) == len(r.runs):
 		t.Skip("nothing was checked: the harness skipped every case")
-	default:
-		t.Errorf("%s: %s", skippedByHarness, strings.Join(missed, ", "))
+	case len(skipped) > 0:
+		t.Errorf("%s: %s", skippedByHarness, strings.Join(skipped, ", "))
+	case r.has(func(o *outcome) bool { return o.Why == outOfTime }):
+		t.Errorf("the run was cut off with %s: give go test a longer -timeout", r.coverage())
+	case r.Verdict == saysIncomplete && r.NotRun == 0 && !t.Failed():
+		t.Skip("not checked: " + r.Incomplete)
 	}
 }
 
-func (r *report) sum() {
-	all := checks()
-	if r.Store != "" || slices.ContainsFunc(r.runs, func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
-		all = append(storeChecks(), all...)
-	}
-	place := make(map[string]int)
-	for i, c := range all {
-		place[c.id] = i
-	}
-	slices.SortFunc(r.runs, func(a, b *outcome) int { return cmp.Compare(place[a.ID], place[b.ID]) })
+// sum fills in the results. all is the table of cases, without those of a store.
+func (r *report) sum(all []check) {
+	r.Seconds = time.Since(r.Began).Seconds()
 	for _, o := range r.runs {
+		r.count(o)
 		if r.Backend == "" && o.backend != nil { // -run has left out the set-up
 			r.identify(o.backend)
 		}
-		r.HandOver = cmp.Or(r.HandOver, o.handOver.Seconds())
+		r.HandOver = cmp.Or(r.HandOver, o.seen.handOver.Seconds())
 	}
-	r.Seconds = time.Since(r.Began).Seconds()
+	if r.Store != "" || r.has(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
+		all = append(storeChecks(), all...)
+	}
 	r.NotRun = len(all) - len(r.runs)
-	for i, l := range laws {
-		v := verdict{Law: i + 1, Name: l.name, Text: l.text, Cases: []*outcome{}}
-		for _, o := range r.runs {
-			if seen := o.as(i + 1); seen != nil {
-				v.Cases = append(v.Cases, seen)
-			}
-		}
-		for _, c := range all {
-			if c.law == i+1 && !slices.ContainsFunc(r.runs, func(o *outcome) bool { return o.ID == c.id }) {
-				v.NotRun++
-			}
-		}
-		v.sum(l)
-		r.Laws = append(r.Laws, v)
+	for i := range laws {
+		r.Laws = append(r.Laws, r.verdictOf(i+1, all))
 	}
-	r.Unclaimed = []string{}
-	for _, o := range r.runs {
-		switch o.Result {
-		case held:
-			r.Held++
-		case broken:
-			r.Broken++
-		case notApplicable:
-			r.NotApplied++
-		default:
-			r.NotChecked++
-		}
-		if o.works != "" {
-			r.Unclaimed = append(r.Unclaimed, o.works)
-		}
+	r.Unclaimed = distinct(r.runs, func(o *outcome) string { return o.seen.works })
+	r.Lacks = distinct(r.runs, func(o *outcome) string { return o.Lacks })
+	r.Needs = distinct(r.runs, func(o *outcome) string { return o.Needs })
+	r.Incomplete = r.shortfall()
+	switch {
+	case r.Broken > 0:
+		r.Verdict = saysBroken
+	case r.Incomplete != "":
+		r.Verdict = saysIncomplete
+	default:
+		r.Verdict = saysKept
 	}
 	r.Badge = r.badge()
+}
+
+func (r *report) verdictOf(number int, all []check) verdict {
+	l := laws[number-1]
+	v := verdict{Law: number, Name: l.name, Text: l.text, Cases: []*outcome{}}
+	for _, o := range r.runs {
+		if seen := o.as(number); seen != nil {
+			v.Cases = append(v.Cases, seen)
+		}
+	}
+	for _, c := range all {
+		if c.law == number && !r.has(func(o *outcome) bool { return o.ID == c.id }) {
+			v.NotRun++
+		}
+	}
+	v.sum(l)
+	return v
+}
+
+// shortfall returns the reason why the run can't vouch for the contract, or "".
+func (r *report) shortfall() string {
+	for _, o := range r.runs {
+		if o.aborted {
+			return o.Why
+		}
+	}
+	switch {
+	case r.NotRun > 0:
+		return leftOut
+	case r.Broken == 0 && r.mostlyMissed():
+		return "most cases were skipped"
+	}
+	return ""
 }
 
 func (r *report) write(tb testing.TB, dir string) {

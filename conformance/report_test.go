@@ -1,12 +1,14 @@
 package conformance_test
 
 import (
+	"context"
 	"encoding/json"
 	"encoding/xml"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,17 +24,21 @@ const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 // guests are harnesses of others, some of which fail: TestGuest runs one in a
 // process of its own.
 var guests = map[string]conformance.Harness{
-	"sound":      {New: newMemory},
-	"exempt":     {New: newUnfenced, Unfenced: true, NoExpiry: true},
-	"modest":     {New: newMemory, Unfenced: true},
-	"broken":     harness(skipUnknown),
-	"endless":    harness(endless),
-	"frank":      {New: harness(endless).New, NoExpiry: true},
-	"whole":      whole(),
-	"polls":      {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
-	"no server":  {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
-	"skips some": {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
-	"skips all":  {New: skipping(func(string) bool { return true })},
+	"sound":       {New: newMemory},
+	"exempt":      {New: newUnfenced, Unfenced: true, NoExpiry: true},
+	"modest":      {New: newMemory, Unfenced: true},
+	"broken":      harness(skipUnknown),
+	"stranger":    {New: newMemory, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
+	"prolongs":    harness(prolonging),
+	"stalls":      stalling(),
+	"bad cleanup": {New: failingCleanup},
+	"cut off":     {New: newMemory},
+	"frank":       {New: harness(endless).New, NoExpiry: true},
+	"whole":       whole(),
+	"polls":       {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
+	"no server":   {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
+	"skips some":  {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"skips all":   {New: skipping(func(string) bool { return true })},
 }
 
 // endless has leases that end by Release alone.
@@ -47,6 +53,47 @@ func endless(f *faulty) {
 		got.TTL = want.TTL
 		return got
 	})
+}
+
+// prolonging starts the holder's term anew with each refusal.
+func prolonging(f *faulty) {
+	var holders sync.Map
+	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		got, err := f.Backend.Acquire(ctx, want)
+		if err == nil {
+			holders.Store(want.Key, got)
+		} else if holder, ok := holders.Load(want.Key); ok {
+			held := holder.(backend.Lease)
+			held.Start = time.Now()
+			_ = f.Backend.Renew(ctx, held)
+		}
+		return got, err
+	}
+}
+
+// stalling is a machine that stalls, on which only the cases about keys get an answer.
+func stalling() conformance.Harness {
+	open := func(t testing.TB) backend.Backend {
+		return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if !strings.Contains(t.Name(), "/keys/") {
+				time.Sleep(time.Second)
+				return backend.Reply{}, backend.ErrUnavailable
+			}
+			return c.Next(ctx)
+		})
+	}
+	return conformance.WithStalls(conformance.Harness{New: open}, func() time.Duration { return time.Minute })
+}
+
+func around(b backend.Backend, f func(context.Context, backend.Call) (backend.Reply, error)) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: f})(b)
+}
+
+func failingCleanup(t testing.TB) backend.Backend {
+	if strings.HasSuffix(t.Name(), "/release/frees") {
+		t.Cleanup(func() { t.Error("the client can't be closed") })
+	}
+	return memory.New(nil)
 }
 
 // whole is the harness of one server, to which all can happen that can happen to one.
@@ -71,11 +118,18 @@ func TestGuest(t *testing.T) {
 	if name == "" {
 		t.Skip("not a test of its own: TestReportReadsLikeACertificate runs it")
 	}
-	h := guests[name]
+	h, ok := guests[name]
+	if !ok {
+		h = misfitGuest(name)
+	}
 	h.Around = synctest.Test
 	if name == "stopped" {
 		h = refusing(1, stopProcess)
 		h.Around = nil
+	}
+	if name == "cut off" {
+		conformance.RunCutOff(t, h, "term/again")
+		return
 	}
 	conformance.Run(t, h)
 }
@@ -102,34 +156,38 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		lines  []string
 	}{
 		"sound": {true, []string{
-			"conformance of *memory.Backend: the contract is kept, as far as it was checked",
-			"HELD IN PART     1 exclusion        No two holds of one key overlap",
-			"not checked in 4 of 18 cases: no Faults.Slow; no Faults.Crash; no Faults.MoveClock",
-			"HELD            13 waking",
-			"ELSEWHERE        6 loss in time",
+			"conformance of *memory.Backend: the contract is kept, ",
+			"cases%20checked-green)",
+			"KEPT          1 exclusion        No two holds of one key overlap",
+			"14 of 18 cases checked; for the rest: set Faults.Slow; set Faults.Crash; set Faults.MoveClock",
+			"NOT CHECKED  11 sick minority",
+			"KEPT         13 waking",
+			"ELSEWHERE     6 loss in time",
 			"package mutex keeps it, over any backend",
 			" 0 broken, ",
 		}},
 		"whole": {true, []string{
 			"conformance of *conformance_test.conn: the contract is kept\n",
-			"server      a simulated store",
-			"faults      LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, CutOff, Pause, Crash, Forget, MoveClock",
-			"NOT APPLICABLE  11 sick minority",
+			"server       a simulated store",
+			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, CutOff, Pause, Crash, Forget, MoveClock",
+			"NOT OFFERED  16 sharing",
+			"NOT OFFERED  11 sick minority",
 			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 57 not applicable; ",
+			"0 broken, 0 not checked, 55 not offered, 2 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
-			"HELD IN PART    13 waking",
+			"KEPT         13 waking",
+			"not offered  wake-ups, ",
 			"a Waiter that only polls: a Release wakes nobody, and the waiter has the key ",
 			"from a Release to a waiter",
 		}},
 		"no server": {false, []string{"connection refused", "nothing was checked", "the harness could not make a client: New or Peer failed"}},
 		"exempt": {true, []string{
-			"the contract is kept, without tokens, as far as it was checked",
-			"NOT APPLICABLE   5 tokens",
-			"HELD IN PART     2 validity",
-			"the harness says that the backend has NoExpiry",
+			"the contract is kept, without tokens, without expiry, ",
+			"NOT OFFERED   5 tokens",
+			"NOT OFFERED  10 no orphans",
+			"the backend has no expiry",
 			"not claimed, and seen to work: leases that end by themselves (the harness says NoExpiry)",
 		}},
 		"modest": {true, []string{"not claimed, and seen to work: tokens that rise (the harness says Unfenced)"}},
@@ -138,13 +196,16 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"part of law 10, no orphans; seed ",
 			"client A   acquire for 20s",
 			"the contract is BROKEN",
-			"BROKEN          10 no orphans",
+			"BROKEN       10 no orphans",
 			"    release/never-granted: A lease",
 		}},
-		"endless":    {false, []string{"term/ends: A lease", "leases do not end with their terms; no Faults.Crash"}},
-		"frank":      {true, []string{"the harness says that the backend has NoExpiry", " 0 broken, "}},
-		"skips some": {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
-		"skips all":  {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
+		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
+		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
+		"bad cleanup": {false, []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
+		"cut off":     {false, []string{"INCOMPLETE, 4 of ", "cases checked: go test's -timeout left no time", "incomplete, 4 of ", "-orange)", "a longer -timeout"}},
+		"frank":       {true, []string{"kept, without expiry, ", " 0 broken, "}},
+		"skips some":  {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
+		"skips all":   {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -167,7 +228,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"HELD IN PART     2 validity", "not checked in 11 of 12 cases: not run", "NOT CHECKED      1 exclusion", "  1 cases held, 0 broken, 0 not checked, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 12 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
 	} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)

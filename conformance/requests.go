@@ -91,7 +91,7 @@ func lateEveryRequest(t *trial) {
 		}
 	}
 	if t.h.Faults.DelayAfter == nil {
-		t.notChecked("no Faults.DelayAfter")
+		t.end(needsField("Faults.DelayAfter"))
 	}
 }
 

@@ -18,9 +18,6 @@ const (
 	majorStall = time.Second
 )
 
-// outOfTime is why a case was not checked at the end of a slow run.
-const outOfTime = "go test's -timeout left no time"
-
 // excuse is what becomes of a trial's failure.
 type excuse int
 

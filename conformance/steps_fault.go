@@ -97,7 +97,7 @@ func (t *faultSteps) recovered(before ...backend.Lease) bool {
 	}
 	for _, l := range before {
 		if time.Until(l.Until()) < soon {
-			t.Logf("not judged: the store took too long to serve again")
+			t.unjudged = unchecked("the store took so long to serve again that a lease may have run out")
 			return false
 		}
 	}

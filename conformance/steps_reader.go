@@ -68,7 +68,7 @@ func (t readerSteps) stopped() {
 		t.release(t.peer, got)
 		if since = time.Now(); want.Start.Sub(began) > waitLimit {
 			if !t.h.Wakes {
-				t.notChecked("readers overtake a writer, whose Wait may only poll: the harness does not say Wakes")
+				t.end(needsWakes("readers overtake a writer, whose Wait may only poll"))
 			}
 			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", waitLimit)
 		}

@@ -44,7 +44,7 @@ func (t termSteps) timed(scenario func(term time.Duration) string) {
 		t.notChecked(missed)
 	}
 	if missed == stalled {
-		t.harnessFailed("with every term up to %v, the calls took too much of it", t.slack)
+		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
 	}
 	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, sayLate)
 }
@@ -200,7 +200,7 @@ func (t termSteps) ends(term time.Duration) (next backend.Lease) {
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
 		case over > waitLimit+t.late:
-			t.endless = !t.excused()
+			t.seen.endless = !t.excused()
 			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}
 		time.Sleep(term / 10)

@@ -48,7 +48,7 @@ func termShortest(t *trial) {
 	if err != nil && !t.unknown(err) {
 		t.Errorf("Acquire for %v: %v, want a grant", backend.MinTTL, err)
 	}
-	time.Sleep(t.late)
+	time.Sleep(t.short + t.late) // the store may know no term below Harness.Term
 	t.free()
 }
 

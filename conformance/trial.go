@@ -50,8 +50,7 @@ type trial struct {
 	background sync.WaitGroup // the goroutines that still use the trial
 	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
 
-	handOver time.Duration // as in outcome
-	endless  bool          // as in outcome
+	seen observations
 
 	mu     sync.Mutex
 	owners []string        // all that were drawn
@@ -110,10 +109,16 @@ func (t *trial) play() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer t.cleanUp()
+		if f := t.missing(t); f != (finding{}) {
+			if try := unclaimed[t.id]; try != nil {
+				t.seen.works = try(t)
+			}
+			t.end(f)
+		}
 		t.run(t)
 		t.faults.tookEffect()
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
-			t.notChecked(outOfTime)
+			t.end(aborted(outOfTime))
 		}
 	})
 	wg.Wait()

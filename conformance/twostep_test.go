@@ -251,7 +251,7 @@ func TestAHarnessWithTheFirstFaultsOnly(t *testing.T) {
 		fails    bool
 	}{
 		{flaw{idleRelease: true}, "late/every-request", "request 2 of an Acquire", true},
-		{flaw{}, "late/every-request", "not checked: no Faults.DelayAfter", false},
+		{flaw{}, "late/every-request", "not checked: set Faults.DelayAfter", false},
 		{flaw{unmarked: true}, "lost/unavailable", "Lock gives up at the first failed call", false},
 	} {
 		h := twoSteps(c.flaw)

@@ -55,8 +55,9 @@ func guessUnavailable(t *trial) {
 	t.faults.loseReply(t.b, want)
 	_, err := t.b.Acquire(t.ctx, want)
 	t.undo(t.b, want)
+	f := needsField("Faults.Disconnect")
 	if t.unknown(err) && !errors.Is(err, backend.ErrUnavailable) {
-		t.notChecked("no Faults.Disconnect; after a lost reply, " + unmarked)
+		f.Why += "; after a lost reply, " + unmarked
 	}
-	t.notChecked("no Faults.Disconnect")
+	t.end(f)
 }

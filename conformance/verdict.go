@@ -1,65 +1,138 @@
 package conformance
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 )
+
+// What the report says of a law, or of the whole run.
+const (
+	saysKept       = "kept"
+	saysBroken     = "broken"
+	saysNotOffered = "not offered" // of a law
+	saysNotChecked = "not checked" // of a law
+	saysElsewhere  = "elsewhere"   // of a law
+	saysIncomplete = "incomplete"  // of a run
+)
+
+// tally counts cases by their results.
+type tally struct {
+	Held       int `json:"held"`
+	Broken     int `json:"broken"`
+	NotChecked int `json:"not_checked"`
+	NotRun     int `json:"not_run"`        // left out by -run
+	NotApplied int `json:"not_applicable"` // their rules mean nothing for the backend
+	NotOffered int `json:"not_offered"`    // those of NotApplied that need a feature which it lacks
+}
+
+func (n *tally) count(o *outcome) {
+	switch o.Result {
+	case held:
+		n.Held++
+	case broken:
+		n.Broken++
+	case notApplicable:
+		n.NotApplied++
+	default:
+		n.NotChecked++
+	}
+	if o.Lacks != "" {
+		n.NotOffered++
+	}
+}
+
+func (n tally) missed() int { return n.NotChecked + n.NotRun }
+
+func (n tally) mostlyMissed() bool { return n.missed() > n.Held }
+
+// coverage says how many were checked of the cases that apply.
+func (n tally) coverage() string {
+	checked := n.Held + n.Broken
+	return fmt.Sprintf("%d of %d cases checked", checked, checked+n.missed())
+}
 
 // verdict is what was found of one law.
 type verdict struct {
 	Law    int        `json:"law"`
 	Name   string     `json:"name"`
 	Text   string     `json:"text"`
-	Result string     `json:"result"`
+	Says   string     `json:"verdict"`
+	Result result     `json:"result"`
 	Why    string     `json:"why,omitempty"` // not all of it was checked
 	Cases  []*outcome `json:"cases"`
-	NotRun int        `json:"not_run"` // left out by -run
+	tally
 }
 
-// count is how many cases of the law had a result.
-func (v *verdict) count(result string) (n int) {
-	for _, o := range v.Cases {
-		if o.Result == result {
-			n++
-		}
-	}
-	return n
-}
-
+// sum judges the law by its cases.
 func (v *verdict) sum(l law) {
-	missed := v.count(notChecked) + v.NotRun
-	switch {
-	case v.count(broken) > 0:
-		v.Result = broken
-	case len(v.Cases) == 0 && l.beyond != "":
-		v.Result, v.Why = elsewhere, l.beyond
-		return
-	case missed == 0 && v.count(held) == 0:
-		v.Result = notApplicable
-	case v.count(held) == 0:
-		v.Result = notChecked
-	case missed > 0:
-		v.Result = inPart
-	default:
-		v.Result = held
+	for _, o := range v.Cases {
+		v.count(o)
 	}
-	v.Why = v.reasons()
+	v.Result = v.result(l)
+	v.Why = cmp.Or(l.beyond, v.reasons())
+	lacksFeature := slices.Contains(distinct(v.Cases, func(o *outcome) string { return o.Lacks }), l.feature)
+	switch {
+	case v.Result == broken:
+		v.Says = saysBroken
+	case v.Result == elsewhere:
+		v.Says = saysElsewhere
+	case lacksFeature:
+		v.Says = saysNotOffered
+		v.Why = notOffered(l.feature).Why
+	case v.Result == notApplicable:
+		v.Says = saysNotOffered
+	case v.mostlyMissed(), slices.ContainsFunc(v.Cases, func(o *outcome) bool { return o.aborted }):
+		v.Says = saysNotChecked
+	default:
+		v.Says = saysKept
+	}
 }
 
-// reasons are why cases were not checked; where all was, why some mean nothing.
+func (v *verdict) result(l law) result {
+	switch {
+	case v.Broken > 0:
+		return broken
+	case l.beyond != "":
+		return elsewhere
+	case v.Held == 0 && v.missed() == 0:
+		return notApplicable
+	case v.Held == 0:
+		return notChecked
+	case v.missed() > 0:
+		return inPart
+	}
+	return held
+}
+
+// reasons explains the unchecked cases or, if there are none, the inapplicable ones.
 func (v *verdict) reasons() string {
-	result := notChecked
-	if v.count(notChecked) == 0 {
-		result = notApplicable
+	explained := notChecked
+	if v.missed() == 0 {
+		explained = notApplicable
 	}
-	var all []string
-	for _, o := range v.Cases {
-		if o.Result == result && !slices.Contains(all, o.Why) {
-			all = append(all, o.Why)
+	all := distinct(v.Cases, func(o *outcome) string {
+		if o.Result != explained {
+			return ""
 		}
-	}
+		return o.Why
+	})
 	if v.NotRun > 0 {
-		all = append(all, "not run")
+		all = append(all, leftOut)
 	}
 	return strings.Join(all, "; ")
+}
+
+const leftOut = "go test's flags left cases out"
+
+// distinct returns each text of the outcomes once, except for the empty one.
+func distinct(outcomes []*outcome, text func(*outcome) string) []string {
+	all := []string{}
+	for _, o := range outcomes {
+		if s := text(o); s != "" && !slices.Contains(all, s) {
+			all = append(all, s)
+		}
+	}
+	return all
 }

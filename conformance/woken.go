@@ -23,8 +23,8 @@ func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
 		hands, cycles, refusal := handOvers(t)
-		if median := hands[len(hands)/2]; t.handOver == 0 || median < t.handOver {
-			t.handOver = max(median, 1) // in a bubble it takes no time
+		if median := hands[len(hands)/2]; t.seen.handOver == 0 || median < t.seen.handOver {
+			t.seen.handOver = max(median, 1) // in a bubble it takes no time
 		}
 		slow := hands[len(hands)-2] // a poll is just in time now and then
 		slack := 10*refusal + quick
@@ -39,27 +39,34 @@ func waitWoken(t *trial) {
 	if slowWrites {
 		t.notChecked("writes take so long that the time of a hand-over can't tell waking from polling")
 	}
-	why := fmt.Sprintf(polls, t.handOver.Round(10*time.Microsecond))
+	why := fmt.Sprintf(polls, t.seen.handOver.Round(10*time.Microsecond))
 	if t.h.Wakes {
 		t.Fatalf("%s", why)
 	}
-	t.notChecked(why)
+	t.end(finding{Result: notApplicable, Why: why, Lacks: "wake-ups"})
 }
 
 // notByPolling gives no credit for quick hand-overs that frequent polls may explain. Their times
 // can't show that, but the number of a waiter's requests can.
 func notByPolling(t *trial, handOver time.Duration) {
 	t.Helper()
-	countable, _ := t.h.Faults.missing(cutting, t.h.Peer != nil)
+	countable := t.h.Faults.missing(cutting, t.h.Peer != nil) == finding{}
 	switch {
 	case handOver < instant:
-	case countable == "":
+	case countable:
 		if window := min(50*handOver, soon); asksOften(t, window) {
 			t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", fewPolls, window.Round(time.Millisecond)))
 		}
 	case !t.h.Wakes:
-		t.notChecked("frequent polls may explain the quick hand-over: the harness neither says Wakes nor offers Faults.CutOff to count them")
+		t.end(needsWakes("frequent polls may explain the quick hand-over"))
 	}
+}
+
+// needsWakes is the finding of a case that has seen what is right only for a Waiter that polls.
+func needsWakes(seen string) finding {
+	f := needsField("Harness.Wakes")
+	f.Why += " if a Release wakes the waiters: " + seen
+	return f
 }
 
 // fewPolls is how many answers a waiter that is woken needs at most in the time of 50 hand-overs.

@@ -1,0 +1,169 @@
+package conformance
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// runner runs the cases as subtests, and passes their outcomes to the report.
+type runner struct {
+	h      Harness
+	report *report
+	halted string // the reason why no further case is run
+}
+
+func (r *runner) runAll(t *testing.T) {
+	if r.setUp(t) {
+		t.Run("store", func(t *testing.T) { r.runGroup(t, storeChecks()) })
+		if r.report.has(func(o *outcome) bool { return o.Result == broken }) {
+			r.halted = brokenStore
+		}
+	}
+	if r.halted == "" {
+		r.checkHarness(t)
+	}
+	// The groups run one after the other, so runAll returns after the last case although the cases
+	// of a group run in parallel.
+	for _, g := range groupsOf(checks()) {
+		if r.halted != "" {
+			r.omit(g.cases...)
+			continue
+		}
+		t.Run(g.name, func(t *testing.T) { r.runGroup(t, g.cases) })
+		// Within a group, the order of the goroutines would decide which cases learn of it.
+		r.h.endless = r.report.has(func(o *outcome) bool { return o.seen.endless })
+	}
+}
+
+func (r *runner) around(t *testing.T, run func(*testing.T)) {
+	if r.h.Around == nil {
+		run(t)
+		return
+	}
+	r.h.Around(t, run)
+}
+
+// setUp makes the first client, and halts the run if that fails, since each case would say the same.
+// It reports whether the backend may be one of package cas: -run or the harness may skip it.
+func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
+	mayHaveStore = true
+	look := func(t *testing.T) {
+		b := r.h.New(t)
+		if b == nil {
+			t.Fatal("Harness.New returned nil, want a client of the backend")
+		}
+		r.report.identify(b)
+		mayHaveStore = storeOf(b) != nil
+	}
+	if !t.Run("setup", func(t *testing.T) { r.around(t, look) }) {
+		r.halted = notMade
+		return false
+	}
+	return mayHaveStore
+}
+
+// checkHarness halts the run if the harness does not fit, since the cases would blame the backend.
+func (r *runner) checkHarness(t *testing.T) {
+	var o outcome
+	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
+		r.halted = o.Why
+	}
+	if o.seen.advice != "" {
+		t.Log(o.seen.advice)
+	}
+}
+
+func (r *runner) runGroup(t *testing.T, cases []check) {
+	for _, c := range cases {
+		if r.halted != "" {
+			r.omit(c)
+			continue
+		}
+		o := &outcome{ID: c.id, Rule: c.rule, law: c.law}
+		_, name, _ := strings.Cut(c.id, "/")
+		passed := t.Run(name, func(t *testing.T) {
+			r.report.add(o)
+			if !r.h.runsAlone(c) && c.needs&storing == 0 {
+				t.Parallel()
+			}
+			r.runCase(t, c, o)
+		})
+		if !passed && c.needs&basic != 0 {
+			r.halted = cmp.Or(o.Why, brokenStore)
+		}
+	}
+}
+
+// runCase runs c as the test t. o is complete when that test has ended.
+func (r *runner) runCase(t *testing.T, c check, o *outcome) {
+	began := time.Now()
+	t.Cleanup(func() { // after those of the harness, which may fail too
+		o.Seconds = time.Since(began).Seconds()
+		switch {
+		case o.Result == "" && t.Failed():
+			o.finding = aborted(notMade)
+		case o.Result == "":
+			o.finding = aborted(skippedByHarness)
+		case t.Failed() && o.Result != broken && !o.aborted:
+			o.finding = aborted(failedOutside)
+		}
+	})
+	if r.h.pastDeadline() {
+		o.finding = aborted(outOfTime)
+		t.Skip(o.finding)
+	}
+	r.around(t, func(t *testing.T) { c.on(t, r.h, o) })
+	if o.Result != held && !t.Failed() {
+		t.SkipNow() // a skip inside a bubble does not reach t
+	}
+}
+
+// omit notes cases that are not run after a halt.
+func (r *runner) omit(cases ...check) {
+	for _, c := range cases {
+		r.report.add(&outcome{ID: c.id, Rule: c.rule, law: c.law, finding: aborted(r.halted)})
+	}
+}
+
+// on runs the case against the backend of h, again after a stall, and stores the result in o.
+func (c check) on(tb testing.TB, h Harness, o *outcome) {
+	tb.Helper()
+	t := newTrial(tb, h, c)
+	o.backend = raw(t.b)
+	t.play()
+	for t.excuse == repeatCase && !tb.Failed() {
+		number := t.number + 1
+		stall := max(t.stall(), t.earlierStall)
+		t = newTrial(tb, h, c)
+		t.number = number
+		t.earlierStall = stall
+		t.play()
+	}
+	o.finding = t.ruling()
+	o.broke = t.breaks()
+	o.seen = t.seen
+	if o.Result != held && !tb.Failed() && !tb.Skipped() {
+		tb.Skip(o.finding)
+	}
+}
+
+// group is the cases whose ids begin with its name.
+type group struct {
+	name  string
+	cases []check
+}
+
+func groupsOf(cases []check) (all []group) {
+	for _, c := range cases {
+		name, _, _ := strings.Cut(c.id, "/")
+		i := slices.IndexFunc(all, func(g group) bool { return g.name == name })
+		if i < 0 {
+			i, all = len(all), append(all, group{name: name})
+		}
+		all[i].cases = append(all[i].cases, c)
+	}
+	return all
+}
