@@ -29,6 +29,11 @@ var historyFaults = []planted{
 	}},
 	{fault: "an end a little before the end", id: "history/lapses", plant: func(f *faulty) {
 		f.termOf(func(ttl time.Duration) time.Duration { return ttl * 9 / 10 })
+		renew := f.renew
+		f.renew = func(ctx context.Context, held backend.Lease) error { // a whole term would hide the fault
+			held.TTL = held.TTL * 9 / 10
+			return renew(ctx, held)
+		}
 	}},
 	{fault: "a Renew that is believed after the end", id: "history/lapses", plant: func(f *faulty) {
 		f.renewLost(func(context.Context, backend.Lease, error) error { return nil })

@@ -26,9 +26,9 @@ func historyLossy(t *trial) { histories(t, player{rounds: 10, term: long, lossy:
 // histories judges what four such players do, each time with a new key.
 func histories(t *trial, p player) {
 	t.Helper()
-	for range often(t, 3) {
+	for round := range often(t, 3) {
 		t.key += "'"
-		playAll(t, 4, p)
+		playAll(t, round, 4, p)
 		explained(t)
 	}
 }
@@ -38,7 +38,7 @@ func historyLong(t *trial) {
 	if t.h.Around == nil {
 		rounds = 9 // each takes real time
 	}
-	playAll(t, 8, player{rounds: rounds, term: long})
+	playAll(t, 0, 8, player{rounds: rounds, term: long})
 	judgeHistory(t)
 }
 
@@ -83,8 +83,8 @@ type player struct {
 	*rand.Rand
 }
 
-// playAll has players play at the same time.
-func playAll(t *trial, players int, p player) {
+// playAll has players play at the same time. Each round has random numbers of its own.
+func playAll(t *trial, round, players int, p player) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(soon + 10*t.short)
 	if t.h.Around != nil {
@@ -92,7 +92,7 @@ func playAll(t *trial, players int, p player) {
 	}
 	for i := range players {
 		p := p
-		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.randomly(i)
+		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.randomly(round*players+i)
 		wg.Go(p.play)
 	}
 	wg.Wait()
