@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -98,9 +97,6 @@ func (c Call) Keys() []string {
 
 // Token returns the token that the caller has passed, or zero.
 func (c Call) Token() Token { return c.lease.Token }
-
-// String returns the kind and the keys, and never an owner.
-func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
 
 // Next passes the call to the backend below. It may be called again, but never concurrently, and it
 // must have returned before Around does.

@@ -1,0 +1,68 @@
+package backend
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+)
+
+// redacted takes the place of an owner in text for people.
+const redacted = "REDACTED"
+
+// printedLease is a Lease without its methods, so that fmt prints its fields.
+type printedLease Lease
+
+func (l Lease) printed() printedLease {
+	if l.Owner != "" {
+		l.Owner = redacted
+	}
+	return printedLease(l)
+}
+
+// String returns the fields of the lease, and hides its owner.
+func (l Lease) String() string { return fmt.Sprintf("%+v", l.printed()) }
+
+// GoString hides the owner from the verb %#v.
+func (l Lease) GoString() string { return "backend.Lease" + l.String() }
+
+// LogValue hides the owner from log/slog. Package encoding/json keeps it, so that a backend can store
+// a lease. So does slog's JSON handler for a lease inside a slice or a struct of yours.
+func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.printed()) }
+
+// MarshalJSON hides the owner, since slog's JSON handler encodes the results of a batch in this way.
+// To store or send a grant, encode r.Lease.
+func (r Result) MarshalJSON() ([]byte, error) {
+	printed := struct {
+		Lease printedLease
+		Err   *string
+	}{Lease: r.Lease.printed()}
+	if r.Err != nil {
+		printed.Err = new(r.Err.Error())
+	}
+	return json.Marshal(printed)
+}
+
+// String returns the kind and the keys, and never an owner.
+func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
+
+// GoString hides the owners from the verb %#v.
+func (c Call) GoString() string { return "backend.Call{" + c.String() + "}" }
+
+// String returns the error, the results or the lease, and never an owner.
+func (r Reply) String() string {
+	switch {
+	case r.err != nil:
+		return r.err.Error()
+	case r.results != nil:
+		return fmt.Sprint(r.results)
+	case r.lease != Lease{}:
+		return r.lease.String()
+	}
+	return "{}"
+}
+
+// GoString hides the owners from the verb %#v.
+func (r Reply) GoString() string { return "backend.Reply{" + r.String() + "}" }
+
+// LogValue gives log/slog the text of String.
+func (r Reply) LogValue() slog.Value { return slog.StringValue(r.String()) }
