@@ -37,6 +37,9 @@ func NewLayer(h Hooks) Middleware {
 type Hooks struct {
 	// Key returns the key that the backend below sees. Its result depends only on key, is the same in
 	// all processes, and differs for different keys. Results and errors show the caller's key.
+	//
+	// If a result is longer than MaxKey, Key is called again with the key's SHA-256 in hexadecimal.
+	// The key and its digest are then the same lock, and List shows the digest.
 	Key func(key string) string
 
 	// Unkey is the inverse of Key, and returns false for a key of somebody else. A layer with Key and

@@ -22,12 +22,7 @@ func Prefix(prefix string) Middleware {
 		return NewLayer(Hooks{})
 	}
 	return NewLayer(Hooks{
-		Key: func(key string) string {
-			if len(prefix)+len(key) > MaxKey {
-				return fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(key)))
-			}
-			return prefix + key
-		},
+		Key:    func(key string) string { return prefix + key },
 		Unkey:  func(stored string) (string, bool) { return strings.CutPrefix(stored, prefix) },
 		prefix: prefix,
 	})
@@ -38,8 +33,11 @@ func (h *Hooks) stored(key string) (string, error) {
 	if err := ValidateKey(key); err != nil {
 		return key, err
 	}
-	key = h.Key(key)
-	return key, h.blame("key", ValidateKey(key))
+	stored := h.Key(key)
+	if len(stored) > MaxKey {
+		stored = h.Key(fmt.Sprintf("%x", sha256.Sum256([]byte(key))))
+	}
+	return stored, h.blame("key", ValidateKey(stored))
 }
 
 // blame turns the *InvalidError of a key or prefix that the layer has made into one of the layer.
