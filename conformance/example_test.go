@@ -24,6 +24,12 @@ func Example() {
 	// Output: the contract is kept: true
 }
 
+func ExampleRunLayer() {
+	testLayer := func(t *testing.T) { conformance.RunLayer(t, backend.Prefix("acme/")) }
+	fmt.Println("the layer keeps the contract:", passes(testLayer))
+	// Output: the layer keeps the contract: true
+}
+
 // passes runs a test as go test does, without what it prints.
 func passes(test func(*testing.T)) bool {
 	stdout := os.Stdout

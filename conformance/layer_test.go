@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -162,7 +163,9 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		},
 		"refuses nothing":     {layer: backend.Prefix("app/"), refused: []string{"system"}, want: "Acquire"},
 		"one key for all":     {layer: key(func(string) string { return "k" }), want: "Acquire"},
-		"no Unkey":            {layer: key(strings.ToUpper), want: "-List"},
+		"no Unkey":            {layer: key(func(k string) string { return k + "~" }), want: "-List"},
+		"ignores case":        {layer: key(strings.ToUpper), want: "Acquire"},
+		"cuts keys":           {layer: key(func(k string) string { return k[:min(len(k), 255)] }), want: "Acquire"},
 		"panics":              {layer: key(func(string) string { panic("oops") }), want: "Acquire"},
 		"a prefix of its own": {layer: func(b backend.Backend) backend.Backend { instances++; return backend.Prefix(fmt.Sprint(instances))(b) }, want: "Acquire"},
 		"shows the stored key": {
@@ -186,7 +189,8 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 		"drops Renew":               {layer: faultyLayer(drops, renew), want: "Renew"},
 		"drops Release":             {layer: faultyLayer(drops, release), want: "Release Transfer"},
 	} {
-		faults := conformance.CheckLayer(c.layer, c.refused...)
+		var faults []conformance.LayerFault
+		synctest.Test(t, func(*testing.T) { faults = conformance.CheckLayer(c.layer, c.refused...) })
 		var got []string
 		for _, f := range faults {
 			got = append(got, map[bool]string{true: "-"}[f.Missing]+f.Method)

@@ -118,6 +118,10 @@ func TestGuest(t *testing.T) {
 	if name == "" {
 		t.Skip("not a test of its own: TestReportReadsLikeACertificate runs it")
 	}
+	if layer, ok := guestLayers[name]; ok {
+		conformance.RunLayer(t, layer)
+		return
+	}
 	h, ok := guests[name]
 	if !ok {
 		h = misfitGuest(name)

@@ -42,9 +42,7 @@ func TestLayerRefusesAndLogs(t *testing.T) {
 		t.Errorf("the log lacks %q:\n%s", want, &log)
 	}
 
-	for _, fault := range conformance.CheckLayer(guard, "system") { // the keys that it must refuse, if any
-		t.Error(fault)
-	}
+	conformance.RunLayer(t, guard, "system") // the keys that it must refuse, if any
 }
 
 func TestLayerRenames(t *testing.T) {
@@ -52,9 +50,7 @@ func TestLayerRenames(t *testing.T) {
 		Key:   func(key string) string { return "acme/" + key },
 		Unkey: func(stored string) (string, bool) { return strings.CutPrefix(stored, "acme/") },
 	})
-	for _, fault := range conformance.CheckLayer(acme) {
-		t.Error(fault)
-	}
+	conformance.RunLayer(t, acme)
 }
 
 func TestLockWaitsOutALayerThatIsUnavailable(t *testing.T) {

@@ -1,0 +1,196 @@
+package conformance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/bypass"
+)
+
+func layerAcquire(t *layerTrial) error {
+	if _, err := t.peer.Acquire(t.ctx, layerLease(layerKey)); !errors.Is(err, backend.ErrHeld) {
+		return fmt.Errorf("another process gets the error %v for a held key, not ErrHeld", err)
+	}
+	if again, err := t.b.Acquire(t.ctx, t.held); err != nil || again.Token != t.held.Token {
+		return fmt.Errorf("a repeated call gets token %d after %d (error: %v)", again.Token, t.held.Token, err)
+	}
+	ended, cancel := context.WithCancel(t.ctx)
+	cancel()
+	if _, err := t.b.Acquire(ended, layerLease(otherLayerKey)); !errors.Is(err, context.Canceled) {
+		return fmt.Errorf("a cancelled call gets the error %v, not that of its context", err)
+	}
+	other, err := t.b.Acquire(t.ctx, layerLease(otherLayerKey))
+	if err != nil {
+		return fmt.Errorf("%q is not granted while %q is held: %v", otherLayerKey, layerKey, err)
+	}
+	if t.b.Release(t.ctx, other) != nil || len(t.locks()) != 1 {
+		return nil // the check of Release names that
+	}
+	return t.takes(t.peer.Acquire, t.refused)
+}
+
+func layerTokens(t *layerTrial) error {
+	if t.held.Token == 0 {
+		return errors.New("its grant has lost the store's token")
+	}
+	t.other.Token = t.held.Token + 1e9
+	got, err := t.b.Acquire(t.ctx, t.other)
+	_ = t.b.Release(t.ctx, t.other)
+	return require(got.Token >= t.other.Token, err, "it grants token %d, below the floor of %d", got.Token, t.other.Token)
+}
+
+// layerRefusal checks that a layer answers from the store, and not from what it remembers of a key.
+func layerRefusal(t *layerTrial) error {
+	for _, b := range []backend.Backend{t.b, t.peer} {
+		if _, err := b.Acquire(t.ctx, layerLease(layerKey)); !errors.Is(err, backend.ErrHeld) {
+			return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
+		}
+	}
+	return t.takes(t.peer.Acquire, nil)
+}
+
+func layerKeysApart(t *layerTrial) error {
+	const stem = "conformance/odd"
+	for _, key := range oddKeys(stem) {
+		if !strings.HasPrefix(key, stem) {
+			continue
+		}
+		got, err := t.b.Acquire(t.ctx, layerLease(key))
+		if errors.Is(err, backend.ErrHeld) {
+			return fmt.Errorf("the key %.40q of %d bytes is the same lock as a similar key", key, len(key))
+		}
+		if err == nil { // a layer may refuse an odd key
+			defer func() { _ = t.b.Release(t.ctx, got) }()
+		}
+	}
+	return nil
+}
+
+// layerEveryRenewal checks that each renewal reaches the store, and that none brings a lease back.
+func layerEveryRenewal(t *layerTrial) error {
+	var arrived atomic.Bool
+	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		arrived.Store(true)
+		return c.Next(ctx)
+	})()
+	for n := 1; n <= 10; n++ {
+		t.held.Start = time.Now()
+		err := t.b.Renew(t.ctx, t.held)
+		if err := require(arrived.Swap(false), err, "call %d returns nil without asking the store", n); err != nil {
+			return err
+		}
+	}
+	err := t.b.Renew(t.ctx, t.other)
+	return require(errors.Is(err, backend.ErrLost) && len(t.locks()) == 1, nil,
+		"a lease that the store does not have gets the error %v, and %q are locked; want ErrLost and no new lock", err, t.locks())
+}
+
+func layerRenew(t *layerTrial) error {
+	longer := t.held
+	longer.TTL, longer.Start = time.Hour, time.Now()
+	err := t.b.Renew(t.ctx, longer)
+	if err := cmp.Or(require(t.state().Left > t.held.TTL, err, "the store has not renewed the lease"), t.lasts(longer.TTL)); err != nil {
+		return err
+	}
+	err = t.peer.Renew(t.ctx, layerLease(layerKey))
+	return require(errors.Is(err, backend.ErrLost), nil, "another owner gets the error %v, not ErrLost", err)
+}
+
+func layerRelease(t *layerTrial) error {
+	stranger := layerLease(layerKey)
+	stranger.Token = t.held.Token
+	err := t.peer.Release(t.ctx, stranger)
+	if !t.state().Held {
+		return errors.New("another owner can free the key")
+	}
+	if released := t.b.Release(t.ctx, t.held); released != nil || t.state().Held {
+		return fmt.Errorf("it leaves %q locked (error: %v)", t.stored, released)
+	}
+	return require(errors.Is(err, backend.ErrLost), nil, "another owner gets the error %v, not ErrLost", err)
+}
+
+func layerUnwrap(t *layerTrial) error {
+	if _, ok := backend.As[*memory.Backend](t.b); !ok {
+		return errors.ErrUnsupported
+	}
+	return nil
+}
+
+func layerWait(t *layerTrial) error {
+	w, ok := backend.As[backend.Waiter](t.peer)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	refused := t.refused
+	if !backend.Resolve(t.peer).MayWaitFirst() {
+		refused = nil // an Acquire comes first
+	}
+	err := t.takes(w.Wait, refused)
+	if _, own := t.peer.(backend.Waiter); err == nil && !own && !bypass.IsSafe(t.peer) {
+		return errors.ErrUnsupported
+	}
+	return err
+}
+
+func layerBatch(t *layerTrial) error {
+	if !backend.Resolve(t.peer).CanBatch() {
+		return errors.ErrUnsupported
+	}
+	return t.takes(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		first := layerLease(otherLayerKey) // some layers look only at the first key
+		results, err := t.peer.(backend.Batcher).AcquireBatch(ctx, []backend.Lease{first, want})
+		if err != nil {
+			return backend.Lease{}, err
+		}
+		if len(results) != 2 {
+			return backend.Lease{}, fmt.Errorf("%d results for 2 leases", len(results))
+		}
+		_ = t.peer.Release(ctx, first)
+		return results[1].Lease, results[1].Err
+	}, t.refused)
+}
+
+func layerProbe(t *layerTrial) error {
+	stamps, err := backend.Resolve(t.peer).Probe(t.ctx, []string{otherLayerKey, layerKey})
+	return require(len(stamps) == 2 && stamps[0] == 0 && stamps[1] != 0, err, "a free and a held key have the stamps %v", stamps)
+}
+
+func layerPark(t *layerTrial) error {
+	err := backend.Resolve(t.b).Park(t.ctx, t.held, time.Hour, backend.Holder{})
+	return cmp.Or(require(t.state().Parked, err, "the store has not parked %q", t.stored), t.lasts(time.Hour))
+}
+
+func layerTransfer(t *layerTrial) error {
+	if !backend.Resolve(t.peer).CanTransfer() {
+		return errors.ErrUnsupported
+	}
+	return t.successor(backend.Resolve(t.peer).Transfer(t.ctx, t.held, layerLease(layerKey)))
+}
+
+func layerInspect(t *layerTrial) error {
+	seen, err := backend.Resolve(t.peer).Inspect(t.ctx, layerKey)
+	return require(seen.Held && (seen.Token == 0 || seen.Token == t.held.Token), err,
+		"a key that is held with token %d shows Held %v and token %d", t.held.Token, seen.Held, seen.Token)
+}
+
+func layerDescribe(t *layerTrial) error {
+	err := backend.Resolve(t.b).Describe(t.ctx, t.held, backend.Holder{Label: "conformance"})
+	return require(t.state().Holder != nil, err, "the store has no description for %q", t.stored)
+}
+
+func layerRevoke(t *layerTrial) error {
+	_, err := backend.Resolve(t.peer).Revoke(t.ctx, layerKey, t.held.Token)
+	return require(t.state().Revoked, err, "the store has not revoked %q", t.stored)
+}
+
+func layerList(t *layerTrial) error {
+	all, err := backend.Resolve(t.peer).List(t.ctx, strings.TrimSuffix(layerKey, "a"))
+	return require(len(all) == 1 && all[0].Key == layerKey, err, "it lists %d keys, and not just %q", len(all), layerKey)
+}

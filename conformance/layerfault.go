@@ -1,0 +1,192 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// layerCall is one call through a layer, to be made while the link has a fault.
+type layerCall struct {
+	send func(context.Context) error
+	done func() bool  // reports whether the store shows its effect
+	undo func() error // of a call that takes a key
+}
+
+// underFaults returns the checks of a call under each fault of the link.
+func underFaults(prepare func(*layerTrial) layerCall) []layerCheck {
+	return []layerCheck{
+		func(t *layerTrial) error { return failsHonestly(t, "during an outage", shortOutage(), prepare(t)) },
+		func(t *layerTrial) error {
+			lose, _ := lostReply()
+			return failsHonestly(t, "after a lost reply", lose, prepare(t))
+		},
+		func(t *layerTrial) error { return endsWithContext(t, prepare(t)) },
+	}
+}
+
+// failsHonestly checks that a call either has its effect, or says that its outcome is unknown.
+func failsHonestly(t *layerTrial, when string, fault route, c layerCall) error {
+	restore := t.link.divert(fault)
+	err := c.send(t.ctx)
+	restore()
+	switch {
+	case err == nil && !c.done():
+		return fmt.Errorf("%s it returns nil, although the store has not carried it out", when)
+	case err == nil, errors.Is(err, errOnlyHint):
+	case backend.IsDefinite(err), !errors.Is(err, backend.ErrUnavailable):
+		return fmt.Errorf("%s it turns the store's ErrUnavailable into %q", when, err)
+	case backend.Unsent(err) && c.done():
+		return fmt.Errorf("%s its error says that nothing was sent, although the store has carried it out", when)
+	case strings.Contains(err.Error(), t.held.Owner), strings.Contains(err.Error(), t.other.Owner):
+		return fmt.Errorf("%s its error shows the owner, which is a secret", when)
+	}
+	if c.undo != nil && (c.undo() != nil || c.done()) && t.releaseWorks() {
+		return fmt.Errorf("%s the caller's Release does not undo it, so the key is locked and nobody holds it", when)
+	}
+	return nil
+}
+
+// endsWithContext cancels a call that has reached a silent store.
+func endsWithContext(t *layerTrial, c layerCall) error {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	over := make(chan struct{})
+	defer close(over)
+	defer t.link.divert(silence(over, cancel))()
+	answer := inBackground(func() error {
+		defer cancel()
+		return c.send(ctx)
+	})
+	<-ctx.Done()
+	if !answered(answer) {
+		return errors.New("it does not return when its context ends")
+	}
+	if err := <-answer; !errors.Is(err, errOnlyHint) && (!errors.Is(err, context.Canceled) || backend.IsDefinite(err)) {
+		return fmt.Errorf("a call that is cancelled on its way gets the error %v, not that of its context", err)
+	}
+	return nil
+}
+
+// waitBlocksNothing renews a lease while another owner of the same process waits.
+func waitBlocksNothing(t *layerTrial) error {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	pending, arrived := context.WithCancel(ctx)
+	defer t.link.divert(func(own context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Wait {
+			return silence(ctx.Done(), arrived)(own, c)
+		}
+		return c.Next(own)
+	})()
+	waited := inBackground(func() error {
+		defer arrived()
+		return waitCall(t).send(ctx)
+	})
+	<-pending.Done()
+	renewed := answered(inBackground(func() error { return t.b.Renew(ctx, t.held) }))
+	cancel()
+	answered(waited)
+	return require(renewed, nil, "a Renew can't pass while it lasts, so a process that waits loses its other locks")
+}
+
+// inBackground starts a call that may block, and sends its error.
+func inBackground(call func() error) <-chan error {
+	answer := make(chan error, 1)
+	go func() { answer <- catchPanic(call) }()
+	return answer
+}
+
+func answered(answer <-chan error) bool {
+	return eventually(soon, func() bool { return len(answer) > 0 })
+}
+
+// errOnlyHint stands for a Wait that has returned without a grant, as it always may.
+var errOnlyHint = errors.New("a hint")
+
+// takingCall asks for otherLayerKey, which is free.
+func takingCall(t *layerTrial, take func(context.Context, backend.Lease) (backend.Lease, error)) layerCall {
+	return layerCall{
+		send: func(ctx context.Context) error {
+			got, err := take(ctx, t.other)
+			if err == nil && got.TTL == 0 {
+				return errOnlyHint
+			}
+			return err
+		},
+		done: func() bool { return len(t.locks()) > 1 },
+		undo: func() error { return t.b.Release(t.ctx, t.other) },
+	}
+}
+
+func acquireCall(t *layerTrial) layerCall {
+	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		_, err := t.b.Acquire(ctx, want)
+		return want, err // nil is a grant, whatever comes with it
+	})
+}
+
+func waitCall(t *layerTrial) layerCall { return takingCall(t, backend.Resolve(t.b).Waiter().Wait) }
+
+func batchCall(t *layerTrial) layerCall {
+	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		results, err := backend.Resolve(t.b).AcquireBatch(ctx, []backend.Lease{want})
+		if err == nil {
+			err = results[0].Err
+		}
+		if errors.Is(err, errors.ErrUnsupported) { // its keys come again one by one
+			_, err = t.b.Acquire(ctx, want)
+		}
+		return want, err
+	})
+}
+
+func renewCall(t *layerTrial) layerCall {
+	longer := t.held
+	longer.TTL = time.Hour
+	return layerCall{
+		send: func(ctx context.Context) error { return t.b.Renew(ctx, longer) },
+		done: func() bool { return t.state().Left > t.held.TTL },
+	}
+}
+
+func releaseCall(t *layerTrial) layerCall {
+	return layerCall{
+		send: func(ctx context.Context) error { return t.b.Release(ctx, t.held) },
+		done: func() bool { return !t.state().Held },
+	}
+}
+
+func parkCall(t *layerTrial) layerCall {
+	return layerCall{
+		send: func(ctx context.Context) error {
+			return backend.Resolve(t.b).Park(ctx, t.held, time.Hour, backend.Holder{})
+		},
+		done: func() bool { return t.state().Parked },
+	}
+}
+
+func transferCall(t *layerTrial) layerCall {
+	before := t.state().Token
+	return layerCall{
+		send: func(ctx context.Context) error {
+			_, err := backend.Resolve(t.b).Transfer(ctx, t.held, layerLease(layerKey))
+			return err
+		},
+		done: func() bool { return t.state().Token != before },
+	}
+}
+
+func revokeCall(t *layerTrial) layerCall {
+	return layerCall{
+		send: func(ctx context.Context) error {
+			_, err := backend.Resolve(t.b).Revoke(ctx, layerKey, t.held.Token)
+			return err
+		},
+		done: func() bool { return t.state().Revoked },
+	}
+}

@@ -1,0 +1,180 @@
+package conformance_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/retry"
+)
+
+// layerMistakes are ordinary mistakes of a layer, with what CheckLayer has to say first.
+var layerMistakes = []struct {
+	says  string
+	layer backend.Middleware
+}{
+	{"Acquire is wrong: during an outage it turns", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			err = backend.ErrHeld
+		}
+		return got, err
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: during an outage it turns", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			err = errors.New(err.Error())
+		}
+		return got, err
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: after a lost reply it turns", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			l.Owner += "-2"
+			return next(ctx, l)
+		}
+		return got, err
+	}, backendtest.Acquire)},
+	{"Release is wrong: during an outage it returns nil", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			err = nil
+		}
+		return got, err
+	}, backendtest.Release)},
+	{"Renew is wrong: during an outage its error shows the owner", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			err = fmt.Errorf("%s: %w", l.Owner, err)
+		}
+		return got, err
+	}, backendtest.Renew)},
+	{"Acquire is wrong: after a lost reply its error says that nothing was sent", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		if errors.Is(err, backend.ErrUnavailable) {
+			err = &backend.Error{Err: err, Unsent: true}
+		}
+		return got, err
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: during an outage it returns nil", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		for range 3 {
+			if got, err := next(ctx, l); !errors.Is(err, backend.ErrUnavailable) {
+				return got, err
+			}
+		}
+		return l, nil
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: its grant has lost the store's token", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		_, err := next(ctx, l)
+		return l, err
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: it grants token", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		l.Token = 0
+		return next(ctx, l)
+	}, backendtest.Acquire)},
+	{"Release does not undo it", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		if l.Token == 0 {
+			return l, nil
+		}
+		return next(ctx, l)
+	}, backendtest.Release)},
+	{"Renew is wrong: it does not return when its context ends", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		return next(context.WithoutCancel(ctx), l)
+	}, backendtest.Renew)},
+	{"Renew is wrong: call 2 returns nil", func(b backend.Backend) backend.Backend {
+		calls := make(map[string]int)
+		return faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+			calls[l.Owner]++
+			if calls[l.Owner]%2 == 0 {
+				return l, nil
+			}
+			return next(ctx, l)
+		}, backendtest.Renew)(b)
+	}},
+	{"Acquire is wrong: another owner gets the error <nil>", func(b backend.Backend) backend.Backend {
+		grants := make(map[string]backend.Lease)
+		return faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+			got, err := next(ctx, l)
+			if own, ok := grants[l.Key]; ok && errors.Is(err, backend.ErrHeld) {
+				return own, nil
+			}
+			if err == nil {
+				grants[l.Key] = got
+			}
+			return got, err
+		}, backendtest.Acquire)(b)
+	}},
+	{"Renew is wrong: a lease that the store does not have", func(b backend.Backend) backend.Backend {
+		return faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+			_, _ = b.Acquire(ctx, l)
+			return next(ctx, l)
+		}, backendtest.Renew)(b)
+	}},
+	{"Wait is wrong: it does not return when its context ends", func(b backend.Backend) backend.Backend {
+		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if c.Wait {
+				ctx = context.WithoutCancel(ctx)
+			}
+			return c.Next(ctx)
+		})
+	}},
+	{"Wait is wrong: a Renew can't pass", func(b backend.Backend) backend.Backend {
+		turn := make(chan struct{}, 1)
+		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			turn <- struct{}{}
+			defer func() { <-turn }()
+			return c.Next(ctx)
+		})
+	}},
+}
+
+func TestCheckLayerFindsOrdinaryMistakes(t *testing.T) {
+	for _, m := range layerMistakes {
+		var faults []conformance.LayerFault
+		synctest.Test(t, func(*testing.T) { faults = conformance.CheckLayer(m.layer) })
+		if len(faults) == 0 || !strings.Contains(faults[0].String(), m.says) {
+			t.Errorf("got %q, want %q first", faults, m.says)
+		}
+	}
+}
+
+// roundsTermsDown is wrong only for a term that is no whole number of minutes.
+var roundsTermsDown = faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+	if l.Validate() == nil {
+		l.TTL = max(l.TTL.Truncate(time.Minute), backend.MinTTL)
+	}
+	return next(ctx, l)
+}, backendtest.Renew)
+
+// guestLayers are the guests of TestGuest that are layers.
+var guestLayers = map[string]backend.Middleware{
+	"rounding layer": roundsTermsDown,
+	"wrong layer":    layerMistakes[0].layer,
+	"retry layer":    retry.Middleware(retry.FullJitter(time.Millisecond, 10*time.Millisecond)),
+	"basic layer":    func(b backend.Backend) backend.Backend { return backendtest.New(b) },
+}
+
+func TestRunLayer(t *testing.T) {
+	effort.Full(t, "the suite on layers")
+	for name, want := range map[string]struct {
+		passed bool
+		says   string
+	}{
+		"rounding layer": {false, "broken rule renew/extends"},
+		"wrong layer":    {false, "Acquire is wrong"},
+		"retry layer":    {true, "the contract is kept\n"},
+		"basic layer":    {true, "Wait is missing"},
+	} {
+		if out, passed := guest(t, name); passed != want.passed || !strings.Contains(out, want.says) {
+			t.Errorf("%s passed: %v, want %v and %q\n%s", name, passed, want.passed, want.says, out)
+		}
+	}
+}

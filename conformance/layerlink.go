@@ -1,0 +1,76 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// route is the way of a call from a layer to its store.
+type route func(context.Context, backend.Call) (backend.Reply, error)
+
+// layerLink lies between a layer and the memory backend, where a network would.
+type layerLink struct {
+	fault atomic.Pointer[route] // nil: calls pass
+}
+
+func (l *layerLink) to(store backend.Backend) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if fault := l.fault.Load(); fault != nil {
+			return (*fault)(ctx, c)
+		}
+		return c.Next(ctx)
+	}})(store)
+}
+
+// divert sends all calls by r until restore is called.
+func (l *layerLink) divert(r route) (restore func()) {
+	l.fault.Store(&r)
+	return func() { l.fault.Store(nil) }
+}
+
+var errLinkDown = backend.Unavailable(errors.New("the connection is broken"))
+
+// shortOutage refuses calls. It outlasts a few quick retries, and ends for a layer that keeps trying.
+func shortOutage() route {
+	const refusals, length = 10, 100 * time.Millisecond
+	var calls atomic.Int32
+	began := sync.OnceValue(time.Now)
+	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		n := calls.Add(1)
+		lasts := time.Since(began()) < length && n <= refusals
+		if n == 1 || lasts {
+			return backend.Reply{}, errLinkDown
+		}
+		return c.Next(ctx)
+	}
+}
+
+// lostReply passes calls on, and loses the first reply.
+func lostReply() (r route, lost func() bool) {
+	var done atomic.Bool
+	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		reply, err := c.Next(ctx)
+		if done.CompareAndSwap(false, true) {
+			return backend.Reply{}, errLinkDown
+		}
+		return reply, err
+	}, done.Load
+}
+
+// silence answers no call until its context ends or over is closed. It tells arrived of each.
+func silence(over <-chan struct{}, arrived func()) route {
+	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
+		arrived()
+		select {
+		case <-ctx.Done():
+			return backend.Reply{}, ctx.Err()
+		case <-over:
+			return backend.Reply{}, errLinkDown
+		}
+	}
+}
