@@ -47,7 +47,7 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 	sent := d.w.now()
 	all, settled, err := d.carry(ctx, opBatch, owners[0], func() (all reply) {
 		for j, o := range owners {
-			r := d.acquireOnNode(o, leases[j])
+			r := d.acquireOnNode(ctx, o, leases[j])
 			d.w.log.arrived(d.c.id, d.n.id, opAcquire, o, r)
 			all.parts = append(all.parts, r)
 		}

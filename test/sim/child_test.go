@@ -73,7 +73,7 @@ func build(t *testing.T, name, overlay, pkg string) string {
 // child runs schedules in a process of its own, on one core, where nothing decides
 // an order but the schedule.
 func child(ctx context.Context, binary string, flags ...string) (tally, error) {
-	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *former)}, flags...)...)
+	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *former), fmt.Sprint("-duels=", *duels)}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	var all tally

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -44,7 +45,7 @@ func newClient(w *world, id int) (*client, error) {
 		members = append(members, b)
 	}
 	var err error
-	if c.nodes, err = quorum.New(members, &quorum.Options{NodeTimeout: w.plan.NodeTimeout, OnNode: c.onNode}); err != nil {
+	if c.nodes, err = quorum.New(members, &quorum.Options{NodeTimeout: c.nodeTimeout(), OnNode: c.onNode}); err != nil {
 		return nil, err
 	}
 	c.separateKeys()
@@ -72,9 +73,8 @@ func (c *client) onNode(s backend.NodeState) {
 
 // open begins a session.
 func (c *client) open() error {
-	p := c.w.plan
 	s, err := mutex.NewSession(c.layers, &mutex.Options{
-		TTL: p.TTL, Wait: c.pace,
+		TTL: c.ttl(), Wait: c.pace,
 		MinHold: c.plan.MinHold, MaxHold: c.maxHold(), RenewEvery: c.plan.RenewEvery,
 		HandOver: c.plan.HandOver, Linger: c.plan.Linger, Report: c.report,
 	})
@@ -91,6 +91,10 @@ func (c *client) open() error {
 
 // report keeps the errors of background work out of the test's output. The checks see their causes.
 func (c *client) report(string, error) {}
+
+func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
+
+func (c *client) nodeTimeout() time.Duration { return cmp.Or(c.plan.NodeTimeout, c.w.plan.NodeTimeout) }
 
 // maxHold bounds each hold, so that a run has an end.
 func (c *client) maxHold() time.Duration {

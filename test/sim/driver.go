@@ -28,6 +28,7 @@ type driver struct {
 	watch    watch
 
 	identity singleflight.Group // by instant
+	guard    singleflight.Group // likewise
 }
 
 type call struct {
@@ -90,14 +91,14 @@ func (d *driver) Acquire(ctx context.Context, want backend.Lease) (backend.Lease
 		return backend.Lease{}, d.fail(opAcquire, want, backend.ErrHeld)
 	}
 	sent := d.w.now()
-	r, settled, err := d.carry(ctx, opAcquire, o, func() reply { return d.acquireOnNode(o, want) })
+	r, settled, err := d.carry(ctx, opAcquire, o, func() reply { return d.acquireOnNode(ctx, o, want) })
 	return d.acquired(o, want, sent, r, settled, err)
 }
 
 // acquireOnNode is what the node does when an acquire arrives.
-func (d *driver) acquireOnNode(o owner, want backend.Lease) reply {
+func (d *driver) acquireOnNode(ctx context.Context, o owner, want backend.Lease) reply {
 	hint := Stamp(want.Start.Sub(d.w.begun) + d.c.plan.Offset)
-	r := d.n.acquire(o, want, hint, d.term(want.TTL))
+	r := d.n.acquire(o, want, hint, d.term(want.TTL), quorum.IsRepair(ctx))
 	d.w.log.acquired(d.n.id, o, r)
 	return r
 }
@@ -110,13 +111,10 @@ func (d *driver) acquired(o owner, want backend.Lease, sent time.Duration, r rep
 	if err != nil {
 		return backend.Lease{}, d.fail(opAcquire, want, err)
 	}
-	ahead := d.look(r, sent)
-	switch {
-	case r.until > 0:
-		return backend.Lease{}, d.fail(opAcquire, want, &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())})
-	case ahead:
-		return backend.Lease{}, d.fail(opAcquire, want, &quorum.UncountedError{Reason: quorum.ClockAhead})
-	case r.status == no:
+	if err := d.uncounted(r, sent); err != nil {
+		return backend.Lease{}, d.fail(opAcquire, want, err)
+	}
+	if r.status == no {
 		if d.doubts(o) {
 			d.spend(o)
 			go d.sweep(o)

@@ -8,6 +8,8 @@ type Kind int
 const (
 	Cut    Kind = iota // messages between some clients and some nodes do not arrive
 	Lag                // a node, or the way to it, is slow
+	Refuse             // a client's connections to a node fail at once
+	Detour             // messages between a client and a node take longer
 	Freeze             // a node does nothing, and then all that came meanwhile
 	Stop               // a client process does nothing for a while
 	Die                // a client process ends
@@ -21,7 +23,7 @@ const (
 	kinds
 )
 
-// Way is which messages a Cut stops.
+// Way selects the messages that a Cut stops, or a Detour delays.
 type Way int
 
 const (
@@ -38,9 +40,13 @@ type Fault struct {
 	Client  int
 	Clients uint          // of a Cut, as a set
 	Nodes   uint          // of a Cut
-	Way     Way           // of a Cut
-	By      time.Duration // of a Lag, a Sleep, a Rewind or a Leap
+	Way     Way           // of a Cut or a Detour
+	By      time.Duration // of a Lag, a Detour, a Sleep, a Rewind or a Leap
 	Key     int           // of a Steal
+
+	// Lurks makes the fault of a node wait, from At on, for a moment at which it is likely to
+	// matter: the node has just granted a lock that another node keeps for another client.
+	Lurks bool
 }
 
 // fault draws one that any plan may have.
@@ -96,6 +102,6 @@ func (p *Plan) own(r *rolls) (all []Fault) {
 	return all
 }
 
-var kindNames = [kinds]string{"cut", "lag", "freeze", "stop", "die", "sleep", "crash", "wipe", "rewind", "flush", "leap", "steal"}
+var kindNames = [kinds]string{"cut", "lag", "refuse", "detour", "freeze", "stop", "die", "sleep", "crash", "wipe", "rewind", "flush", "leap", "steal"}
 
 func (k Kind) String() string { return kindNames[k] }

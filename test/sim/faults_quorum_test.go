@@ -36,7 +36,7 @@ var votes = []fault{
 		{quorumPkg, "if err != nil || v.agreed() {", "if err != nil || v.verdict() != refused {"},
 	}},
 	{"a node that forgot counts at once", sim.Exclusion, 1500, []edit{
-		{simPkg.in("acquire"), "n.w.plan.Wild != Forgetful && n.w.now() < until", "false && n.w.now() < until"},
+		{simPkg.in("quarantineEnds"), "return until", "return 0"},
 	}},
 	{"a node whose clock leapt counts", sim.Exclusion, 3000, []edit{
 		{quorumPkg, "if own.ahead-median.ahead <= own.within+median.within {", "if _ = median; true {"},

@@ -26,10 +26,11 @@ const (
 	opPark
 	opInspect
 	opBatch
+	opGuard
 	ops
 )
 
-var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch"}
+var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch", "guard"}
 
 func (o op) String() string { return opNames[o] }
 
@@ -65,8 +66,8 @@ func (d *driver) fate(op op, o owner, nth int) fate {
 		return f
 	}
 	f.lost, f.mute = lost, mute
-	f.there += r.below(lag)
-	f.back += r.below(lag)
+	f.there += r.below(lag) + d.w.detour(d.c.id, d.n.id, Requests, now)
+	f.back += r.below(lag) + d.w.detour(d.c.id, d.n.id, Replies, now)
 	if slow {
 		f.there += late
 	}
@@ -83,6 +84,11 @@ func (d *driver) carry(ctx context.Context, op op, o owner, do func() reply) (r 
 	f := d.fate(op, o, nth)
 	d.c.rest(f.rest)
 	w := d.w
+	if w.refuses(d.c.id, d.n.id, w.now()) {
+		w.log.sent(d.c.id, d.n.id, op, o, fate{lost: true})
+		d.c.rest(f.rest)
+		return reply{}, true, errRefused
+	}
 	w.log.sent(d.c.id, d.n.id, op, o, f)
 	answers := make(chan reply, 2)
 	refused := make(chan struct{}, 1)
@@ -127,6 +133,9 @@ func (d *driver) arrive(f fate, op op, o owner, do func() reply, last bool, answ
 	r := do()
 	d.n.mu.Unlock()
 	w.log.arrived(d.c.id, d.n.id, op, o, r)
+	if op == opAcquire && r.status == yes {
+		d.n.ambush(o)
+	}
 	if last && !f.mute {
 		d.reply(f, func() { answers <- r })
 	}

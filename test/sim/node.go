@@ -22,6 +22,7 @@ type node struct {
 	past    []snapshot
 	born    time.Duration // when it last lost data
 	down    bool
+	lurking []Fault                 // see Fault.Lurks
 	forgot  map[owner]bool          // locks that it lost before their terms ended
 	dead    map[owner]time.Duration // owners that were released, and until when no grant may follow
 	waiting []*listener
@@ -89,15 +90,12 @@ func (n *node) term(ttl time.Duration) redismodel.Term {
 }
 
 // acquire is one attempt. Its hint is the client's clock in microseconds.
-func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term time.Duration) reply {
+func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term time.Duration, isRepair bool) reply {
 	now := n.clock()
-	r := reply{status: yes, clock: now}
-	if until := n.born + delay; n.w.plan.Wild != Forgetful && n.w.now() < until {
-		r.until = until
-		if want.Token == 0 {
-			r.status = quarantined // nothing new is granted in the gap
-			return r
-		}
+	r := reply{status: yes, clock: now, until: n.quarantineEnds()}
+	if r.until > 0 && !isRepair {
+		r.status = quarantined
+		return r
 	}
 	if n.reads(o) {
 		return n.acquireShared(o, want, hint, term, r)

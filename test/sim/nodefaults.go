@@ -1,6 +1,45 @@
 package sim
 
-import "time"
+import (
+	"slices"
+	"time"
+)
+
+// lurk keeps a fault for ambush.
+func (n *node) lurk(f Fault) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lurking = append(n.lurking, f)
+}
+
+// ambush is called after a grant. If the lock is disputed, it sets off the next fault that lurks.
+func (n *node) ambush(granted owner) {
+	n.mu.Lock()
+	armed := len(n.lurking) > 0 && n.w.now()+n.lurking[0].For < horizon
+	n.mu.Unlock()
+	disputes := func(other *node) bool { return other.hasRivalOf(granted) }
+	if !armed || !slices.ContainsFunc(n.w.nodes, disputes) {
+		return
+	}
+
+	n.mu.Lock()
+	f := n.lurking[0]
+	n.lurking = n.lurking[1:]
+	n.mu.Unlock()
+	n.suffer(f)
+}
+
+// hasRivalOf reports whether the node keeps the owner's lock for another client.
+func (n *node) hasRivalOf(o owner) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for holder := range holdersOf(n.lock(o.key)) {
+		if holder.client != o.client {
+			return true
+		}
+	}
+	return false
+}
 
 // suffer does to the node what f says; for a crash, the end of it comes later.
 func (n *node) suffer(f Fault) {

@@ -79,6 +79,7 @@ type Plan struct {
 	Parks       bool          // nodes can park, so MinHold and Export do not renew
 	Batches     bool          // nodes take several keys in one message
 	Readers     bool          // clients read and write one key, at the end too
+	Brief       bool          // the run ends with the programs, without the checks of progress
 	Source      bool          // tokens come from elsewhere, through fencing.Middleware
 }
 
@@ -92,16 +93,18 @@ type NodePlan struct {
 
 // ClientPlan is one client process.
 type ClientPlan struct {
-	Offset     time.Duration // of its wall clock
-	Rate       int           // of its clock, in parts per million too fast
-	Loss       int           // per cent of its messages, each way
-	Retry      bool          // it repeats what was not answered
-	MinHold    time.Duration
-	MaxHold    time.Duration
-	RenewEvery time.Duration
-	HandOver   time.Duration
-	Linger     time.Duration
-	Programs   [][]Step // one for each goroutine
+	Offset      time.Duration // of its wall clock
+	Rate        int           // of its clock, in parts per million too fast
+	Loss        int           // per cent of its messages, each way
+	TTL         time.Duration // if zero, the plan's
+	NodeTimeout time.Duration // likewise
+	Retry       bool          // it repeats what was not answered
+	MinHold     time.Duration
+	MaxHold     time.Duration
+	RenewEvery  time.Duration
+	HandOver    time.Duration
+	Linger      time.Duration
+	Programs    [][]Step // one for each goroutine
 }
 
 // Excludes reports whether no two holds may overlap.

@@ -46,6 +46,12 @@ func TestSeededFaults(t *testing.T) {
 	if len(faults) < 20 {
 		t.Errorf("%d faults are planted, want at least 20", len(faults))
 	}
+	findFaults(t, faults, "-duels=false")
+	findFaults(t, faultsForDuels, "-duels")
+}
+
+// findFaults plants each fault in a subtest, and runs the plans that the flag selects.
+func findFaults(t *testing.T, faults []fault, plans string) {
 	for _, f := range faults {
 		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) {
 			t.Parallel()
@@ -55,7 +61,7 @@ func TestSeededFaults(t *testing.T) {
 			defer os.Remove(binary)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a fault may hang it
 			defer cancel()
-			all, err := child(ctx, binary, "-until="+string(f.law), fmt.Sprint("-schedules=", f.seeds))
+			all, err := child(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.seeds))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -71,7 +77,7 @@ func TestSeededFaults(t *testing.T) {
 // Only make long runs the planted faults, so this tells at once that a change has left one without
 // its text.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
-	for _, f := range faults {
+	for _, f := range slices.Concat(faults, faultsForDuels) {
 		t.Run(f.name, func(t *testing.T) { plant(t, f.edits) })
 	}
 	for _, s := range slices.Concat(named, namedInMutex, slips) {

@@ -95,6 +95,9 @@ func (p *Plan) String() string {
 	for i, c := range p.Clients {
 		fmt.Fprintf(&s, "  %c: clock %v off and %d ppm fast, loses %d%%, lingers %v\n",
 			'A'+i, short(c.Offset), c.Rate, c.Loss, short(c.Linger))
+		if c.TTL > 0 {
+			fmt.Fprintf(&s, "    term %v, node time-out %v\n", c.TTL, short(c.NodeTimeout))
+		}
 		for _, steps := range c.Programs {
 			fmt.Fprintf(&s, "    %v\n", steps)
 		}
@@ -114,7 +117,12 @@ func (s Step) String() string {
 
 func (f *Fault) String() string {
 	at := fmt.Sprintf("%v at %v for %v: ", f.Kind, short(f.At), short(f.For))
+	if f.Lurks {
+		at = "lurking " + at
+	}
 	switch f.Kind {
+	case Refuse, Detour:
+		return at + fmt.Sprintf("%c and n%d, way %d, by %v", 'A'+f.Client, f.Node, f.Way, short(f.By))
 	case Cut:
 		return at + fmt.Sprintf("clients %b from nodes %b, way %d", f.Clients, f.Nodes, f.Way)
 	case Stop, Die:

@@ -19,11 +19,15 @@ var (
 	twice   = flag.Bool("twice", false, "run each seed twice, and compare")
 	sum     = flag.Bool("tally", false, "print the sum of all runs as JSON")
 	readers = flag.Bool("readers", false, "skip the seeds that have no readers")
+	duels   = flag.Bool("duels", false, "draw plans with sim.Duel")
 	former  = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
 // planOf is a seed's plan, as the flags have it.
 func planOf(seed int64) sim.Plan {
+	if *duels {
+		return sim.Duel(seed)
+	}
 	p := sim.Make(seed)
 	if *former {
 		p = p.Former()
@@ -35,6 +39,7 @@ func planOf(seed int64) sim.Plan {
 type tally struct {
 	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
 
+	Hash   uint64 // of all events; a change that keeps the behaviour keeps it too
 	Net    sim.Net
 	Faults map[string]int
 	Broken []broken `json:",omitempty"`
@@ -49,6 +54,7 @@ type broken struct {
 
 func (s *tally) add(p sim.Plan, r sim.Report) {
 	s.Schedules++
+	s.Hash += r.Hash
 	s.Attempts += r.Attempts
 	s.Holds += r.Holds
 	s.Turns += r.Turns
@@ -70,6 +76,7 @@ func (s *tally) add(p sim.Plan, r sim.Report) {
 
 func (s *tally) merge(o tally) {
 	s.Schedules += o.Schedules
+	s.Hash += o.Hash
 	s.Attempts += o.Attempts
 	s.Holds += o.Holds
 	s.Turns += o.Turns
@@ -192,7 +199,8 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 // judge fails the test if a law was broken, and shows the schedule of the first.
 func judge(t *testing.T, all tally) {
 	t.Helper()
-	if all.Stale == 0 || all.Turns == 0 || all.Together == 0 || len(all.Faults) == 0 {
+	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0
+	if len(all.Faults) == 0 || narrow && !*duels { // a duel has one goroutine for each client
 		t.Errorf("the schedules show too little: %v", &all)
 	}
 	for _, b := range all.Broken {

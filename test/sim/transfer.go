@@ -12,10 +12,7 @@ import (
 // tombstone in any case.
 func (n *node) transfer(from, to owner, least backend.Token, term time.Duration) reply {
 	now := n.clock()
-	r := reply{status: no, clock: now}
-	if until := n.born + delay; n.w.plan.Wild != Forgetful && n.w.now() < until {
-		r.until = until
-	}
+	r := reply{status: no, clock: now, until: n.quarantineEnds()}
 	l := n.lock(to.key)
 	switch {
 	case l.Holder == to:

@@ -9,7 +9,7 @@ func (w *world) cut(client, node int, way Way, now time.Duration) bool {
 		return true
 	}
 	for _, f := range w.plan.Faults {
-		if f.Kind == Cut && f.lasts(now) && f.Clients>>client&1 == 1 && f.Nodes>>node&1 == 1 && (f.Way == Both || f.Way == way) {
+		if f.Kind == Cut && f.lasts(now) && f.Clients>>client&1 == 1 && f.Nodes>>node&1 == 1 && f.affects(way) {
 			return true
 		}
 	}
@@ -64,6 +64,25 @@ func (w *world) lag(node int, now time.Duration) (by time.Duration) {
 	}
 	return by
 }
+
+// refuses reports whether the client can't connect to the node now.
+func (w *world) refuses(client, node int, now time.Duration) bool {
+	return w.until(now, func(f *Fault) bool { return f.Kind == Refuse && f.isOnLink(client, node) }) > now
+}
+
+// detour returns the extra time that a message between the client and the node takes now.
+func (w *world) detour(client, node int, way Way, now time.Duration) (by time.Duration) {
+	for _, f := range w.plan.Faults {
+		if f.Kind == Detour && f.isOnLink(client, node) && f.affects(way) && f.lasts(now) {
+			by += f.By
+		}
+	}
+	return by
+}
+
+func (f *Fault) isOnLink(client, node int) bool { return f.Client == client && f.Node == node }
+
+func (f *Fault) affects(way Way) bool { return f.Way == Both || f.Way == way }
 
 // death is when the client dies, or never.
 func (w *world) death(client int) time.Duration {

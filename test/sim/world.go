@@ -114,6 +114,8 @@ func (w *world) run() {
 	}
 	for _, f := range w.plan.Faults {
 		switch {
+		case f.Lurks:
+			w.after(f.At, func() { w.nodes[f.Node].lurk(f) })
 		case f.Kind >= Crash:
 			w.after(f.At, func() { w.nodes[f.Node].suffer(f) })
 		case f.Kind == Sleep:
@@ -130,21 +132,22 @@ func (w *world) run() {
 		})
 	}
 	programs.Wait()
-	w.recover()
-	w.together()
-	w.tick()
-	w.give()
-	w.revoke()
-	w.read()
-	w.nightly()
+	time.Sleep(max(0, horizon-w.now()) + delay + 2*maxTTL + w.plan.longestPark()) // the faults and their effects end
+	if !w.plan.Brief {
+		w.recover()
+		w.together()
+		w.tick()
+		w.give()
+		w.revoke()
+		w.read()
+		w.nightly()
+	}
 	w.close()
 	w.log.judge()
 }
 
-// recover waits until the faults and their effects are over. Then all clients take every lock once
-// more, at the same time.
+// recover has all clients take every lock once more, at the same time.
 func (w *world) recover() {
-	time.Sleep(max(0, horizon-w.now()) + delay + 2*maxTTL + w.plan.longestPark())
 	var all sync.WaitGroup
 	for _, c := range w.clients {
 		if c.dead() {
@@ -172,7 +175,7 @@ func (w *world) settle() {
 // lingers, but not one that MinHold keeps. The bubble fails if a goroutine is left.
 func (w *world) close() {
 	for _, c := range w.clients {
-		if !c.dead() && c.plan.MinHold == 0 {
+		if !c.dead() && c.plan.MinHold == 0 && !w.plan.Brief {
 			c.getsLock(0)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

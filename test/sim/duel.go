@@ -1,0 +1,103 @@
+package sim
+
+import "time"
+
+// Duel draws a short plan in which two unlike clients want one lock, and something is wrong nearly
+// all the time.
+//
+// Make spreads a few faults over many locks and terms, so it seldom finds a mistake that takes
+// three or four faults in one hold. Its clients also have equal terms, so an attempt can't outlast
+// the term of a rival.
+func Duel(seed int64) Plan {
+	r := rollsOf(seed, 50)
+	p := Plan{
+		Seed: seed, Mode: Amnesia, Brief: true,
+		TTL: maxTTL, NodeTimeout: maxTTL, Latency: ms / 4, Life: day,
+		Waiters: r.percent(50),
+		Queues:  r.percent(70),
+		Clocks:  r.percent(50),
+		Readers: r.percent(20),
+		Source:  r.percent(15),
+	}
+
+	// The shorter term is the unit of time. Several of them fit into reach, as on a real server. A
+	// request that is later than reach gets another token, so the other nodes are asked again, and
+	// that would hide a grant that is out of date.
+	beat := r.between(12*ms, 30*ms).Truncate(ms)
+	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.n(8)] {
+		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-sway, sway), Rate: r.around(4000), Shares: true})
+		p.Faults = append(p.Faults, restartOf(&r, i, beat))
+	}
+	for i, ttl := range []time.Duration{beat, r.between(beat, maxTTL).Truncate(ms)} {
+		p.Clients = append(p.Clients, p.duelist(&r, ttl, beat))
+		for range len(p.Nodes) - p.need() { // as many as a client should survive
+			p.Faults = append(p.Faults, p.wanderingFault(&r, i, beat)...)
+		}
+	}
+	return p
+}
+
+// duelBeats is the length of a duel, in the shorter of its two terms.
+const duelBeats = 6
+
+// duelist draws a client that asks for the lock at the beginning, and keeps it for most of the duel.
+func (p *Plan) duelist(r *rolls, ttl, beat time.Duration) ClientPlan {
+	const writes = 4
+	length := duelBeats * beat
+	s := Step{
+		Verb:    []Verb{Hold, Lock, TryLock, Do}[r.n(4)],
+		Pause:   r.below(beat / 2),
+		Timeout: length,
+		Writes:  writes,
+		Work:    r.between(length/2, length) / writes,
+	}
+	if p.Readers {
+		s.Key = Shared
+		s.Verb = []Verb{Hold, Read}[r.n(2)]
+	}
+	return ClientPlan{
+		TTL:         ttl,
+		NodeTimeout: r.between(ttl/2, 2*ttl),
+		Rate:        r.around(4000),
+		Retry:       r.percent(50),
+		Programs:    [][]Step{{s}},
+	}
+}
+
+// restartOf draws a quick restart of a node, usually with a loss of data.
+func restartOf(r *rolls, node int, beat time.Duration) Fault {
+	f := Fault{
+		Kind:  []Kind{Wipe, Wipe, Wipe, Flush, Rewind, Crash}[r.n(6)],
+		Node:  node,
+		For:   r.below(beat / 4),
+		By:    r.below(beat),
+		Lurks: r.percent(90),
+	}
+	if !f.Lurks {
+		f.At = r.below(duelBeats * beat)
+	}
+	return f
+}
+
+// wanderingFault draws trouble that moves from one of a client's links to another, so that the
+// client has to rely on changing majorities.
+func (p *Plan) wanderingFault(r *rolls, client int, beat time.Duration) (all []Fault) {
+	c := &p.Clients[client]
+	node := r.n(len(p.Nodes))
+	for at := time.Duration(0); at < duelBeats*beat; {
+		f := Fault{
+			Kind: Detour, Client: client, Node: node, At: at,
+			For: r.below(3 * c.TTL),
+			Way: []Way{Requests, Requests, Requests, Replies, Both}[r.n(5)],
+			By:  r.between(beat, 5*beat),
+		}
+		if f.By > c.NodeTimeout && r.percent(80) {
+			f.Kind = Refuse // the link is useless either way, but now it recovers at once
+		}
+		all = append(all, f)
+
+		at += f.For + r.below(beat)
+		node = (node + 1 + r.n(len(p.Nodes)-1)) % len(p.Nodes)
+	}
+	return all
+}
