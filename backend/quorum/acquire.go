@@ -54,8 +54,11 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 // start begins a vote, and finish or end must follow. A majority is asked first for a new owner, and for
 // a waiter whose turn it is on a majority. Otherwise, and in a batch, all nodes are asked at once.
 func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) *ballot {
-	ticket, waited := want.Ticket, want.Ticket != ""
-	want.Ticket, want.First = parseTicket(ticket).forNodes, 0
+	ticket := want.Ticket
+	waited := ticket != ""
+	want.Ticket = parseTicket(ticket).forNodes
+	want.First = 0 // only the nodes' grants decide it
+
 	c := q.order.begin(want.Key, want.Owner)
 	if waited {
 		c.takeTicket() // the caller has the ticket now, and may keep it after a refusal
@@ -63,17 +66,29 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	// A term that has ended means that this call is a retry.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
+
 	b := &ballot{q: q, ctx: ctx, call: c, want: want, ticket: ticket, votes: newVotes[backend.Lease](q, "acquire", want.Key)}
 	b.tally = &b.votes.tally
 	if shared != nil {
-		b.votes.wakeUp, b.votes.missing = shared.wakeUp, 0 // one goroutine collects for the whole batch
+		// One goroutine collects for the whole batch, and any vote may wake it.
+		b.votes.wakeUp = shared.wakeUp
+		b.votes.missing = 0
 	}
-	if b.grantedBefore = again && before.granted; b.grantedBefore && (before.shared || before.token >= want.Token) {
-		b.choice, b.token, b.shared = fixed, before.token, before.shared // a repeated call has the same answer
+
+	// A repeated call has the same answer, unless it asks for a larger token.
+	b.grantedBefore = again && before.granted
+	oldTokenSuffices := before.shared || before.token >= want.Token
+	if b.grantedBefore && oldTokenSuffices {
+		b.choice = fixed
+		b.token = before.token
+		b.shared = before.shared
 	}
-	if want.Reader { // to a node, its floor would be the sign of a repair, which passes the waiters
-		b.floor, b.want.Token = want.Token, 0
+	if want.Reader {
+		// To a node, a reader's floor would be the sign of a repair, which passes the waiters.
+		b.floor = want.Token
+		b.want.Token = 0
 	}
+
 	first, later := q.allNodes(), []int(nil)
 	switch {
 	case again || shared != nil: // any node may have granted a repeated call
@@ -235,14 +250,15 @@ func (nr nodeRequest) judge(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err
 	}
-	if why := nr.checkCounts(err); err == nil {
-		err = nr.wrap(why)
+	quarantine := nr.checkCounts(err) // a refusal updates the node's health too
+	switch {
+	case err != nil:
+		return err
+	case quarantine != nil:
+		return nr.wrap(quarantine)
+	case got.Token < want.Token && !got.Shared:
+		return nr.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
 	}
-	if err == nil && got.Token < want.Token && !got.Shared {
-		err = nr.wrap(fmt.Errorf("it does not keep tokens: %d for at least %d", got.Token, want.Token))
-	}
-	if err == nil {
-		c.notePromise(nr.index, promiseOf(want, got))
-	}
-	return err
+	c.notePromise(nr.index, promiseOf(want, got))
+	return nil
 }

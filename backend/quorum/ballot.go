@@ -33,8 +33,9 @@ func (b *ballot) advance() bool {
 	if b.count(isOK) >= b.need {
 		b.dropSkewed()
 	}
-	if b.count(isOK) >= b.need {
-		if b.choose(); !b.shared {
+	if b.count(isOK) >= b.need { // it may be no majority any more
+		b.choose()
+		if !b.shared {
 			b.raise()
 		}
 	}
@@ -42,7 +43,9 @@ func (b *ballot) advance() bool {
 	if troubled {
 		b.dropDuplicates()
 		now := time.Now()
-		b.aside = b.q.nodesWhere(func(n *node) bool { return b.replies[n.index].has(isOpen) && n.health.at(now).aside })
+		b.aside = b.q.nodesWhere(func(n *node) bool {
+			return b.replies[n.index].has(isOpen) && n.health.at(now).aside
+		})
 	}
 	decided := b.verdict() != undecided
 	if !decided && troubled && b.hedge != nil && b.needsOthers() {
@@ -64,26 +67,29 @@ func (b *ballot) raise() {
 }
 
 // end acts on the verdict, unless collecting has failed with err, and returns the result of Acquire.
-func (b *ballot) end(err error) (got backend.Lease, _ error) {
+func (b *ballot) end(err error) (backend.Lease, error) {
 	defer b.call.end()
 	if v := b.verdict(); err == nil && v != agreed {
 		err = b.fail(v)
 	}
-	if b.votes.close(err == nil); err == nil {
-		got = b.lease(b.want)
-		b.call.noteGrant(got)
-		got.Ticket = b.ticket
-	} else {
-		got.Shared = b.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Shared }) > 0
+	b.votes.close(err == nil)
+	if err != nil {
+		// A writer needs to know whether it waits for readers.
+		return backend.Lease{Shared: b.countFunc(isRefusalByReaders) > 0}, err
 	}
-	return got, err
+
+	got := b.lease(b.want)
+	b.call.noteGrant(got)
+	got.Ticket = b.ticket
+	return got, nil
 }
 
 // fail returns the error of an attempt that has not succeeded. ErrHeld is definite, so the attempt is
 // then released wherever it was not refused.
 func (b *ballot) fail(v verdict) error {
 	failure := b.votes.failure()
-	switch failure.Verdict = nil; v {
+	failure.Verdict = nil // an Acquire never fails with ErrLost
+	switch v {
 	case refused:
 		failure.Verdict = backend.ErrHeld
 	case split:
@@ -94,7 +100,8 @@ func (b *ballot) fail(v verdict) error {
 	if failure.Verdict != nil {
 		spent := b.want
 		spent.Ticket = "" // the caller keeps its place in the queue
-		b.q.release(b.ctx, b.call, spent, b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) })).close(false)
+		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) })
+		b.q.releaseInBackground(b.ctx, b.call, spent, mayHaveGranted)
 	}
 	return failure
 }

@@ -11,7 +11,8 @@ import (
 
 // Batches reports whether self is q, and all nodes offer batches.
 func (q *Backend) Batches(self backend.Backend) bool {
-	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, func(n *node) bool { return !n.stack.CanBatch() })
+	lacksBatches := func(n *node) bool { return !n.stack.CanBatch() }
+	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, lacksBatches)
 }
 
 // AcquireBatch is an Acquire of each lease, and sends each node one request for all of them. Each
@@ -21,15 +22,23 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
 	}
+
+	// From here on, an error becomes the result of each valid lease.
+	isValid := func(l backend.Lease) bool { return l.Validate() == nil }
 	err := ErrClosed
 	if q.inFlight.Begin() {
 		defer q.inFlight.End()
-		if err = ctx.Err(); err == nil && slices.ContainsFunc(wants, func(l backend.Lease) bool { return l.Validate() == nil }) {
+		err = ctx.Err()
+		if err == nil && slices.ContainsFunc(wants, isValid) {
 			err = q.checkServers(ctx)
 		}
 	}
 	results := make([]backend.Result, len(wants))
-	shared := &batch{ballots: make([]*ballot, len(wants)), parts: make([][]part, len(q.nodes)), round: newRound(0)}
+	shared := &batch{
+		ballots: make([]*ballot, len(wants)),
+		parts:   make([][]part, len(q.nodes)),
+		round:   newRound(0),
+	}
 	defer shared.close(true)
 	for i, want := range wants {
 		switch invalid := want.Validate(); {
@@ -41,6 +50,8 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 			shared.ballots[i] = q.start(ctx, want.Started(), shared)
 		}
 	}
+
+	// The ballots have left their requests in the batch instead of sending them.
 	for _, parts := range shared.parts {
 		if len(parts) > 0 {
 			q.spawn(func() { shared.send(ctx, parts) })
@@ -63,13 +74,18 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	s.markLate()
 	ended := s.await(ctx, func() bool {
 		for i, b := range s.ballots {
-			if b != nil && b.votes.hasUnread() && b.votes.drain(b.advance) {
+			if b == nil || !b.votes.hasUnread() {
+				continue
+			}
+			if b.votes.drain(b.advance) {
 				results[i].Lease, results[i].Err = b.end(nil)
 				s.ballots[i] = nil
 			}
 		}
 		return !slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil })
 	})
+
+	// A ballot is left only if the context has ended.
 	for i, b := range s.ballots {
 		if b != nil {
 			_, results[i].Err = b.end(b.q.wrap("acquire", b.want.Key, ended))
@@ -94,7 +110,8 @@ func (s *batch) send(ctx context.Context, all []part) {
 			x.request.done()
 			continue
 		}
-		parts, wants = append(parts, x), append(wants, x.to.withOwnerSuffix(x.ballot.want))
+		parts = append(parts, x)
+		wants = append(wants, x.to.withOwnerSuffix(x.ballot.want))
 	}
 	if len(parts) == 0 {
 		return
@@ -108,8 +125,9 @@ func (s *batch) send(ctx context.Context, all []part) {
 		}
 		return
 	}
+	sent := err == nil
 	for i, x := range parts {
-		r, sent := results[i], err == nil
+		r := results[i]
 		x.to.noteOutcome(x.ballot.call, sent, r.Err)
 		if sent {
 			r.Err = x.to.judge(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
@@ -120,7 +138,7 @@ func (s *batch) send(ctx context.Context, all []part) {
 		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)
 		x.request.done()
 	}
-	s.wake()
+	s.wake() // once for all these votes
 }
 
 // errDeclined says that a node has refused a batch as such, without any effect.
@@ -130,7 +148,8 @@ var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported
 // then empty results. For the node's health it is one request, which has failed if no lease got an
 // answer.
 func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	results, sent := make([]backend.Result, len(wants)), false
+	results := make([]backend.Result, len(wants))
+	sent := false
 	if err := nr.verify(ctx); err != nil {
 		return results, err
 	}
@@ -146,7 +165,8 @@ func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) (
 		answered := false
 		for i := range results {
 			r := &results[i]
-			if r.Err = err; err == nil {
+			r.Err = err
+			if err == nil {
 				*r = got[i]
 			}
 			if isAnswer(r.Err) {

@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// description is what a holder has said of itself.
+// description has the arguments of a Describe, for the nodes that get it later.
 type description struct {
 	held backend.Lease
 	by   backend.Holder
@@ -19,8 +19,10 @@ func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		return err
 	}
 	defer q.inFlight.End()
-	c, d := q.order.begin(held.Key, held.Owner), &description{held, by}
+	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
+
+	d := &description{held, by}
 	s := newSurvey[struct{}](q, "describe", held.Key)
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (struct{}, error) {
 		return struct{}{}, n.describe(ctx, c, d)

@@ -20,7 +20,7 @@ const maxFailures = 3
 type health struct {
 	name     string
 	interval time.Duration // the least silence after which it is set aside, and the time between pings
-	timeout  time.Duration // the most
+	timeout  time.Duration // the longest silence that even a far node is allowed
 	onNode   func(backend.NodeState)
 	guarded  bool // the node is a Guard
 
@@ -51,7 +51,7 @@ func (h *health) asideLocked(now time.Time) bool {
 	return h.failures >= maxFailures || h.patienceLocked(now) < 0
 }
 
-// patienceLocked returns for how much longer the node may be silent. A far node gets time for a few of
+// patienceLocked returns the further silence that the node is allowed. A far node gets time for a few of
 // its answers, since a request may need a connection and a script first.
 func (h *health) patienceLocked(now time.Time) time.Duration {
 	limit := min(max(h.interval, 4*h.latency), h.timeout)
@@ -80,7 +80,14 @@ func (h *health) at(now time.Time) healthState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	aside := h.asideLocked(now)
-	return healthState{aside, h.patienceLocked(now), !aside && h.countsLocked(), !aside && h.failures == 0, h.answeredAt, h.lastErr}
+	return healthState{
+		aside:      aside,
+		patience:   h.patienceLocked(now),
+		usable:     !aside && h.countsLocked(),
+		answering:  !aside && h.failures == 0,
+		answeredAt: h.answeredAt,
+		lastErr:    h.lastErr,
+	}
 }
 
 // isPrompt reports whether the node answers within hedgeDelay, and otherwise whether it is time to
@@ -102,19 +109,28 @@ func (h *health) isPrompt(now time.Time) (prompt, due bool) {
 // quarantined, or has come back. It is not back while it may be quarantined: an operator would
 // restart the next one.
 func (h *health) unlockAndReport(out bool) {
-	out = out || h.reportedAside && h.unchecked
+	if h.reportedAside && h.unchecked {
+		out = true
+	}
 	state := backend.NodeState{Name: h.name, Aside: out, Err: h.lastErr}
 	quarantined := false
 	if out && state.Err == nil {
-		state.Err, quarantined = cmp.Or(h.quarantine, h.identityErr), h.quarantine != nil
+		state.Err = cmp.Or(h.quarantine, h.identityErr)
+		quarantined = h.quarantine != nil
 	}
-	changed, again := out != h.reportedAside, h.reportedAside && quarantined && !h.reportedQuarantine
-	h.reportedAside, h.reportedQuarantine = out, out && (quarantined || h.reportedQuarantine)
+	changed := out != h.reportedAside
+	newReason := h.reportedAside && quarantined && !h.reportedQuarantine
+	h.reportedAside = out
+	h.reportedQuarantine = out && (quarantined || h.reportedQuarantine)
 	h.mu.Unlock()
-	if again && h.onNode != nil { // observers add up the changes, so Aside has to alternate
+
+	if h.onNode == nil {
+		return
+	}
+	if newReason { // observers add up the changes, so Aside has to alternate
 		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
 	}
-	if (changed || again) && h.onNode != nil {
+	if changed || newReason {
 		h.onNode(state)
 	}
 }
@@ -135,7 +151,8 @@ func (h *health) startPing(now time.Time) bool {
 	if h.pinging || now.Sub(h.pingedAt) < h.interval {
 		return false
 	}
-	h.pinging, h.pingedAt = true, now
+	h.pinging = true
+	h.pingedAt = now
 	return true
 }
 
@@ -159,7 +176,9 @@ func (h *health) begin(now time.Time) {
 func (h *health) cancel(begun time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.inFlight--; h.inFlight == 0 && !h.silentSince.Before(begun) {
+	h.inFlight--
+	wasSilentBefore := h.silentSince.Before(begun)
+	if h.inFlight == 0 && !wasSilentBefore {
 		h.silentSince = time.Time{}
 	}
 }
@@ -169,8 +188,13 @@ func (h *health) noteAnswer(begun time.Time) {
 	now := time.Now()
 	h.mu.Lock()
 	h.inFlight--
-	h.failures, h.answeredAt, h.lastErr, h.slow = 0, now, nil, now.Sub(begun) > hedgeDelay
-	h.latency = max(now.Sub(begun), h.latency/2)
+	h.failures = 0
+	h.lastErr = nil
+	h.answeredAt = now
+
+	took := now.Sub(begun)
+	h.slow = took > hedgeDelay
+	h.latency = max(took, h.latency/2) // one quick answer does not make a far node a near one
 	h.endSilenceLocked(now)
 	h.unlockAndReport(h.reportedAside && !h.countsLocked())
 }
@@ -181,12 +205,15 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.inFlight--
-	h.failures, h.lastErr, h.unchecked = h.failures+1, err, h.guarded
+	h.failures++
+	h.lastErr = err
+	h.unchecked = h.guarded
 	if !timedOut {
 		h.endSilenceLocked(time.Now())
 	}
 }
 
+// endSilenceLocked records a sign of life. For the requests that still wait, a new silence begins.
 func (h *health) endSilenceLocked(now time.Time) {
 	h.silentSince = time.Time{}
 	if h.inFlight > 0 {
@@ -197,7 +224,8 @@ func (h *health) endSilenceLocked(now time.Time) {
 // setQuarantine records why the node is quarantined, or nil if it is not.
 func (h *health) setQuarantine(why error) {
 	h.mu.Lock()
-	h.quarantine, h.unchecked = why, false
+	h.quarantine = why
+	h.unchecked = false
 	h.quarantineEnds = time.Time{}
 	if u, ok := errors.AsType[*UncountedError](why); ok {
 		h.quarantineEnds = time.Now().Add(u.Left)
@@ -216,7 +244,8 @@ func (h *health) lastQuarantine() (ends time.Time, why error) {
 func (h *health) startRecheck() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.reportedAside || !h.unchecked && h.quarantine == nil || time.Since(h.checkedAt) < h.timeout {
+	mayBeQuarantined := h.reportedAside && (h.unchecked || h.quarantine != nil)
+	if !mayBeQuarantined || time.Since(h.checkedAt) < h.timeout {
 		return false
 	}
 	h.checkedAt = time.Now()
@@ -227,7 +256,8 @@ func (h *health) startRecheck() bool {
 // failures.
 func (h *health) noteIdentity(err error) {
 	h.mu.Lock()
-	if h.identityErr = err; err == nil {
+	h.identityErr = err
+	if err == nil {
 		h.identityFailures = 0
 	} else {
 		h.identityFailures++

@@ -27,7 +27,8 @@ func (i *identity) last() (server string, verified bool) {
 func (i *identity) set(server string, verified bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.server, i.verified = server, verified
+	i.server = server
+	i.verified = verified
 }
 
 // invalidate makes the quorum ask the node again. After a failure, its address may lead to another
@@ -66,7 +67,7 @@ func (nr nodeRequest) verify(ctx context.Context) error {
 func (q *Backend) identify(n *node, server string) error {
 	q.identityMu.Lock()
 	defer q.identityMu.Unlock()
-	n.server.set(server, false)
+	n.server.set(server, false) // a duplicate stays unverified, and so is asked again
 	if err := q.checkDuplicate(n); err != nil {
 		return err
 	}
@@ -98,11 +99,14 @@ func duplicateError(a, b *node) error {
 // reaches the same server. They say nothing about other clients.
 func (b *ballot) dropDuplicates() {
 	for i, n := range b.q.nodes {
-		if server, _ := n.server.last(); server != "" && b.replies[i].has(isHeld) {
-			for j, other := range b.q.nodes {
-				if at, _ := other.server.last(); at == server && b.replies[j].has(isOK) {
-					b.replies[i].discard(n.wrap("acquire", b.want.Key, duplicateError(other, n)))
-				}
+		server, _ := n.server.last()
+		if server == "" || !b.replies[i].has(isHeld) {
+			continue
+		}
+		for j, other := range b.q.nodes {
+			otherServer, _ := other.server.last()
+			if otherServer == server && b.replies[j].has(isOK) {
+				b.replies[i].discard(n.wrap("acquire", b.want.Key, duplicateError(other, n)))
 			}
 		}
 	}

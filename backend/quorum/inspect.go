@@ -27,6 +27,8 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if seen, known := viewOf(s).decide(); known {
 		return seen, nil
 	}
+
+	// The answer may depend on a leftover, so the error says how to remove it.
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.has(isOK) && r.value.Parked {
@@ -56,7 +58,7 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 	return s, err
 }
 
-// inspect returns the state of a key on the node. That it is free there is an error in a quarantine.
+// inspect returns the state of a key on the node. It fails if the key is free and the node is quarantined.
 func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := n.stack.Inspect(ctx, key)
 	if err == nil && !seen.Held {
@@ -86,15 +88,22 @@ func viewOf(s *votes[backend.Inspection]) view {
 // isSameHold reports whether two nodes have the key for the same holder, or both for readers. Readers
 // need not have the same token on all nodes.
 func isSameHold(a, b backend.Inspection) bool {
-	return a.Held && b.Held && (a.Readers > 0) == (b.Readers > 0) && (a.Readers > 0 || a.Token == b.Token)
+	switch {
+	case !a.Held || !b.Held:
+		return false
+	case a.Readers > 0 || b.Readers > 0:
+		return a.Readers > 0 && b.Readers > 0
+	}
+	return a.Token == b.Token
 }
 
 // isUnanimous reports whether a majority has the key locked for one hold and in one state.
 func (v view) isUnanimous() bool {
 	return slices.ContainsFunc(v.nodes, func(a backend.Inspection) bool {
-		return a.Held && a.Token > 0 && v.need <= len(v.where(func(b backend.Inspection) bool {
+		agrees := func(b backend.Inspection) bool {
 			return isSameHold(a, b) && b.Parked == a.Parked && b.Revoked == a.Revoked
-		}))
+		}
+		return a.Held && a.Token > 0 && len(v.where(agrees)) >= v.need
 	})
 }
 
@@ -105,6 +114,7 @@ func (v view) where(is func(backend.Inspection) bool) []backend.Inspection {
 // decide returns the state of the key on a majority, if the answers so far determine it.
 func (v view) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
+	unanswered := v.open + v.failed
 	undecided := 0 // parks that the nodes without an answer could make a majority
 	for _, n := range v.nodes {
 		same := v.where(func(other backend.Inspection) bool { return isSameHold(n, other) })
@@ -114,21 +124,22 @@ func (v view) decide() (seen backend.Inspection, known bool) {
 			return v.hold(n.Token, same), true
 		case !n.Parked || n.Token == 0:
 			held = append(held, n)
-		case len(same)+v.open+v.failed < v.need:
+		case len(same)+unanswered < v.need: // no majority can have this park
 			leftovers = append(leftovers, n)
 		default:
 			undecided++
 		}
 	}
 	switch {
-	case len(held)+undecided+v.open+v.failed < v.need: // whatever the others say
+	case len(held)+undecided+unanswered < v.need: // whatever the others say
 		return v.free(leftovers), true
-	case v.open == 0 && len(held) >= v.need:
+	case v.open == 0 && len(held) >= v.need: // locked, but not with one token
 		return v.hold(0, held), true
 	}
 	return backend.Inspection{}, false
 }
 
+// waiting returns the length of the longest queue, or -1 if no node knows it.
 func (v view) waiting() int {
 	most := -1
 	for _, n := range v.nodes {
@@ -142,7 +153,9 @@ func (v view) free(leftovers []backend.Inspection) backend.Inspection {
 	seen := backend.Inspection{Waiting: v.waiting(), Leftovers: len(leftovers)}
 	for _, n := range leftovers {
 		if n.Token >= seen.Token {
-			seen.Token, seen.Holder, seen.Left = n.Token, n.Holder, n.Left
+			seen.Token = n.Token
+			seen.Holder = n.Holder
+			seen.Left = n.Left
 		}
 	}
 	return seen
@@ -150,12 +163,13 @@ func (v view) free(leftovers []backend.Inspection) backend.Inspection {
 
 // hold describes a hold that these nodes have. It lasts until fewer than a majority do.
 func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Inspection {
+	const endless = time.Duration(math.MaxInt64) // sorts after every term
 	seen := backend.Inspection{Held: true, Token: token, Waiting: v.waiting()}
 	left := make([]time.Duration, 0, len(nodes))
 	parked, revoked := 0, 0
 	for _, n := range nodes {
 		if n.Endless {
-			n.Left = math.MaxInt64
+			n.Left = endless
 		}
 		left = append(left, n.Left)
 		if n.Parked {
@@ -165,17 +179,22 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 			revoked++
 		}
 		if n.Readers > 0 && token > 0 {
-			seen.Readers, seen.Token = max(seen.Readers, n.Readers), min(seen.Token, n.Token)
+			seen.Readers = max(seen.Readers, n.Readers)
+			seen.Token = min(seen.Token, n.Token)
 		}
 		if n.Holder != nil && token > 0 {
 			seen.Holder = n.Holder
 		}
 	}
-	if seen.Left = onMajority(left, v.need); seen.Left == math.MaxInt64 {
-		seen.Left, seen.Endless = 0, true
+
+	seen.Left = onMajority(left, v.need)
+	if seen.Left == endless {
+		seen.Left = 0
+		seen.Endless = true
 	}
 	seen.Parked = parked >= v.need
-	if seen.Revoked = len(nodes)-revoked < v.need; seen.Revoked { // too few are left for a renewal
+	seen.Revoked = len(nodes)-revoked < v.need // too few are left for a renewal
+	if seen.Revoked {
 		seen.Holder = nil
 	}
 	return seen

@@ -32,48 +32,72 @@ func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnav
 // It sends requests only if a node refused for longer than the caller's term, which is rare in
 // ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
-	isSuspect := func(r *grant) bool { return r.has(isHeld) && r.value.TTL > b.want.TTL }
-	isDoubtful := func(r *grant) bool { return isSuspect(r) || r.has(isOpen) && !r.has(isOK) }
-	answers := b.count(isOK|isHeld) - b.countFunc(isSuspect) // of nodes that have no leftover
-	if failure.Verdict = backend.ErrSplit; answers >= b.need {
+	failure.Verdict = backend.ErrSplit
+	answers := b.count(isOK|isHeld) - b.countFunc(b.isSuspect) // of nodes that have no leftover
+	if answers >= b.need {
 		return nil
 	}
-	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
-	for i, n := range b.q.nodes {
-		switch r := &b.replies[i]; {
-		case !isDoubtful(r):
-			s.skip(n, backend.ErrHeld) // any error keeps it out of the counts below
-		case r.has(isOpen) && n.health.at(time.Now()).aside:
-			s.skip(n, &asideError{})
-		default:
-			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
-				seen, err := n.stack.Inspect(ctx, b.want.Key)
-				if isSuspect(r) && err != nil {
-					return backend.Inspection{}, nil // its refusal stands
-				}
-				return seen, err
-			})
-		}
-	}
+
+	s := b.inspectDoubtful()
+	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
+	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
 	hasHolder := func() bool { return viewOf(s).isUnanimous() } // though the nodes' counters differ
-	isSplit := func() bool {
-		return answers+s.countFunc(func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }) >= b.need
-	}
-	switch err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() }); {
+	err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() })
+	switch {
 	case err != nil:
 		return err
 	case hasHolder():
 		failure.Verdict = backend.ErrHeld
 	case !isSplit():
 		failure.Verdict = nil
-		for i, r := range s.replies {
-			if r.value.Parked && r.has(isOK) {
-				r.err = &backend.Error{Op: "acquire", Key: b.want.Key, Node: b.q.nodes[i].name, Err: newLeftoverError(r.value), For: r.value.Left}
-			}
-			if r.err != nil && isDoubtful(&b.replies[i]) {
-				failure.Nodes[i] = r.err
-			}
-		}
+		b.blameDoubtful(failure, s.replies)
 	}
 	return nil
+}
+
+// isSuspect reports whether the node has refused for so long that a park may be the reason.
+func (b *ballot) isSuspect(r *grant) bool { return r.has(isHeld) && r.value.TTL > b.want.TTL }
+
+// isDoubtful reports whether the node's vote leaves open if it has a leftover.
+func (b *ballot) isDoubtful(r *grant) bool { return b.isSuspect(r) || mayYetGrant(r) }
+
+// inspectDoubtful asks the doubtful nodes for the state of the key.
+func (b *ballot) inspectDoubtful() *votes[backend.Inspection] {
+	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
+	for i, n := range b.q.nodes {
+		switch r := &b.replies[i]; {
+		case !b.isDoubtful(r):
+			s.skip(n, backend.ErrHeld) // any error keeps it out of the counts
+		case r.has(isOpen) && n.health.at(time.Now()).aside:
+			s.skip(n, &asideError{})
+		default:
+			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
+				seen, err := n.stack.Inspect(ctx, b.want.Key)
+				if b.isSuspect(r) && err != nil {
+					return backend.Inspection{}, nil // its refusal stands
+				}
+				return seen, err
+			})
+		}
+	}
+	return s
+}
+
+// blameDoubtful puts the leftovers and the failures that inspectDoubtful has found into the error.
+func (b *ballot) blameDoubtful(failure *backend.QuorumError, inspections []reply[backend.Inspection]) {
+	for i, r := range inspections {
+		why := r.err
+		if r.has(isOK) && r.value.Parked {
+			why = &backend.Error{
+				Op:   "acquire",
+				Key:  b.want.Key,
+				Node: b.q.nodes[i].name,
+				Err:  newLeftoverError(r.value),
+				For:  r.value.Left,
+			}
+		}
+		if why != nil && b.isDoubtful(&b.replies[i]) {
+			failure.Nodes[i] = why
+		}
+	}
 }

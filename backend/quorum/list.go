@@ -44,7 +44,8 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held && l.Leftovers == 0 }), nil
+	isGone := func(l backend.Listing) bool { return !l.Held && l.Leftovers == 0 }
+	return slices.DeleteFunc(all, isGone), nil
 }
 
 // listNodes returns the nodes' listings, by key.
@@ -53,6 +54,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 		return nil, err
 	}
 	defer q.inFlight.End()
+
+	// Unlike other requests, a scan is too costly to go on after the call.
 	scans, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	begun := time.Now()
@@ -74,7 +77,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	views := make(map[string]view)
 	for _, r := range s.replies {
 		for _, l := range r.value {
-			views[l.Key] = view{need: q.majority, nodes: append(views[l.Key].nodes, l.Inspection)}
+			nodes := append(views[l.Key].nodes, l.Inspection)
+			views[l.Key] = view{need: q.majority, nodes: nodes}
 		}
 	}
 	return views, nil

@@ -34,17 +34,32 @@ type node struct {
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
-	n := &node{q: q, index: index, name: fmt.Sprintf("node %d", index), backend: b, stack: backend.Resolve(b)}
+	n := &node{
+		q:       q,
+		index:   index,
+		name:    fmt.Sprintf("node %d", index),
+		backend: b,
+		stack:   backend.Resolve(b),
+		slots:   make(chan struct{}, q.opts.MaxInFlight),
+	}
+	n.pending.node = n
+
 	if named, ok := backend.As[backend.Namer](b); ok {
 		n.name = named.Name()
 	}
 	n.guard, _ = backend.As[Guard](b)
-	n.health = health{name: n.name, interval: q.silenceLimit(), timeout: q.opts.NodeTimeout, onNode: q.opts.OnNode, guarded: n.guard != nil}
-	n.slots = make(chan struct{}, q.opts.MaxInFlight)
 	n.server.identifier, _ = backend.As[Identifier](b)
 	n.clock, _ = backend.As[Clock](b)
 	n.queuer, _ = backend.As[Queuer](b)
-	n.waiter, n.pending.node = n.stack.Waiter(), n
+	n.waiter = n.stack.Waiter()
+
+	n.health = health{
+		name:     n.name,
+		interval: q.silenceLimit(),
+		timeout:  q.opts.NodeTimeout,
+		onNode:   q.opts.OnNode,
+		guarded:  n.guard != nil,
+	}
 	return n
 }
 
@@ -112,10 +127,14 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 		return nr.wrap(errBusy)
 	}
 	defer func() { <-nr.slots }()
+
+	// The node may have been set aside while this request waited.
 	begun := time.Now()
-	if !nr.forced && nr.health.at(begun).aside && !nr.q.tooFewUsable() { // it may have been set aside while this waited
+	skippable := !nr.forced && nr.health.at(begun).aside
+	if skippable && !nr.q.tooFewUsable() {
 		return nr.setAsideError()
 	}
+
 	nr.health.begin(begun)
 	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(nr.q.opts.NodeTimeout))
 	defer bound.Cancel(nil)
@@ -126,12 +145,14 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	}
 	if isAnswer(err) {
 		nr.health.noteAnswer(begun)
+		// If the node was away, it has missed releases, and may have restarted.
 		nr.pending.sendSoon()
 		if nr.guard != nil && nr.health.startRecheck() {
 			nr.q.spawn(nr.recheck)
 		}
 		return nr.wrap(err)
 	}
+
 	timedOut := bound.Err() != nil
 	if timedOut {
 		err = &timeoutError{nr.q.opts.NodeTimeout}
@@ -158,7 +179,9 @@ func (nr nodeRequest) takeSlot() bool {
 		case nr.slots <- struct{}{}:
 			return true
 		case <-ticker.C:
-			if nr.round == nil || nr.round.isClosed() || time.Since(nr.health.at(time.Now()).answeredAt) >= nr.q.opts.NodeTimeout {
+			awaited := nr.round != nil && !nr.round.isClosed()
+			silence := time.Since(nr.health.at(time.Now()).answeredAt)
+			if !awaited || silence >= nr.q.opts.NodeTimeout {
 				return false
 			}
 		}
@@ -189,7 +212,8 @@ func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 }
 
 func (nr nodeRequest) setAsideError() error {
-	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{nr.health.at(time.Now()).lastErr}}
+	last := nr.health.at(time.Now()).lastErr
+	return &backend.Error{Op: nr.op, Key: nr.key, Node: nr.name, Err: &asideError{last}}
 }
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
@@ -199,17 +223,19 @@ func (n *node) wrap(op, key string, err error) error {
 	if err == nil {
 		return nil
 	}
+	inner, isWrapped := errors.AsType[*backend.Error](err)
+	quarantine, quarantined := errors.AsType[*UncountedError](err)
+	if isWrapped && inner.Node != "" && !quarantined {
+		return err // there is nothing to add
+	}
+
 	named := backend.Error{Op: op, Key: key, Err: err}
-	e, ok := errors.AsType[*backend.Error](err)
-	if ok {
-		named = *e
+	if isWrapped {
+		named = *inner // a copy, since others may have the same error
 	}
 	named.Node = cmp.Or(named.Node, n.name)
-	switch u, quarantined := errors.AsType[*UncountedError](err); {
-	case quarantined:
-		named.For = u.Left
-	case ok && e.Node != "":
-		return err
+	if quarantined {
+		named.For = quarantine.Left
 	}
 	return &named
 }

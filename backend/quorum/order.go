@@ -65,7 +65,8 @@ func (c *call) ref() {
 
 func (c *call) unref() {
 	c.order.unref(c.owner)
-	if c.key.refs--; c.key.refs == 0 {
+	c.key.refs--
+	if c.key.refs == 0 {
 		delete(c.order.keys, c.key.key)
 	}
 }
@@ -83,7 +84,8 @@ type queued struct {
 func (c *call) queue(node int, holds bool) *queued {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	own, all := &c.owner.nodes[node].last, &c.key.last[node]
+	own := &c.owner.nodes[node].last
+	all := &c.key.last[node]
 	r := &queued{call: c, node: node, mine: make(chan struct{})}
 	if holds {
 		r.ahead[0] = *own
@@ -109,11 +111,14 @@ func (r *queued) wait() {
 	}
 }
 
+// done lets the requests behind this one go ahead.
 func (r *queued) done() {
 	close(r.mine)
 	c := r.call
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
+
+	// If nothing was queued behind this request, the next one is first.
 	all := &c.key.last[r.node]
 	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].last, &all.other, &all.holder} {
 		if *last == r.mine {

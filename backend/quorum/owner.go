@@ -59,7 +59,7 @@ func (o *order) owner(owner string) *ownerState {
 	}
 	if len(o.owners) >= o.sweepAt {
 		o.dropExpired(time.Now())
-		o.sweepAt = 2*len(o.owners) + 64
+		o.sweepAt = 2*len(o.owners) + 64 // doubling keeps the cost for each owner constant
 	}
 	s = &ownerState{owner: owner, nodes: make([]ownerOnNode, o.nodes)}
 	o.owners[owner] = s
@@ -70,7 +70,8 @@ func (o *order) owner(owner string) *ownerState {
 func (o *order) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
 		forgetAt := s.forgetAt
-		if !s.askedAt.IsZero() && slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 }) {
+		unanswered := slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 })
+		if unanswered && !s.askedAt.IsZero() { // a node may grant the lease much later
 			forgetAt = forgetAt.Add(maxDelay)
 		}
 		if s.refs == 0 && !now.Before(forgetAt) {
@@ -81,7 +82,10 @@ func (o *order) dropExpired(now time.Time) {
 
 // unref forgets an owner when nothing refers to it, and no node can have anything for it.
 func (o *order) unref(s *ownerState) {
-	if s.refs--; s.refs == 0 && s.ticket == "" && (s.released || s.forgetAt.IsZero()) {
+	s.refs--
+	mayHaveLease := !s.released && !s.forgetAt.IsZero()
+	mayBeQueued := s.ticket != ""
+	if s.refs == 0 && !mayHaveLease && !mayBeQueued {
 		delete(o.owners, s.owner)
 	}
 }
@@ -93,6 +97,7 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
+// keep makes the state last at least until the given time, unless the owner is released.
 func (s *ownerState) keep(until time.Time) { s.forgetAt = latest(until, s.forgetAt) }
 
 func (s *ownerState) keepParked(until time.Time) {
@@ -111,7 +116,9 @@ func (s *ownerState) extend(ends time.Time) {
 func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[node].released }
 
 func (n *ownerOnNode) sent() {
-	n.requests, n.unanswered, n.refusedIn = n.requests+1, n.unanswered+1, nil
+	n.requests++
+	n.unanswered++
+	n.refusedIn = nil // this request may be granted
 }
 
 // isUntouched reports whether the node is known to have nothing for this owner.
@@ -123,15 +130,19 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
-	before, again = *s, time.Now().Before(s.ends)
-	s.turn = nil
-	if isNew && s.refs == 1 && s.forgetAt.IsZero() {
+	before = *s
+	again = time.Now().Before(s.ends)
+	s.turn = nil // a turn is good for one attempt
+
+	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
+	if isNew && firstSeen {
 		s.complete = true
 	}
 	s.askedAt = cmp.Or(s.askedAt, want.Start)
 	ends := want.Start.Add(want.TTL)
-	if s.granted = again && s.granted; s.granted {
-		s.keep(ends)
+	s.granted = again && s.granted
+	if s.granted {
+		s.keep(ends) // the caller's grant ends as before, unless this call succeeds
 	} else {
 		s.extend(ends)
 	}
@@ -147,7 +158,9 @@ func (c *call) noteGrant(l backend.Lease) {
 	if !s.granted {
 		s.ends = time.Time{} // a grant may be shorter than what was asked for
 	}
-	s.granted, s.token, s.shared = true, max(s.token, l.Token), s.shared || l.Shared
+	s.granted = true
+	s.token = max(s.token, l.Token)
+	s.shared = s.shared || l.Shared
 	s.extend(l.Start.Add(l.TTL))
 }
 
@@ -232,15 +245,24 @@ type ownerView struct {
 	needsRelease      bool // false if the attempt failed and never reached the node
 }
 
+// on returns the owner's state on a node.
 func (c *call) on(node int) ownerView {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
-	return ownerView{s.nodes[node], s.askedAt, s.parkEnds, s.isReleased(node), s.granted || !s.isUntouched(node)}
+	return ownerView{
+		ownerOnNode:  s.nodes[node],
+		askedAt:      s.askedAt,
+		parkEnds:     s.parkEnds,
+		isReleased:   s.isReleased(node),
+		needsRelease: s.granted || !s.isUntouched(node),
+	}
 }
 
 // isParked reports whether any node may have the key parked for the owner.
-func (c *call) isParked() bool { return time.Now().Before(c.on(0).parkEnds) }
+func (c *call) isParked() bool {
+	return time.Now().Before(c.on(0).parkEnds) // the same for all nodes
+}
 
 // mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term
 // that it can have granted so far.
@@ -275,7 +297,8 @@ func (c *call) undoSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	n := &c.owner.nodes[node]
-	n.requests, n.unanswered = n.requests-1, max(n.unanswered-1, 0)
+	n.requests--
+	n.unanswered = max(n.unanswered-1, 0) // an answer may have reset it
 }
 
 // noteSend is trySend for a Wait or a Transfer, which are sent in any case. The node may give the
@@ -365,6 +388,7 @@ func (c *call) noteTurn(nodes []int) {
 func (c *call) takeTicket() (ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	ticket, c.owner.ticket = c.owner.ticket, ""
+	ticket = c.owner.ticket
+	c.owner.ticket = ""
 	return ticket
 }

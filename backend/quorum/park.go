@@ -40,11 +40,15 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if others != nil {
 		others.now() // the nodes that were not yet asked for the lease
 	}
-	err := q.extend(ctx, "park", c, func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }, func(nr nodeRequest) {
-		if nr.refill(ctx, held, held.Start.Add(d-backend.Drift(d)), c, nr.round) {
+
+	parkEnds := held.Start.Add(d - backend.Drift(d))
+	ask := func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }
+	restore := func(nr nodeRequest) {
+		if nr.refill(ctx, held, parkEnds, c, nr.round) {
 			_ = nr.force("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
 		}
-	})
+	}
+	err := q.extend(ctx, "park", c, ask, restore)
 	switch {
 	case err == nil:
 		q.awaitRequests(ctx, c)
@@ -52,7 +56,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		// Another process may be halfway through a Transfer, and need the remaining nodes.
 		time.AfterFunc(q.opts.NodeTimeout, func() { _ = q.Release(context.WithoutCancel(ctx), held) })
 	case errors.Is(err, backend.ErrLost):
-		q.release(ctx, c, held, q.allNodes()).close(false)
+		q.releaseInBackground(ctx, c, held, q.allNodes())
 	}
 	return err
 }
@@ -73,15 +77,16 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	var unsupported error
 	err := nr.runCounted(ctx, c, func(ctx context.Context) error {
 		err := nr.stack.Park(ctx, nr.withOwnerSuffix(held), d, by)
-		if errors.Is(err, errors.ErrUnsupported) { // the node is healthy
-			unsupported, err = err, nil
+		if errors.Is(err, errors.ErrUnsupported) {
+			unsupported = err
+			return nil // the node is healthy
 		}
 		return err
 	})
 	if unsupported != nil {
 		return nr.wrap(unsupported)
 	}
-	c.keepParked(time.Now().Add(d))
+	c.keepParked(time.Now().Add(d)) // even after an error, since the request may have arrived
 	return err
 }
 
@@ -97,7 +102,7 @@ func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 			select {
 			case <-last:
 				last = nil
-			case <-time.After(state.patience):
+			case <-time.After(state.patience): // an answer to another request may have given it more time
 			case <-ctx.Done():
 				return
 			}

@@ -47,7 +47,9 @@ type releaseQueue []*pendingRelease
 func (q releaseQueue) Len() int { return len(q) }
 
 func (q releaseQueue) Less(i, j int) bool {
-	return cmp.Or(q[i].since.Compare(q[j].since), cmp.Compare(q[i].lease.Owner, q[j].lease.Owner)) < 0
+	byAge := q[i].since.Compare(q[j].since)
+	byOwner := cmp.Compare(q[i].lease.Owner, q[j].lease.Owner)
+	return cmp.Or(byAge, byOwner) < 0
 }
 
 func (q releaseQueue) Swap(i, j int) {
@@ -57,7 +59,8 @@ func (q releaseQueue) Swap(i, j int) {
 
 func (q *releaseQueue) Push(x any) {
 	r := x.(*pendingRelease)
-	r.index, *q = len(*q), append(*q, r)
+	r.index = len(*q)
+	*q = append(*q, r)
 }
 
 func (q *releaseQueue) Pop() any {
@@ -74,18 +77,26 @@ func (q *releaseQueue) Pop() any {
 // of holds that come and go while the node is set aside.
 func (p *pendingReleases) add(l backend.Lease, c *call) {
 	owner := c.on(p.node.index) // before the health: an answer may come between
-	if owner.unanswered == 0 && owner.askedAt.After(p.node.health.at(time.Now()).answeredAt) {
+	answeredAt := p.node.health.at(time.Now()).answeredAt
+	if owner.unanswered == 0 && owner.askedAt.After(answeredAt) {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.byOwner[l.Owner]
-	if p.closed || old == nil && p.queue.Len() >= maxPending {
+	noRoom := old == nil && p.queue.Len() >= maxPending
+	if p.closed || noRoom {
 		return // the lease ends with its term
 	}
-	r := &pendingRelease{lease: l, call: p.node.q.order.begin(l.Key, l.Owner), ends: time.Now().Add(l.TTL), since: owner.askedAt}
+	r := &pendingRelease{
+		lease: l,
+		call:  p.node.q.order.begin(l.Key, l.Owner),
+		ends:  time.Now().Add(l.TTL),
+		since: owner.askedAt,
+	}
 	if old != nil {
-		p.removeLocked(old).call.end()
+		p.removeLocked(old)
+		old.call.end()
 	}
 	p.pushLocked(r)
 	p.armLocked(p.node.health.interval)
@@ -99,17 +110,20 @@ func (p *pendingReleases) pushLocked(r *pendingRelease) {
 	heap.Push(&p.queue, r)
 }
 
-func (p *pendingReleases) removeLocked(r *pendingRelease) *pendingRelease {
+func (p *pendingReleases) removeLocked(r *pendingRelease) {
 	heap.Remove(&p.queue, r.index)
-	if delete(p.byOwner, r.lease.Owner); p.queue.Len() == 0 {
-		p.queue, p.byOwner = nil, nil // they do not shrink
+	delete(p.byOwner, r.lease.Owner)
+	if p.queue.Len() == 0 {
+		// Neither shrinks by itself, and an outage can make them large.
+		p.queue = nil
+		p.byOwner = nil
 	}
-	return r
 }
 
 // armLocked plans the next attempt, unless one is planned or running.
 func (p *pendingReleases) armLocked(after time.Duration) {
-	if p.queue.Len() > 0 && !p.sending && !p.closed && p.timer == nil {
+	underWay := p.sending || p.timer != nil
+	if p.queue.Len() > 0 && !underWay && !p.closed {
 		p.timer = time.AfterFunc(after, p.onTimer)
 	}
 }
@@ -173,9 +187,12 @@ func (p *pendingReleases) send() {
 func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for now := time.Now(); p.queue.Len() > 0 && len(batch) < n; {
-		r := p.removeLocked(p.queue[0])
-		if now.Before(r.call.on(p.node.index).mayHoldUntil(r.ends)) {
+	now := time.Now()
+	for p.queue.Len() > 0 && len(batch) < n {
+		r := p.queue[0]
+		p.removeLocked(r)
+		owner := r.call.on(p.node.index)
+		if now.Before(owner.mayHoldUntil(r.ends)) {
 			batch = append(batch, r)
 		} else {
 			r.call.end()
@@ -196,7 +213,8 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// A later release of the same owner replaces this one, since it may carry a ticket too.
-	if isAnswer(err) || p.closed || p.byOwner[r.lease.Owner] != nil {
+	replaced := p.byOwner[r.lease.Owner] != nil
+	if isAnswer(err) || p.closed || replaced {
 		r.call.end()
 	} else {
 		r.since = time.Now() // the others get their turn

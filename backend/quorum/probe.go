@@ -22,17 +22,9 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	keys = slices.Clone(keys) // requests can outlast the call
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
-		stamps, err := n.stack.Probe(ctx, keys)
-		switch {
-		case err != nil:
-			return nil, err
-		case len(stamps) != len(keys):
-			return nil, countError(len(stamps), len(keys))
-		case slices.Contains(stamps, 0):
-			err = n.vouch(ctx) // beside that error, the other stamps still count
-		}
-		return stamps, err
+		return n.probe(ctx, keys)
 	})
+
 	declines := func(r reply[[]backend.Stamp]) bool { return errors.Is(r.err, errors.ErrUnsupported) }
 	isDecided := func() bool {
 		for i := range keys {
@@ -42,7 +34,8 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		}
 		return true
 	}
-	if err := s.collect(ctx, func() bool { return s.agreed() || isDecided() || slices.ContainsFunc(s.replies, declines) }); err != nil {
+	enough := func() bool { return s.agreed() || isDecided() || slices.ContainsFunc(s.replies, declines) }
+	if err := s.collect(ctx, enough); err != nil {
 		return nil, err
 	}
 	if s.agreed() {
@@ -54,15 +47,32 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if i := slices.IndexFunc(s.replies, declines); i >= 0 {
 		return nil, s.replies[i].err
 	}
-	if s.countFunc(func(r *reply[[]backend.Stamp]) bool { return r.value != nil }) < s.need {
+	hasStamps := func(r *reply[[]backend.Stamp]) bool { return r.value != nil }
+	if s.countFunc(hasStamps) < s.need {
 		return nil, s.failure()
 	}
 	stamps := make([]backend.Stamp, len(keys))
 	for i := range stamps {
-		var decided bool
-		if stamps[i], decided = stampOf(&s.tally, i); stamps[i] == 0 && !decided {
+		stamp, decided := stampOf(&s.tally, i)
+		if stamp == 0 && !decided { // only a majority can say that a key is free
 			return nil, s.failure()
 		}
+		stamps[i] = stamp
+	}
+	return stamps, nil
+}
+
+// probe returns the node's stamps. If it calls a key free and can't vouch for that, probe also returns
+// an error. The stamps of the locked keys still count then.
+func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+	stamps, err := n.stack.Probe(ctx, keys)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(stamps) != len(keys):
+		return nil, countError(len(stamps), len(keys))
+	case slices.Contains(stamps, 0):
+		return stamps, n.vouch(ctx)
 	}
 	return stamps, nil
 }
@@ -73,7 +83,9 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {
-			return r.value != nil && r.value[key] == stamp && (stamp != 0 || r.has(isOK))
+			reportsIt := r.value != nil && r.value[key] == stamp
+			credible := stamp != 0 || r.has(isOK) // see node.probe
+			return reportsIt && credible
 		})
 	}
 	if nodesWith(0) >= s.need {
@@ -85,7 +97,8 @@ func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided b
 			continue
 		}
 		if n := nodesWith(r.value[key]); n > most {
-			stamp, most = r.value[key], n
+			stamp = r.value[key]
+			most = n
 		}
 	}
 	return stamp, most >= s.need

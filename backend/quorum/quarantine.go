@@ -83,12 +83,13 @@ func (n *node) vouch(ctx context.Context) error {
 // recheck finds out whether a node that was out of use counts again. Only an Acquire would show that
 // otherwise, and a process that just renews makes none.
 func (n *node) recheck() {
-	ctx, nr := context.Background(), n.force("acquire", "")
+	ctx := context.Background()
+	nr := n.force("acquire", "")
 	if nr.verify(ctx) != nil {
 		return
 	}
 	if err := nr.run(ctx, n.guard.Quarantined); isAnswer(err) {
-		_ = n.checkCounts(err)
+		_ = n.checkCounts(err) // it records the result
 	}
 }
 
@@ -107,20 +108,24 @@ type Clock interface {
 // Otherwise one clock that is behind, which is harmless, could make a correct one look ahead.
 func (q *Backend) checkSkew(n *node) error {
 	type reading struct{ ahead, within time.Duration }
-	own, ok := reading{}, false
+	var own reading
+	ownIsKnown := false
 	all := make([]reading, 0, 8)
 	for _, other := range q.nodes {
 		if other.clock == nil {
 			continue
 		}
-		if a, w, known := other.clock.Clock(); known {
-			all = append(all, reading{a, w})
-			if other == n {
-				own, ok = reading{a, w}, true
-			}
+		ahead, within, known := other.clock.Clock()
+		if !known {
+			continue
+		}
+		all = append(all, reading{ahead, within})
+		if other == n {
+			own = reading{ahead, within}
+			ownIsKnown = true
 		}
 	}
-	if !ok {
+	if !ownIsKnown {
 		return nil
 	}
 	if len(all)%2 == 0 {
@@ -128,7 +133,9 @@ func (q *Backend) checkSkew(n *node) error {
 	}
 	slices.SortFunc(all, func(x, y reading) int { return cmp.Compare(x.ahead, y.ahead) })
 	median := all[len(all)/2]
-	if own.ahead-median.ahead <= own.within+median.within {
+	lead := own.ahead - median.ahead
+	tolerance := own.within + median.within
+	if lead <= tolerance {
 		return nil
 	}
 	return &UncountedError{Reason: ClockAhead}

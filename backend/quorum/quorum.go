@@ -126,6 +126,7 @@ func checkNodes(nodes []backend.Backend) error {
 			return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has a nil node at %d", i)}
 		}
 		for j, b := range nodes[:i] {
+			// Comparing values of some types would panic.
 			if reflect.TypeOf(a).Comparable() && a == b {
 				return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one node twice, at %d and %d", j, i)}
 			}
@@ -144,7 +145,8 @@ func (q *Backend) Close(ctx context.Context) error {
 		n.pending.close()
 	}
 	q.closedAt.CompareAndSwap(nil, new(time.Now()))
-	if q.inFlight.Close(); q.inFlight.Wait(ctx) > 0 {
+	q.inFlight.Close()
+	if q.inFlight.Wait(ctx) > 0 {
 		return fmt.Errorf("closing a quorum: calls are still under way: %w", ctx.Err())
 	}
 	return nil
@@ -169,7 +171,7 @@ func (q *Backend) begin(ctx context.Context, op, key string, invalid error) erro
 	return nil
 }
 
-// spawn runs f in a goroutine for which Close waits. It already waits for the caller.
+// spawn runs f in a goroutine for which Close waits. The caller must be counted in inFlight.
 func (q *Backend) spawn(f func()) {
 	q.inFlight.Join()
 	go func() {
@@ -190,7 +192,8 @@ func (q *Backend) MaxTTL() time.Duration {
 // tooFewUsable reports whether fewer than a majority of the nodes are in use and not quarantined.
 // The nodes that are set aside are then asked as well.
 func (q *Backend) tooFewUsable() bool {
-	now, used := time.Now(), 0
+	now := time.Now()
+	used := 0
 	for _, n := range q.nodes {
 		if n.health.at(now).usable {
 			used++
@@ -223,7 +226,8 @@ func (q *Backend) allNodes() []int {
 
 // wrap adds the operation and the key to an error that does not come from a node.
 func (q *Backend) wrap(op, key string, err error) error {
-	if _, invalid := errors.AsType[*backend.InvalidError](err); invalid || err == nil {
+	_, invalid := errors.AsType[*backend.InvalidError](err)
+	if err == nil || invalid {
 		return err
 	}
 	return &backend.Error{Op: op, Key: key, Err: err}

@@ -23,7 +23,10 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	if at := q.closedAt.Load(); at != nil && time.Since(*at) > q.opts.NodeTimeout || !q.inFlight.Join() { // see Close
+	// Release still works for a while after Close has begun.
+	closedAt := q.closedAt.Load()
+	tooLate := closedAt != nil && time.Since(*closedAt) > q.opts.NodeTimeout
+	if tooLate || !q.inFlight.Join() {
 		return q.wrap("release", held.Key, ErrClosed)
 	}
 	defer q.inFlight.End()
@@ -39,8 +42,12 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if c.isParked() {
 		q.awaitRequests(ctx, c)
 	}
-	if errors.Is(err, backend.ErrLost) && v.count(isLost)-v.countFunc(wasRepeated) <= len(q.nodes)-q.majority {
-		return mask.Repeated(err) // the first copies may have freed those nodes
+	if errors.Is(err, backend.ErrLost) {
+		// A node that got the request twice may have been freed by the first copy.
+		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
+		if surelyLost <= len(q.nodes)-q.majority {
+			return mask.Repeated(err)
+		}
 	}
 	return err
 }
@@ -75,17 +82,26 @@ func sentAgain(err error) bool {
 }
 
 // release sends the release to the nodes, except those that were never asked for the lease. They will
-// not be asked for it later either. A caller that does not wait for the votes closes them.
+// not be asked for it later either. The caller settles the votes.
 func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[finding] {
 	v := newVotes[finding](q, "release", l.Key)
-	var others *hedge
-	if v.untouched, others = c.noteRelease(l); others != nil {
+	untouched, others := c.noteRelease(l)
+	v.untouched = untouched
+	if others != nil {
 		others.now() // the owner is released, so this sends nothing and ends the hedge
 	}
-	q.sendRelease(ctx, c, l, slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(v.untouched, i) }), v)
+	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
+	q.sendRelease(ctx, c, l, asked, v)
 	return v
 }
 
+// releaseInBackground is release for a call that has failed, and does not wait for the votes.
+func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Lease, nodes []int) {
+	v := q.release(ctx, c, l, nodes)
+	v.close(false)
+}
+
+// sendRelease queues the release on each of the nodes, and has their votes cast.
 func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[finding]) {
 	for _, i := range nodes {
 		nr, err := q.nodes[i].admit("release", l.Key, &v.round)
@@ -106,7 +122,8 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 				onNode := receipt.New(ctx)
 				err = nr.release(onNode, l, c)
 				taken := errors.Is(err, backend.ErrLost) && !sentAgain(err)
-				found.gone = before.holds && !before.released && (onNode.Gone() || taken)
+				expected := before.holds && !before.released
+				found.gone = expected && (onNode.Gone() || taken)
 			}
 			nr.done()
 			v.cast(i, found, err)

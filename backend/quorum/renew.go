@@ -71,7 +71,8 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			nr.done()
 			v.cast(i, struct{}{}, err)
 			// Without a Guard, only an Acquire shows that a quarantine is over.
-			if errors.Is(err, backend.ErrLost) || nr.guard == nil && isQuarantined(err) {
+			needsAcquire := nr.guard == nil && isQuarantined(err)
+			if errors.Is(err, backend.ErrLost) || needsAcquire {
 				restore(nr)
 			}
 		})
@@ -96,12 +97,15 @@ func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, 
 	if r.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
 		return false
 	}
-	held.Ticket, held.Shared = "", false // a token without a ticket passes the node's waiters
+	held.Ticket = "" // a token without a ticket passes the node's waiters
+	held.Shared = false
 	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
 		return err == nil || isQuarantined(err) // such a node may have granted it, although that does not count
 	}
+
+	// The grant may have come after the majority's lease was over.
 	c.noteReleaseOn(n.index)
-	_ = nr.release(ctx, held, c) // the grant may have come after the majority's lease was over
+	_ = nr.release(ctx, held, c)
 	return false
 }

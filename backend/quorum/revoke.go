@@ -30,7 +30,11 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
-	looks, compared := newSurvey[backend.Inspection](q, "revoke", key), make(chan struct{})
+
+	// A node whose readers have another token can't tell alone whether they are meant. It waits until
+	// the inspections of all nodes have been compared.
+	looks := newSurvey[backend.Inspection](q, "revoke", key)
+	compared := make(chan struct{}) // closed when namesReaders and doubt are set
 	var namesReaders bool
 	var doubt error
 	q.spawn(func() {
@@ -43,7 +47,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			looks.cast(n.index, before, err)
 			own := token
 			if before.Readers > 0 && before.Token != token {
-				if <-compared; doubt != nil {
+				<-compared
+				if doubt != nil {
 					return revocation{}, doubt
 				}
 				if namesReaders {
@@ -58,14 +63,16 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	s.collectRest(ctx, q.silenceLimit(), never) // the process may exit next
-	leftover := false
+
+	parked := false
 	for _, r := range s.replies {
 		if r.has(isOK) {
 			left = max(left, r.value.left)
-			leftover = leftover || r.value.parked
+			parked = parked || r.value.parked
 		}
 	}
-	if s.agreed() || s.verdict() == refused && leftover {
+	removedLeftover := parked && s.verdict() == refused
+	if s.agreed() || removedLeftover {
 		return left, nil
 	}
 	return 0, s.failure()
@@ -77,9 +84,9 @@ var errOtherReaders = errors.New("its readers have another token, and a node tha
 // showsReaders reports whether a node has readers with the token. It waits for a majority, and briefly
 // for the others. It fails if it has found none, and not all nodes have answered.
 func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) (bool, error) {
-	found := func() bool {
-		return looks.countFunc(func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }) > 0
-	}
+	hasThem := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
+	found := func() bool { return looks.countFunc(hasThem) > 0 }
+
 	_ = looks.collect(ctx, func() bool { return found() || looks.agreed() }) // ctx does not end
 	looks.collectFor(ctx, looks.q.silenceLimit(), found)
 	if !found() && looks.count(isOK) < len(looks.replies) {

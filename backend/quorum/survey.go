@@ -32,11 +32,15 @@ func (v *votes[T]) ask(ctx context.Context, n *node, timeout time.Duration, f fu
 }
 
 // skip casts an error for a node that is not asked.
-func (v *votes[T]) skip(n *node, why error) { v.cast(n.index, *new(T), n.wrap(v.op, v.key, why)) }
+func (v *votes[T]) skip(n *node, why error) {
+	var none T
+	v.cast(n.index, none, n.wrap(v.op, v.key, why))
+}
 
 // askInUse asks the nodes that are not set aside, or all if those are too few.
 func (v *votes[T]) askInUse(ctx context.Context, timeout time.Duration, f func(context.Context, *node) (T, error)) {
-	now, all := time.Now(), v.q.tooFewUsable()
+	now := time.Now()
+	all := v.q.tooFewUsable()
 	for _, n := range v.q.nodes {
 		if all || !n.health.at(now).aside {
 			v.ask(ctx, n, timeout, f)
@@ -50,7 +54,8 @@ func (v *votes[T]) askInUse(ctx context.Context, timeout time.Duration, f func(c
 func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func() bool) (timedOut bool) {
 	limited, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	return v.collect(limited, enough) != nil && ctx.Err() == nil
+	err := v.collect(limited, enough)
+	return err != nil && ctx.Err() == nil
 }
 
 // collectRest is collectFor, for the nodes that a decision did not need. It does not wait for a node
@@ -60,7 +65,11 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.at(time.Now()).aside
 	}
 	timedOut := v.collectFor(ctx, d, func() bool {
-		return enough() || !slices.ContainsFunc(v.q.nodes, isExpected) && !v.hasUnread()
+		if enough() {
+			return true
+		}
+		moreToCount := slices.ContainsFunc(v.q.nodes, isExpected) || v.hasUnread()
+		return !moreToCount
 	})
 	for i, n := range v.q.nodes {
 		if timedOut && v.replies[i].has(isOpen) {
@@ -69,4 +78,5 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 	}
 }
 
+// never is the condition for collecting all votes.
 func never() bool { return false }

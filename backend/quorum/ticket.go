@@ -25,9 +25,9 @@ func parseTicket(text string) ticket {
 	if text == "" {
 		return ticket{}
 	}
-	waited, shown, _ := strings.Cut(text, " ")
+	waited, forNodes, _ := strings.Cut(text, " ")
 	n, _ := strconv.Atoi(waited) // zero if it is no number
-	return ticket{n, shown}
+	return ticket{n, forNodes}
 }
 
 func (t ticket) String() string {
@@ -79,7 +79,11 @@ func (q *Backend) newTicket(owner string) string {
 		return ""
 	}
 	slices.Sort(all)
+	median := all[len(all)/2]
+
 	// The wall clock may have been set since New, so this counts from then by the monotonic clock.
-	now := q.createdAt.Round(0).Add(time.Since(q.createdAt)).Add(all[len(all)/2])
-	return strconv.FormatInt(now.UnixMicro(), 10) + "-" + strconv.FormatInt(int64(jitter.Of(owner, -1, 1<<62)), 36)
+	now := q.createdAt.Round(0).Add(time.Since(q.createdAt))
+	arrival := now.Add(median).UnixMicro()
+	unique := int64(jitter.Of(owner, -1, 1<<62))
+	return strconv.FormatInt(arrival, 10) + "-" + strconv.FormatInt(unique, 36)
 }

@@ -27,7 +27,8 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	}
 	defer q.inFlight.End()
 	to = to.Started()
-	to.Ticket, to.First = "", 0
+	to.Ticket = ""
+	to.First = 0
 	c := q.order.begin(to.Key, to.Owner)
 	defer c.end()
 	granted := c.noteTransfer(to)
@@ -38,11 +39,13 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	case s.verdict() == refused:
 		to.Token = 0 // it was never granted
-		q.release(ctx, c, to, q.allNodes()).close(false)
-		fallthrough
+		q.releaseInBackground(ctx, c, to, q.allNodes())
+		return backend.Lease{}, s.failure()
 	case !s.agreed():
 		return backend.Lease{}, s.failure()
 	}
+
+	// Each node has chosen a token of its own. An Acquire brings a majority to the largest.
 	for _, r := range s.replies {
 		if r.has(isOK) {
 			to.Token = max(to.Token, r.value)
@@ -53,7 +56,8 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	}
 	got, err := q.start(ctx, to, nil).finish()
 	if failure, ok := errors.AsType[*backend.QuorumError](err); ok && failure.Verdict != nil {
-		failure.Op, failure.Verdict = "transfer", backend.ErrLost // the key was revoked or has expired meanwhile
+		failure.Op = "transfer"
+		failure.Verdict = backend.ErrLost // the key was revoked or has expired meanwhile
 	}
 	return got, err
 }
@@ -74,7 +78,8 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 	if arbiter != nil && ctx.Err() == nil {
 		ask(arbiter)
 		patience := min(q.silenceLimit(), to.TTL/8)
-		s.collectFor(ctx, patience+time.Since(begun), func() bool { return !s.replies[arbiter.index].has(isOpen) })
+		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isOpen) }
+		s.collectFor(ctx, patience+time.Since(begun), hasAnswered)
 		if s.replies[arbiter.index].has(isLost) {
 			// The winner needs about as long for the other nodes as this call has taken so far. If
 			// there is none, the other nodes are still a majority.
@@ -108,17 +113,26 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 		return seen.Held && seen.Token >= from.Token, err
 	})
 	qualifies := func(r *reply[bool]) bool { return r.has(isOK) && r.value }
-	if s.collect(ctx, func() bool {
-		return s.countFunc(qualifies) >= q.majority || s.countFunc(qualifies)+s.count(isOpen) < q.majority
-	}) != nil {
+	decided := func() bool {
+		qualified := s.countFunc(qualifies)
+		return qualified >= q.majority || qualified+s.count(isOpen) < q.majority
+	}
+	if err := s.collect(ctx, decided); err != nil {
 		return nil
 	}
+	// Callers should choose among the same nodes, so those that are a little slower get time too.
 	s.collectFor(ctx, min(hedgeDelay+time.Since(begun), q.silenceLimit()), never)
+
 	var first *node
 	var firstServer string
 	for i, n := range q.nodes {
-		if server, _ := n.server.last(); qualifies(&s.replies[i]) && (first == nil || server < firstServer) {
-			first, firstServer = n, server
+		if !qualifies(&s.replies[i]) {
+			continue
+		}
+		server, _ := n.server.last()
+		if first == nil || server < firstServer {
+			first = n
+			firstServer = server
 		}
 	}
 	return first
@@ -135,7 +149,8 @@ func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Le
 			token = got.Token
 			return err
 		})
-		if !errors.Is(err, backend.ErrLost) || old == from {
+		hasSuffix := old != from
+		if !errors.Is(err, backend.ErrLost) || !hasSuffix {
 			break
 		}
 	}

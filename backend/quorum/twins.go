@@ -8,7 +8,7 @@ import (
 // readerSuffix is between the caller's owner and the numbers in a reader's owner on a node.
 const readerSuffix = "/reader/"
 
-// readerOwner returns the owner that a reader has on one of so many nodes.
+// readerOwner returns the owner that a reader has on the node with this index.
 func readerOwner(owner string, index, nodes int) string {
 	return owner + readerSuffix + strconv.Itoa(index) + "/" + strconv.Itoa(nodes)
 }
@@ -23,9 +23,10 @@ func Twins(owner string) (twins []string) {
 		return nil
 	}
 	own, all, _ := strings.Cut(owner[at+len(readerSuffix):], "/")
-	index, err1 := strconv.ParseUint(own, 10, 10) // no quorum has a thousand nodes
-	nodes, err2 := strconv.ParseUint(all, 10, 10)
-	if err1 != nil || err2 != nil || index >= nodes {
+	const bits = 10 // no quorum has a thousand nodes
+	index, indexErr := strconv.ParseUint(own, 10, bits)
+	nodes, nodesErr := strconv.ParseUint(all, 10, bits)
+	if indexErr != nil || nodesErr != nil || index >= nodes {
 		return nil
 	}
 	for i := range int(nodes) {

@@ -46,8 +46,12 @@ func kindOf(err error) kind {
 	return isFailed
 }
 
-// discard turns a reply into a failure.
-func (r *reply[T]) discard(why error) { r.kind, r.err = r.kind&isRaising|isFailed, why }
+// discard turns a reply into a failure. A raise that is under way will still replace it.
+func (r *reply[T]) discard(why error) {
+	r.kind &= isRaising
+	r.kind |= isFailed
+	r.err = why
+}
 
 // verdict is the state of a vote.
 type verdict uint8
@@ -62,7 +66,7 @@ const (
 
 // tally has the replies that were counted so far.
 type tally[T any] struct {
-	need    int
+	need    int        // a majority of the configured nodes
 	replies []reply[T] // by node
 
 	// untouched lists the nodes that were never asked for a lease that is being released. They must
@@ -92,14 +96,16 @@ func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
 // verdict decides a call about a lease that the nodes should have. It is refused if so many have lost
 // the lease that no majority can agree.
 func (t *tally[T]) verdict() verdict {
-	yes, more, spare := t.count(isOK), t.count(isOpen), len(t.replies)-t.need
+	yes := t.count(isOK)
 	no := t.countFunc(func(r *reply[T]) bool { return r.has(isLost) && !slices.Contains(t.untouched, r.node) })
+	more := t.count(isOpen)
+	spare := len(t.replies) - t.need // the nodes that a majority can do without
 	switch {
 	case yes >= t.need:
 		return agreed
 	case no > spare:
 		return refused
-	case yes+more < t.need && no+more <= spare:
+	case yes+more < t.need && no+more <= spare: // the missing replies can bring about neither
 		return unknown
 	}
 	return undecided
@@ -111,6 +117,12 @@ func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused
 // grant is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL the time
 // for which the key stays locked.
 type grant = reply[backend.Lease]
+
+// mayYetGrant reports whether the node has not granted the lease, but a reply is still to come.
+func mayYetGrant(r *grant) bool { return r.has(isOpen) && !r.has(isOK) }
+
+func isSharedGrant(r *grant) bool      { return r.has(isOK) && r.value.Shared }
+func isRefusalByReaders(r *grant) bool { return r.has(isHeld) && r.value.Shared }
 
 // standing is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
 // same token. A node is at the token that it last granted or confirmed to this owner. For a shared
@@ -140,19 +152,32 @@ const (
 // A caller that was granted the lease before is refused only by a majority, since the nodes that did
 // not answer may still hold the key for it.
 func (s *standing) verdict() verdict {
-	refusals := s.count(isHeld)
-	answers, more := refusals+s.count(isOK), s.countFunc(func(r *grant) bool { return r.has(isOpen) && !r.has(isOK) })
-	switch {
-	case s.shared && s.count(isOK) >= s.need, s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need:
+	if s.hasMajority() {
 		return agreed
-	case answers < s.need && answers+more >= s.need || s.stillPossible() >= s.need:
+	}
+
+	refusals := s.count(isHeld)
+	answers := refusals + s.count(isOK)
+	tooFewAnswers := answers < s.need
+	enoughMayAnswer := answers+s.countFunc(mayYetGrant) >= s.need
+	mayStillHold := s.grantedBefore && refusals < s.need
+	switch {
+	case tooFewAnswers && enoughMayAnswer, s.stillPossible() >= s.need:
 		return undecided
-	case refusals < s.need && (answers < s.need || s.grantedBefore):
+	case tooFewAnswers, mayStillHold:
 		return unknown
 	case s.seesHolder():
 		return refused
 	}
 	return split
+}
+
+// hasMajority reports whether the attempt has succeeded.
+func (s *standing) hasMajority() bool {
+	if s.shared {
+		return s.count(isOK) >= s.need
+	}
+	return s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need
 }
 
 func (s *standing) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Token == s.token }
@@ -162,8 +187,16 @@ func (s *standing) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Toke
 // nodes among them would all wait for the time-out.
 func (s *standing) stillPossible() (n int) {
 	for i, r := range s.replies {
-		if r.has(isOK) && (r.has(isOpen) || s.shared || s.choice != fixed || r.value.Token <= s.token) ||
-			!r.has(isOK) && r.has(isOpen) && (s.grantedBefore || !slices.Contains(s.aside, i)) {
+		var possible bool
+		switch {
+		case r.has(isOK):
+			// A node's token can be raised, but not lowered.
+			tooHigh := !s.shared && s.choice == fixed && r.value.Token > s.token
+			possible = r.has(isOpen) || !tooHigh
+		case r.has(isOpen):
+			possible = s.grantedBefore || !slices.Contains(s.aside, i)
+		}
+		if possible {
 			n++
 		}
 	}
@@ -177,13 +210,14 @@ func (s *standing) stillPossible() (n int) {
 //
 // Readers have no common token, so a majority that has readers counts as a holder too.
 func (s *standing) seesHolder() bool {
-	if s.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Shared }) >= s.need {
+	if s.countFunc(isRefusalByReaders) >= s.need {
 		return true
 	}
 	return slices.ContainsFunc(s.replies, func(a grant) bool {
 		token := a.value.Token
-		return s.countFunc(func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }) >= s.need &&
-			s.countFunc(func(r *grant) bool { return r.has(isOK) && (r.value.Token == token || token == 0) }) == 0
+		supports := func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }
+		contradicts := func(r *grant) bool { return r.has(isOK) && (r.value.Token == token || token == 0) }
+		return s.countFunc(supports) >= s.need && s.countFunc(contradicts) == 0
 	})
 }
 
@@ -208,7 +242,8 @@ func (s *standing) choose() {
 	if s.choice == fixed {
 		return
 	}
-	if s.shared = s.countFunc(func(r *grant) bool { return r.has(isOK) && r.value.Shared }) > 0; s.shared {
+	s.shared = s.countFunc(isSharedGrant) > 0
+	if s.shared {
 		tokens := make([]backend.Token, 0, 8)
 		for _, r := range s.replies {
 			if r.has(isOK) {
@@ -228,7 +263,10 @@ func (s *standing) choose() {
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
 func (s *standing) nextToken() (top backend.Token) {
-	mayAgree := s.countFunc(func(r *grant) bool { return r.has(isOK) && r.value.Token <= s.token || !r.has(isOK) && r.has(isOpen) })
+	mayAgree := s.countFunc(func(r *grant) bool {
+		notAbove := r.has(isOK) && r.value.Token <= s.token
+		return notAbove || mayYetGrant(r)
+	})
 	if s.choice == chosen && mayAgree >= s.need {
 		return s.token
 	}
@@ -246,16 +284,21 @@ func (s *standing) nextToken() (top backend.Token) {
 func (s *standing) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
-		if got := r.value; s.isAtToken(&r) || s.shared && r.has(isOK) {
-			if !got.Start.IsZero() && got.Start.Before(want.Start) {
-				got.TTL -= want.Start.Sub(got.Start)
-			}
-			terms = append(terms, got.TTL)
-			want.First = max(want.First, cmp.Or(got.First, got.Token))
+		counts := s.isAtToken(&r) || s.shared && r.has(isOK)
+		if !counts {
+			continue
 		}
+		got := r.value
+		if !got.Start.IsZero() && got.Start.Before(want.Start) {
+			got.TTL -= want.Start.Sub(got.Start) // that much was used up before this call
+		}
+		terms = append(terms, got.TTL)
+		want.First = max(want.First, cmp.Or(got.First, got.Token))
 	}
-	want.Token, want.TTL = s.token, onMajority(terms, s.need)
-	if want.Shared = s.shared; s.shared {
+	want.Token = s.token
+	want.TTL = onMajority(terms, s.need)
+	want.Shared = s.shared
+	if s.shared {
 		want.First = 0 // a reader owns no tokens
 	}
 	return want

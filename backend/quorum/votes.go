@@ -39,8 +39,15 @@ func newRound(need int) round {
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
 	n := len(q.nodes)
-	both := slices.Repeat([]reply[T]{{kind: isAwaited}}, 2*n)
-	return &votes[T]{round: newRound(q.majority), tally: tally[T]{need: q.majority, replies: both[:n]}, q: q, op: op, key: key, unread: both[n:n]}
+	both := slices.Repeat([]reply[T]{{kind: isAwaited}}, 2*n) // one allocation for replies and unread
+	return &votes[T]{
+		round:  newRound(q.majority),
+		tally:  tally[T]{need: q.majority, replies: both[:n]},
+		q:      q,
+		op:     op,
+		key:    key,
+		unread: both[n:n],
+	}
 }
 
 // cast delivers a node's reply. It does not block.
@@ -55,15 +62,17 @@ func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
-	if v.missing--; err != nil {
-		v.missing = -1
+	v.missing--
+	if err != nil {
+		v.missing = -1 // the nodes don't all agree, so any vote may decide
 	}
 	return v.missing < 0
 }
 
 // collect counts votes until enough reports true or no node is left to answer. It fails if ctx ends.
 func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
-	return v.q.wrap(v.op, v.key, v.await(ctx, func() bool { return v.drain(enough) }))
+	err := v.await(ctx, func() bool { return v.drain(enough) })
+	return v.q.wrap(v.op, v.key, err)
 }
 
 // drain is collect for the votes that have arrived, one at a time. It reports whether they suffice.
@@ -73,7 +82,9 @@ func (v *votes[T]) drain(enough func() bool) bool {
 			return false
 		}
 		v.mu.Lock()
-		v.replies[v.unread[0].node], v.unread = v.unread[0], v.unread[1:]
+		next := v.unread[0]
+		v.unread = v.unread[1:]
+		v.replies[next.node] = next
 		v.mu.Unlock()
 	}
 	return true
@@ -136,6 +147,7 @@ func (r *round) await(ctx context.Context, done func() bool) (err error) {
 	return err
 }
 
+// wake does not block: one pending wake-up is enough for any number of votes.
 func (r *round) wake() {
 	select {
 	case r.wakeUp <- struct{}{}:
@@ -153,6 +165,7 @@ func (r *round) markLate() {
 	r.wake()
 }
 
+// close ends the call. Its remaining requests go on, and can see whether it has succeeded.
 func (r *round) close(won bool) {
 	r.won.Store(won)
 	close(r.closed)

@@ -46,6 +46,7 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	c := q.order.begin(want.Key, want.Owner)
 	defer c.end()
 	defer c.noteTicket(t.forNodes)
+
 	hinted, held, granted := q.awaitHint(ctx, want, c, t)
 	contended := held > len(q.nodes)-q.majority
 	if !granted { // else others would wait for that node meanwhile
@@ -60,10 +61,11 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	}
 	t.waited++
 	hint := backend.Lease{Ticket: t.String(), Shared: q.readersPassWaiters()}
-	if t.forNodes != "" && contended {
+	inQueue := t.forNodes != ""
+	if inQueue && contended {
 		hint.Key = want.Key
 	}
-	if t.forNodes != "" && !granted {
+	if inQueue && !granted {
 		c.noteTurn(hinted)
 	}
 	return hint, nil
@@ -94,9 +96,12 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 	for polls := 0; ; {
 		select {
 		case got := <-answers:
-			hinted, granted = append(hinted, got.node), granted || got.value.TTL > 0
+			hinted = append(hinted, got.node)
+			granted = granted || got.value.TTL > 0
 		case <-poll.C:
-			if polls++; len(hinted) > 0 || polls == pollsSkipped || int(queues.Load()) < q.majority {
+			polls++
+			nodesWatch := int(queues.Load()) >= q.majority
+			if len(hinted) > 0 || polls == pollsSkipped || !nodesWatch {
 				return
 			}
 			poll.Reset(every)
@@ -104,11 +109,15 @@ func (q *Backend) awaitHint(ctx context.Context, want backend.Lease, c *call, t 
 		case <-ctx.Done():
 			return
 		}
-		switch hints := len(hinted); {
-		case t.forNodes == "" && !granted, hints >= q.majority:
+
+		oneIsEnough := t.forNodes == "" && !granted // without queues there is no turn to agree on
+		if oneIsEnough || len(hinted) >= q.majority {
 			return
-		case hints == 1:
-			poll.Reset(agreeDelay<<min(t.waited, agreeDoublings) + jitter.Of(want.Owner, 2*t.waited, t.spread()))
+		}
+		if len(hinted) == 1 {
+			// From now on the timer limits the wait for the other nodes.
+			patience := agreeDelay << min(t.waited, agreeDoublings)
+			poll.Reset(patience + jitter.Of(want.Owner, 2*t.waited, t.spread()))
 		}
 	}
 }
@@ -134,7 +143,8 @@ func (q *Backend) askWaiters(ctx context.Context, want backend.Lease, c *call, q
 				defer queues.Add(-1)
 			}
 			got, err := n.waiter.Wait(ctx, n.withOwnerSuffix(want))
-			if got.Key != "" && (err != nil || got.TTL == 0) { // a grant has its Key in any case
+			isHintOrError := err != nil || got.TTL == 0
+			if got.Key != "" && isHintOrError { // a grant has its Key in any case
 				seen.Add(1)
 			}
 			if err == nil {

@@ -14,6 +14,6 @@ var parks = []fault{
 		{quorumPkg, "before, err :=", "if n.index >= q.majority {\nreturn revocation{}, backend.ErrLost\n}\nbefore, err :="},
 	}},
 	{"a leftover counts as a holder", sim.Truth, 100, []edit{
-		{quorumPkg, "backend.ErrSplit; answers >= b.need {", "backend.ErrSplit; true {"},
+		{quorumPkg.in("explainSplit"), "answers >= b.need", "true"},
 	}},
 }

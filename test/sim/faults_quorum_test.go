@@ -26,8 +26,8 @@ var votes = []fault{
 		{quorumPkg, "case yes >= t.need:", "case yes >= 1:"},
 	}},
 	{"one refusal is definite", sim.Truth, 300, []edit{
-		{quorumPkg, "case refusals < s.need && (answers < s.need || s.grantedBefore):", "case answers == 0:"},
-		{quorumPkg, "backend.ErrSplit; answers", "backend.ErrSplit; b.countFunc(isSuspect) == 0 || answers"},
+		{quorumPkg.in("verdict"), "case tooFewAnswers, mayStillHold:", "case answers == 0, mayStillHold && false:"},
+		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.isSuspect) == 0 || answers"},
 	}},
 	{"one node's loss is definite", sim.Truth, 300, []edit{
 		{quorumPkg, "case no > spare:", "case no > 0:"},
@@ -39,12 +39,12 @@ var votes = []fault{
 		{simPkg.in("quarantineEnds"), "return until", "return 0"},
 	}},
 	{"a node whose clock leapt counts", sim.Exclusion, 3000, []edit{
-		{quorumPkg, "if own.ahead-median.ahead <= own.within+median.within {", "if _ = median; true {"},
+		{quorumPkg.in("checkSkew"), "&UncountedError{Reason: ClockAhead}", "nil"},
 		{simPkg, "low-d.watch.high > allowed", "allowed < 0"},
 	}},
 	{"nodes set aside are never asked", sim.Progress, 1000, []edit{
 		{quorumPkg, "return used < q.majority", "return used < 0"},
-		{quorumPkg, "h.pinging, h.pingedAt = true, now\nreturn true", "return false"},
+		{quorumPkg.in("startPing"), "return true", "return false"},
 	}},
 	{"a hint is taken for a grant", sim.Exclusion, 300, []edit{
 		{quorumPkg, "return hint, nil", "want.Ticket, want.Token = t.String(), backend.Token(time.Now().UnixMicro())\nreturn want, nil"},

@@ -26,13 +26,13 @@ var named = []schedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", unraised},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) && r.value.Token >= s.token }"},
-		{quorumPkg, "r.has(isOK) && r.value.Token <= s.token ||", "r.has(isOK) ||"},
+		{quorumPkg.in("nextToken"), "r.value.Token <= s.token", "true"},
 	}},
 	{"a reader takes the largest token", "backend/quorum", "TestWriterIsAboveAReaderWhoseNodesDisagree", "the writer has", []edit{
 		{quorumPkg, "s.token = onMajority(tokens, s.need)", "s.token = slices.Max(tokens)"},
 	}},
 	{"a reader's floor reaches the nodes", "backend/quorum", "TestReaderOnNodesThatDoNotShare", "sign of a repair", []edit{
-		{quorumPkg, "b.floor, b.want.Token = want.Token, 0", "b.floor = want.Token"},
+		{quorumPkg, "b.want.Token = 0", ""},
 	}},
 	{"readers are revoked with one token", "backend/quorum", "TestRevokeEndsReadersWhoseNodesDisagree", "Revoke: got", []edit{
 		{quorumPkg, "own = before.Token", "_ = before.Token"},
@@ -51,7 +51,7 @@ var named = []schedule{
 	}},
 
 	{"a bare majority taken for a split vote", "backend/quorum", "TestBareMajorityIsAHolder", "want that another holds it", []edit{
-		{quorumPkg, "r.value.Token == token }) >= s.need", "r.value.Token == token }) > s.need"},
+		{quorumPkg, "s.countFunc(supports) >=", "s.countFunc(supports) >"},
 	}},
 	{"a refused connection that leads to no question who answers next", "backend/quorum", "TestOneServerHasOneVote", "want that the others can't be reached", []edit{
 		{quorumPkg.in("run"), "nr.server.invalidate()", "if timedOut {\nnr.server.invalidate()\n}"},
@@ -86,7 +86,7 @@ var named = []schedule{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
 	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
-		{quorumPkg, "before.token >= want.Token) {", "before.token < 0) {"},
+		{quorumPkg, "before.token >= want.Token", "false"},
 	}},
 	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", noTombstones},
 	{"the same, and no tombstone", here, "TestPlans/late_acquire", "quiet:", []edit{
