@@ -57,7 +57,7 @@ func build(t *testing.T, name, overlay, pkg string) string {
 		t.Fatal(err)
 	}
 	binary := filepath.Join(dir, name)
-	args := []string{"test", "-c", "-ldflags=-s -w", "-o", binary}
+	args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary}
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
