@@ -85,6 +85,11 @@ type Harness struct {
 	// before they wait for its end, and the report says so.
 	ObservedExpiry bool
 
+	// Progress adds the cases progress/…, which put sessions of package mutex under load. The report
+	// then says how long the lock was idle while callers waited, and whether one of them starved. It
+	// requires virtual time (see Around), and takes a few seconds.
+	Progress bool
+
 	endless  bool                 // an earlier group has seen leases that do not end with their terms
 	deadline time.Time            // no case is judged after it; zero: none
 	stall    func() time.Duration // replaces the measurement of stalls, in tests
@@ -145,4 +150,12 @@ func checks() []check {
 		inspectChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks,
 		lostChecks, unavailableChecks, lateChecks, overtakenChecks, requestChecks, slowChecks, cutChecks, endingChecks, outageChecks,
 	)
+}
+
+// cases returns the table, with the cases that the harness asks for.
+func (h Harness) cases() []check {
+	if h.Progress {
+		return append(checks(), progressChecks()...)
+	}
+	return checks()
 }

@@ -27,7 +27,7 @@ func (h Harness) runsAlone(c check) bool {
 
 // forecast says how long a run of all cases will take.
 func (h Harness) forecast() string {
-	text := fmt.Sprintf("%d cases", len(checks()))
+	text := fmt.Sprintf("%d cases", len(h.cases()))
 	if h.Around == nil {
 		parallel := 1
 		if f := flag.Lookup("test.parallel"); f != nil {

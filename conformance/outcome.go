@@ -77,6 +77,7 @@ type observations struct {
 	advice   string        // a likely mistake of the harness
 	handOver time.Duration // from a Release to the waiter's grant, if measured
 	endless  bool          // a lease did not end with its term
+	progress *loadFigures
 }
 
 // as returns the outcome of a case for a law, or nil if it has none. A case that saw another law

@@ -21,6 +21,7 @@ func (r *report) String() string {
 	for _, v := range r.Laws {
 		v.print(&b, r.Incomplete)
 	}
+	printProgress(&b, r.Progress)
 	for _, s := range r.Unclaimed {
 		fmt.Fprintf(&b, "\n  not claimed, and seen to work: %s", s)
 	}

@@ -41,6 +41,8 @@ type report struct {
 	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
 	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
+	Progress []loadFigures `json:"progress,omitempty"`
+
 	// These are set only for a backend of package cas.
 	Store        string `json:"store,omitempty"` // its type
 	StorePackage string `json:"store_package,omitempty"`
@@ -81,7 +83,7 @@ func (r *report) has(match func(*outcome) bool) bool { return slices.ContainsFun
 // end sums up the run, prints the report, and lets the test pass only if enough was checked.
 func (r *report) end(t *testing.T, h Harness) {
 	t.Helper()
-	r.sum(checks())
+	r.sum(h.cases())
 	if h.Dir != "" {
 		r.write(t, h.Dir)
 	}
@@ -113,6 +115,9 @@ func (r *report) sum(all []check) {
 			r.identify(o.backend)
 		}
 		r.HandOver = cmp.Or(r.HandOver, o.seen.handOver.Seconds())
+		if o.seen.progress != nil {
+			r.Progress = append(r.Progress, *o.seen.progress)
+		}
 	}
 	if r.Store != "" || r.has(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
 		all = append(storeChecks(), all...)

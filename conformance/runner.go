@@ -27,7 +27,7 @@ func (r *runner) runAll(t *testing.T) {
 	}
 	// The groups run one after the other, so runAll returns after the last case although the cases
 	// of a group run in parallel.
-	for _, g := range groupsOf(checks()) {
+	for _, g := range groupsOf(r.h.cases()) {
 		if r.halted != "" {
 			r.omit(g.cases...)
 			continue

@@ -39,7 +39,7 @@ var layers = map[string]layer{
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
 	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask", "internal/repair"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
-	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
+	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
 	// Adapters satisfy the interfaces of frameworks without importing them.
