@@ -40,7 +40,8 @@ run() {
     -race -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 "$@"
 }
 
-run_long() { DISTMUTEX_LONG=1 run -timeout=60m "$@"; }
+# run_long also rewrites the stores' reports, unless DISTMUTEX_REPORTS is set and empty.
+run_long() { DISTMUTEX_LONG=1 DISTMUTEX_REPORTS=${DISTMUTEX_REPORTS-$PWD/doc/stores/reports} run -timeout=60m "$@"; }
 
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }

@@ -17,6 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
@@ -549,9 +550,10 @@ func TestGoroutinesShareScripts(t *testing.T) {
 func TestConformanceOfSharedScripts(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
-	conformUnderFaults(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
+	h := durableUnderFaults(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
 		b := overWith(t, goredis.NewClient(patientOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 		b.AlwaysShare()
 		return b
 	})
+	conformance.Run(t, h)
 }

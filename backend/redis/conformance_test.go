@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/storereport"
 )
 
 func TestConformance(t *testing.T) {
@@ -28,9 +29,11 @@ func TestConformance(t *testing.T) {
 func TestConformanceUnderFaults(t *testing.T) {
 	effort.Full(t, "the suite on Redis behind a faulty network")
 	t.Parallel()
-	conformUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
+	h := durableUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
 		return over(t, goredis.NewClient(patientOptions(addr)))
 	})
+	h.Dir = storereport.Dir(t, "redis")
+	conformance.Run(t, h)
 }
 
 // A client whose calls end with their contexts, and that is short of
@@ -47,7 +50,7 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
-	conformUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
+	h := durableUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
 		b, err := redis.Open(t.Context(), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, "redis://"+addr+"?pool_size=2")
 		if err != nil {
 			t.Fatal(err)
@@ -55,17 +58,18 @@ func TestConformanceOfAnOpenedBackend(t *testing.T) {
 		t.Cleanup(func() { closeWithin(t, b) })
 		return b
 	})
+	conformance.Run(t, h)
 }
 
-func conformUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) {
+func durableUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
 	var args []string
 	if ours(f) {
 		args = redistest.Durable()
 	}
 	servers := redistest.StartClocked(t, f, 1, args...)
-	conformance.Run(t, exempt(underFaults(t, servers, func(t testing.TB, addrs []string) backend.Backend {
+	return exempt(underFaults(t, servers, func(t testing.TB, addrs []string) backend.Backend {
 		return connect(t, addrs[0])
-	}), f))
+	}), f)
 }
 
 func conform(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
@@ -88,7 +92,9 @@ func TestQuorumConformance(t *testing.T) {
 		servers := redistest.StartClocked(t, f, members)
 		connect := func(t testing.TB, addrs []string) backend.Backend { return quorumOf(t, addrs) }
 		if effort.IsLong() && f == redistest.Flavours()[0] {
-			conformance.Run(t, exempt(underFaults(t, servers, connect), f))
+			h := exempt(underFaults(t, servers, connect), f)
+			h.Dir = storereport.Dir(t, "redis-quorum")
+			conformance.Run(t, h)
 			return
 		}
 		conformance.Run(t, exempt(withClocks(t, servers, func(t testing.TB) backend.Backend {

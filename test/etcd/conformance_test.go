@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
 	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/storereport"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
@@ -34,6 +35,7 @@ func TestConformance(t *testing.T) {
 		}
 	}
 	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.Leader(t).Replace(t) }
+	h.Dir = storereport.Dir(t, "etcd")
 	conformance.Run(t, h)
 }
 

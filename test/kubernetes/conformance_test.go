@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
+	"github.com/distmutex/distmutex/internal/storereport"
 )
 
 // testConformance runs the suite as a service account that has only the shipped Role.
@@ -41,6 +42,7 @@ func testConformance(t *testing.T, c cluster) {
 	h.Faults.NotApplicable = []string{"Minority"}
 	h.Server, h.Wakes = c.Version, true
 	h.Term, h.Late = time.Second, 2*time.Second // the Date header has whole seconds, and Skew is one more
+	h.Dir = storereport.Dir(t, "kubernetes")
 	conformance.Run(t, h)
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // rigs are the folders of internal/ that exist only for tests.
-var rigs = []string{"internal/backendtest", "internal/effort", "internal/faultlink", "internal/redismodel", "internal/redistest"}
+var rigs = []string{"internal/backendtest", "internal/effort", "internal/faultlink", "internal/redismodel", "internal/redistest", "internal/storereport"}
 
 // Imports between the product and its tests run one way:
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/s3"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
+	"github.com/distmutex/distmutex/internal/storereport"
 	"github.com/distmutex/distmutex/test/internal/s3test"
 )
 
@@ -46,6 +47,7 @@ func TestConformance(t *testing.T) {
 		t.Cleanup(func() { offset.Store(0) })
 	}
 	h.Faults.NotApplicable = []string{"Minority"}
+	h.Dir = storereport.Dir(t, "minio")
 	conformance.Run(t, h)
 }
 

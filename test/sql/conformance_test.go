@@ -3,6 +3,7 @@ package sql_test
 import (
 	"context"
 	"database/sql"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
+	"github.com/distmutex/distmutex/internal/storereport"
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
@@ -72,5 +74,9 @@ func testConformance(t *testing.T, d *database) {
 		eventually(t, "the table is dropped", func() bool { _, err := db.Exec("DROP TABLE " + table); return err == nil })
 	}
 	h.Server, h.Wakes = d.version, listens
+	if d.driver != "postgres" { // that is lib/pq, and the stored reports are those with pgx
+		product, _, _ := strings.Cut(d.version, " ")
+		h.Dir = storereport.Dir(t, strings.ToLower(product))
+	}
 	conformance.Run(t, h)
 }

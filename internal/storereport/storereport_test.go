@@ -1,0 +1,47 @@
+package storereport
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+func TestReportIsStoredUnderItsName(t *testing.T) {
+	effort.Full(t, "the stored reports")
+	dir := t.TempDir()
+	t.Setenv("DISTMUTEX_REPORTS", dir)
+	t.Run("suite", func(t *testing.T) {
+		conformance.Run(t, conformance.Harness{
+			New:    func(testing.TB) backend.Backend { return memory.New(nil) },
+			Around: synctest.Test,
+			Dir:    Dir(t, "memory"),
+		})
+	})
+	page, err := os.ReadFile(filepath.Join(dir, "memory.txt"))
+	if err != nil || !bytes.HasSuffix(page, []byte("](memory.txt)\n")) {
+		t.Errorf("got %q and the error %v, want a report whose badge links to it", page, err)
+	}
+}
+
+func TestIncompleteReportIsNotStored(t *testing.T) {
+	t.Chdir(t.TempDir())
+	err := errors.Join(
+		os.WriteFile("run.json", []byte(`{"verdict":"incomplete"}`), 0o644),
+		os.WriteFile("run.txt", []byte("a page"), 0o644),
+		copyIfKept("run", "store.txt"),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat("store.txt"); err == nil {
+		t.Error("the report was stored")
+	}
+}
