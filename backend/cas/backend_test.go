@@ -36,7 +36,7 @@ func TestRequestsOfEachVerb(t *testing.T) {
 			c.count(func() { is(t, "Release", c.Release(t.Context(), held), nil) }),
 		}
 		if want := []int{4, 2, 1, 2, 1}; !slices.Equal(got, want) {
-			t.Errorf("probe, grant, refusal, renewal and release took %v requests, want %v", got, want)
+			t.Errorf("self-test, grant, refusal, renewal and release took %v requests, want %v", got, want)
 		}
 	})
 }

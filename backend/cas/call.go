@@ -19,20 +19,31 @@ import (
 type call struct {
 	*Backend
 	op, key string
-	urgent  bool  // it keeps, passes on or frees a held lock, and never pauses after contention
-	sent    bool  // a Swap may have taken effect
-	looked  bool  // it has read the line without a mark
-	line    *call // see lineCall
+	urgent  bool // see urgentCall
+	sent    bool // a Swap may have taken effect
 
+	// The order of callers.
+	looked     bool    // it has read the line without a mark
+	line       *call   // see lineCall
 	joiner     *joiner // nil unless a reader asks for the key
-	groupRaces races
+	groupRaces races   // for the record while readers held the key
 
+	// Its conflicts.
 	refused  string // the version of the last Swap that ended in a conflict
 	refusals int    // the number of such Swaps with that version
 	copies   copies // of all Swaps that ended in a conflict
 }
 
 func (b *Backend) call(op, key string) *call { return &call{Backend: b, op: op, key: key} }
+
+// urgentCall returns a call that keeps, passes on or frees a held lock. It never pauses after
+// contention, so it gets ahead of the calls that do.
+func (b *Backend) urgentCall(op, key string) *call {
+	return &call{Backend: b, op: op, key: key, urgent: true}
+}
+
+// eagerRetries is the number of conflicts after which a call begins to pause.
+const eagerRetries = 8
 
 // update lets decide change the state of the key, writes the result, and returns decide's answer.
 // It starts again after a conflict. The conflict may be with a copy of its own Swap, so decide has
@@ -47,13 +58,14 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 			return c.fail(ctx, err)
 		}
 		answer := decide(s)
-		if _, invalid := errors.AsType[*backend.InvalidError](answer); invalid || !s.dirty {
+		// A refusal may need a write too, to cancel a Swap or to move the queue on.
+		if isInvalid(answer) || !s.dirty {
 			return c.fail(ctx, answer)
 		}
 		if err := c.swap(ctx, s); !errors.Is(err, ErrConflict) {
 			return c.fail(ctx, cmp.Or(err, answer))
 		}
-		if !c.urgent && conflicts >= 8 {
+		if !c.urgent && conflicts >= eagerRetries {
 			sleep.For(ctx, backOff(s.took, 5))
 		}
 	}
@@ -61,7 +73,8 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 
 // backOff returns a random pause of up to 2^n round trips, and at most half a second.
 func backOff(roundTrip time.Duration, n int) time.Duration {
-	return rand.N(min(max(roundTrip, 100*time.Microsecond)<<min(n, 13), maxPause/2))
+	longest := max(roundTrip, 100*time.Microsecond) << min(n, 13)
+	return rand.N(min(longest, maxPause/2))
 }
 
 // maxRefusals limits the Swaps of one call with one version.
@@ -75,16 +88,19 @@ var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write 
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
 	if !errors.Is(err, ErrConflict) {
-		c.refusals, c.groupRaces = 0, races{}
+		c.refusals = 0
+		c.groupRaces = races{}
 		return err
 	}
-	if s.ofGroup {
+	if s.wasShared {
 		c.loseToGroup(ctx)
 	}
 	if s.version != c.refused {
-		c.refused, c.refusals = s.version, 0
+		c.refused = s.version
+		c.refusals = 0
 	}
-	if c.refusals++; c.refusals >= maxRefusals {
+	c.refusals++
+	if c.refusals >= maxRefusals {
 		return errStuck
 	}
 	if c.refusals > 1 {
@@ -108,7 +124,8 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.asked, s.took = asked, time.Since(asked)
+	s.asked = asked
+	s.took = time.Since(asked)
 	if term, ok := c.seen.unanswered(c.key, s); ok {
 		s.keep(term)
 		s.dirty = true
@@ -116,45 +133,36 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
-
 // stateOf interprets what the store has just returned.
-func (b *Backend) stateOf(key string, e Entry) (_ *state, err error) {
-	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
-		return nil, errClock
-	}
-	s := &state{version: e.Version, data: e.Data, earliest: e.Earliest, latest: e.Latest}
-	// The local clock only refines a coarse one, so that tokens rise if a record is lost within
-	// one of its ticks.
-	now := time.Now().UnixMicro()
-	if !e.Earliest.IsZero() {
-		now = min(max(now, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
-		s.clock = tokenAt(now)
-	}
-	s.now = time.UnixMicro(now)
-	if e.Version == "" || e.Foreign != nil && len(e.Data) == 0 {
-		s.Token = tokenAt(now)
-	} else if s.record, err = parse(e.Data); err != nil {
-		b.seen.forget(key) // or a Release without a read could overwrite it
+func (b *Backend) stateOf(key string, e Entry) (*state, error) {
+	clocks, err := readingOf(e)
+	if err != nil {
 		return nil, err
 	}
-	s.unpack()
+	s := &state{draft: draft{reading: clocks, version: e.Version, data: e.Data}}
+	onlyForeign := e.Foreign != nil && len(e.Data) == 0
+	if s.exists() && !onlyForeign {
+		s.record, err = parse(e.Data)
+		if err != nil {
+			b.seen.forget(key) // or a Release without a read could overwrite it
+			return nil, err
+		}
+	} else {
+		s.Token = tokenAt(s.now.UnixMicro()) // above the tokens of a record that was removed
+	}
+	s.extras = unpack(&s.record)
 	if e.Foreign != nil {
 		s.adopt(*e.Foreign)
 	}
 	b.seen.observe(key, s)
-	s.outdated, s.ofGroup = b.late.outdated(s), s.shared()
+	s.outdated = b.late.outdated(&s.draft)
+	s.wasShared = s.shared()
 	return s, nil
-}
-
-// tokenAt turns µs since 1970 into a token. A clock that is centuries off must not use all up.
-func tokenAt(micros int64) backend.Token {
-	return min(max(backend.Token(micros), 1), backend.MaxToken-backend.MaxToken/8)
 }
 
 // write stores s if the record is unchanged.
 func (c *call) write(ctx context.Context, s *state) error {
-	data, err := s.packed(c.key).encode()
+	data, err := pack(c.key, s.record, s.extras).encode()
 	if err != nil {
 		return err
 	}
@@ -167,10 +175,12 @@ func (c *call) write(ctx context.Context, s *state) error {
 			next, err = c.store.Swap(ctx, c.key, s.version, data)
 		}
 		c.copies = max(c.copies, copiesOf(err))
-		if err != nil && !errors.Is(err, ErrConflict) && s.claims {
+		answered := err == nil || errors.Is(err, ErrConflict)
+		if !answered && s.claims {
 			c.seen.noAnswer(c.key, s)
 		}
-		if c.late.note(s, err == nil || errors.Is(err, ErrConflict)) && err == nil {
+		late := c.late.note(&s.draft, answered)
+		if late && err == nil {
 			return ErrConflict // as with a copy of its own, so the caller reads again
 		}
 		return err
@@ -181,7 +191,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if c.key != controlKey {
 		c.startSweep()
 	}
-	s.version, s.data, s.dirty, s.claims, s.guessed = next, data, false, false, false
+	s.stored(next, data)
 	c.seen.wrote(c.key, s)
 	return nil
 }
@@ -194,7 +204,9 @@ func (b *Backend) request(ctx context.Context, do func(context.Context) error) e
 	limited, cancel := context.WithTimeout(ctx, b.opts.Timeout)
 	defer cancel()
 	err := do(limited)
-	if err != nil && !errors.Is(err, ErrConflict) && limited.Err() != nil && ctx.Err() == nil {
+	failed := err != nil && !errors.Is(err, ErrConflict)
+	timedOut := limited.Err() != nil && ctx.Err() == nil
+	if failed && timedOut {
 		// backend.WrapError hides the deadline in err, which is not the caller's.
 		return backend.Unavailable(fmt.Errorf("no answer within %v: %w", b.opts.Timeout, err))
 	}
@@ -208,4 +220,14 @@ func (c *call) fail(ctx context.Context, err error) error {
 		e.Unsent = !c.sent
 	}
 	return err
+}
+
+func isInvalid(err error) bool {
+	_, invalid := errors.AsType[*backend.InvalidError](err)
+	return invalid
+}
+
+// isUnavailable reports whether an error of the store is likely to pass by itself.
+func isUnavailable(ctx context.Context, err error) bool {
+	return errors.Is(backend.WrapError(ctx, "", "", "", err), backend.ErrUnavailable)
 }

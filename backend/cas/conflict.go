@@ -40,3 +40,10 @@ func copiesOf(err error) copies {
 	}
 	return noCopy
 }
+
+func ignoreConflict(err error) error {
+	if errors.Is(err, ErrConflict) {
+		return nil
+	}
+	return err
+}

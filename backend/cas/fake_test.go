@@ -222,7 +222,7 @@ type client struct {
 	*link
 }
 
-// connect returns a client that has not probed the store yet.
+// connect returns a client that has not tested the store yet.
 func connect(t testing.TB, s *server, full bool, o *cas.Options) *client {
 	t.Helper()
 	l := &link{server: s}
@@ -244,7 +244,7 @@ func connect(t testing.TB, s *server, full bool, o *cas.Options) *client {
 	return &client{b, l}
 }
 
-// checked returns a client of a store with all optional interfaces, after its probe.
+// checked returns a client of a store with all optional interfaces, after its self-test.
 func checked(t testing.TB, s *server) *client {
 	t.Helper()
 	c := connect(t, s, true, nil)

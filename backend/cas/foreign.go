@@ -25,22 +25,12 @@ const foreignOwner = "foreign"
 
 var errForeign = fmt.Errorf("%w: the holder is not a client of distmutex, so stop it by its own means", errors.ErrUnsupported)
 
-// adopt brings the record up to date with the foreign lock. Any verb that writes then stores when
-// the foreign term ends, so a process that tries only once gets a dead holder's key at its next run.
-func (s *state) adopt(f Foreign) {
-	switch stamp := digest(f.Stamp); {
-	case f.Holder == "":
-		// One of our holders stays, even if the other protocol has lost it: it may still be working.
-		if s.Owner == foreignOwner {
-			s.free()
-		}
-	case s.Owner != foreignOwner || s.Term.Stamp != stamp:
-		s.free()
-		s.Owner, s.Turn = foreignOwner, period{}
-		s.Term = s.begin(min(max(f.Length, time.Millisecond), backend.MaxPark))
-		s.Term.Stamp = stamp
-		s.Holder = &description{By: backend.Holder{Label: fmt.Sprintf("%.256s", f.Holder)}, Shown: s.Term}
-	}
+// term returns Length within the range that a record allows.
+func (f Foreign) term() time.Duration { return min(max(f.Length, time.Millisecond), backend.MaxPark) }
+
+// holder returns a description that fits into a record.
+func (f Foreign) holder() backend.Holder {
+	return backend.Holder{Label: fmt.Sprintf("%.256s", f.Holder)}
 }
 
 // Term is what a record says about its holder. The zero Term means that it has none.
@@ -62,11 +52,16 @@ func TermOf(data []byte) (Term, error) {
 		return Term{}, err
 	}
 	t := Term{
-		Owner: r.Owner, Foreign: r.Owner == foreignOwner, Stamp: r.Term.Stamp + r.Park.Stamp,
-		Length: r.Term.length(), Park: r.Park.length(),
+		Owner:   r.Owner,
+		Foreign: r.Owner == foreignOwner,
+		Stamp:   r.Term.Stamp + r.Park.Stamp,
+		Length:  r.Term.length(),
+		Park:    r.Park.length(),
 	}
 	if r.Park.Ends != 0 && r.Term.Ends != 0 { // the term may have begun long after the park
-		t.Park = max(0, min(t.Park, time.UnixMicro(r.Park.Ends).Sub(time.UnixMicro(r.Term.Ends).Add(-t.Length))))
+		termBegan := time.UnixMicro(r.Term.Ends).Add(-t.Length)
+		restOfPark := time.UnixMicro(r.Park.Ends).Sub(termBegan)
+		t.Park = max(0, min(t.Park, restOfPark))
 	}
 	return t, nil
 }

@@ -25,8 +25,8 @@ type guesser struct {
 	store EntrySwapper
 
 	mu    sync.Mutex
-	freed map[string]Entry
-	right bool // the last guess was, or would have been
+	freed map[string]Entry // by key, without a clock
+	right bool             // the last guess was right, or would have been
 
 	earliest, latest time.Time // the bounds of the store's clock at the local time at
 	at               time.Time
@@ -43,9 +43,11 @@ func newGuesser(s Store) *guesser {
 func (g *guesser) guess(key string) (Entry, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	e, age := g.freed[key], time.Since(g.at)
-	drift := age / 1000
-	e.Earliest, e.Latest = g.earliest.Add(age-drift), g.latest.Add(age+drift+guessSlack)
+	e := g.freed[key]
+	age := time.Since(g.at)
+	drift := age / 1000 // of the local clock against the store's
+	e.Earliest = g.earliest.Add(age - drift)
+	e.Latest = g.latest.Add(age + drift + guessSlack)
 	return e, g.right && age < guessFor
 }
 
@@ -56,16 +58,21 @@ func (g *guesser) saw(key string, s *state) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.right = g.freed[key].Version == s.version && !s.latest.IsZero() && s.took < slowRead
-	g.earliest, g.latest, g.at = s.earliest, s.latest.Add(s.took), s.asked.Add(s.took)
+	g.right = g.freed[key].Version == s.version && s.hasClock() && s.took < slowRead
 	delete(g.freed, key)
+
+	// The store has read its clock at some moment of the round trip.
+	g.at = s.asked.Add(s.took)
+	g.earliest = s.earliest
+	g.latest = s.latest.Add(s.took)
 }
 
 // tried notes the result of a grant that was guessed.
 func (g *guesser) tried(key string, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.right = err == nil; g.right {
+	g.right = err == nil
+	if g.right {
 		delete(g.freed, key)
 	}
 }
@@ -85,44 +92,74 @@ func (g *guesser) released(key string, s *state) {
 
 // grantUnread tries to grant a free key with a single request. If it is not done, the caller reads.
 func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (got backend.Lease, done bool, err error) {
+	s := c.guessState(me, want)
+	if s == nil {
+		return backend.Lease{}, false, nil
+	}
+	s.clockToken = pendingToken
+	got, err = s.grant(me, want)
+	if err != nil {
+		return backend.Lease{}, false, nil
+	}
+	err = c.write(ctx, s)
+	c.guesser.tried(c.key, err)
+	if errors.Is(err, ErrConflict) {
+		return backend.Lease{}, false, nil
+	}
+	if err != nil {
+		return backend.Lease{}, true, c.fail(ctx, err)
+	}
+	got.Token = s.Token
+	got.First = s.First
+	return got, true, nil
+}
+
+// guessState returns the likely state of a free key, or nil if the caller has to read. Its bounds of
+// the store's clock include only times at which a read would lead straight to a grant.
+func (c *call) guessState(me string, want backend.Lease) *state {
 	// The tracker knows a key that was last seen taken, or for which a write may be under way.
-	if c.guesser == nil || c.seen.knows(c.key) || c.opts.Check == nil && !c.trusted.Load() {
-		return got, false, nil
+	if c.guesser == nil || c.seen.knows(c.key) || !c.isTrusted() {
+		return nil
 	}
 	e, ok := c.guesser.guess(c.key)
 	if !ok {
-		return got, false, nil
+		return nil
 	}
-	s, err := c.stateOf(c.key, Entry{Data: e.Data, Version: e.Version, Earliest: e.Earliest, Latest: e.Earliest})
+	atEarliest := e
+	atEarliest.Latest = e.Earliest
+	s, err := c.stateOf(c.key, atEarliest)
 	if err != nil || s.isRetired(me) {
-		return got, false, nil
+		return nil
 	}
+	s.guessed = true
+	s.asked = time.Now()
+
 	// The store's time is the token that a read would lead to, if it reaches the counter and the floor.
-	s.clock = max(s.clock, s.Token+1, want.Token)
-	s.asked, s.earliest, s.latest, s.guessed = time.Now(), time.UnixMicro(int64(s.clock)), e.Latest, true
-	if s.lookIsDue(want.TTL) {
-		return got, false, nil
+	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
+	s.earliest = time.UnixMicro(int64(s.clockToken))
+	s.latest = e.Latest
+	if lookIsDue(&s.draft, want.TTL) {
+		return nil
 	}
-	// A look may be due in the next second, so a write that arrives then has to fail.
-	if next := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second); s.version != "" && next.After(s.earliest) && next.Before(s.latest) {
-		if likely := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2); !likely.Before(next) {
-			return got, false, nil
+
+	// A look may be due in the second after that of the last grant, so a write that arrives then has
+	// to fail.
+	nextSecond := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second)
+	if s.exists() && nextSecond.After(s.earliest) && nextSecond.Before(s.latest) {
+		likelyArrival := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2)
+		if !likelyArrival.Before(nextSecond) {
+			return nil
 		}
-		s.latest = next
+		s.latest = nextSecond
 	}
-	if latest := s.latest.UnixMicro(); latest < int64(s.clock) || latest != int64(tokenAt(latest)) {
-		return got, false, nil
+
+	latest := s.latest.UnixMicro()
+	noTimeLeft := latest < int64(s.clockToken)
+	beyondTokens := latest != int64(tokenAt(latest))
+	if noTimeLeft || beyondTokens {
+		return nil
 	}
-	s.clock = pendingToken
-	if got, err = s.grant(me, want); err != nil {
-		return got, false, nil
-	}
-	err = c.write(ctx, s)
-	if c.guesser.tried(c.key, err); err != nil {
-		return backend.Lease{}, !errors.Is(err, ErrConflict), c.fail(ctx, err)
-	}
-	got.Token, got.First = s.Token, s.First
-	return got, true, nil
+	return s
 }
 
 // pendingToken stands for the token until the store has filled it in. An estimate would not do: after
@@ -136,7 +173,8 @@ var pendingText = strconv.AppendInt(nil, int64(pendingToken), 10)
 // returns the new version and data.
 func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, []byte, error) {
 	parts := bytes.Split(data, pendingText) // a new lease has no text of a user's
-	e, err := c.guesser.store.SwapEntry(ctx, c.key, Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}, parts)
+	guess := Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}
+	e, err := c.guesser.store.SwapEntry(ctx, c.key, guess, parts)
 	if err != nil {
 		return "", nil, err
 	}
@@ -144,6 +182,9 @@ func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, 
 	if err != nil {
 		return "", nil, err
 	}
-	s.clock, s.Token, s.First, s.Holder = written.Token, written.Token, written.First, written.Holder
+	s.clockToken = written.Token
+	s.Token = written.Token
+	s.First = written.First
+	s.Holder = written.Holder // that of a group has the token too
 	return e.Version, e.Data, nil
 }

@@ -20,16 +20,20 @@ const (
 type joiner struct {
 	me, id  string // the digest of its owner, and the id of its ticket
 	ttl     time.Duration
-	arrived time.Time // by state.now
+	arrived time.Time // by reading.now
 	passed  bool      // it has found the gate open
 
 	// It reads the line once for all its races, since a further read would make it lose the next.
 	line    *line // nil if that has failed
 	hasRead bool
 
-	// Only readers have been ahead of it since this time, and the mark has had this number.
-	stalled   time.Time
-	stalledAt int64
+	stall stall // zero unless the last refusal was only for the readers ahead
+}
+
+// stall is a time in which the mark has not moved.
+type stall struct {
+	since  time.Time
+	number int64 // of the mark
 }
 
 // joinerOf returns nil unless want is a reader's.
@@ -43,21 +47,27 @@ func joinerOf(want backend.Lease, me string) *joiner {
 // room returns the number of readers that a record can keep alive. It takes one write at a time,
 // for two round trips each, and a reader renews three times in a term.
 func (j *joiner) room(roundTrip time.Duration) int {
-	return int(min(max(j.ttl/max(6*roundTrip, 1), minRoom), maxReaders))
+	readers := j.ttl / max(6*roundTrip, 1)
+	return int(min(max(readers, minRoom), maxReaders))
 }
 
 // readAtGate is read, but a new reader that finds a group pauses while the gate is closed.
 func (c *call) readAtGate(ctx context.Context) (*state, error) {
-	for j, pauses := c.joiner, 0; ; pauses++ {
+	j := c.joiner
+	if j == nil || j.passed {
+		return c.read(ctx)
+	}
+	for pauses := 0; ; pauses++ {
 		s, err := c.read(ctx)
-		if err != nil || j == nil || j.passed || !s.shared() || s.reads(j.me) {
+		if err != nil || !s.shared() || s.reads(j.me) {
 			return s, err
 		}
 		if j.arrived.IsZero() {
 			j.arrived = s.now
 		}
 		closed := c.passGate(ctx, j.arrived, false)
-		if j.passed = closed == 0; j.passed || pauses == maxGatePauses {
+		j.passed = closed == 0
+		if j.passed || pauses == maxGatePauses {
 			return s, nil
 		}
 		sleep.For(ctx, closed)
@@ -67,63 +77,65 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 // loseToGroup notes a conflict on the record of a group. Readers that come and go may change it
 // within each round trip of this call, which may be a renewal, so it makes new ones pause.
 func (c *call) loseToGroup(ctx context.Context) {
-	if c.groupRaces.lose(); c.groupRaces.losses%racesToClose == 0 && c.groupRaces.stuck() {
-		c.passGate(ctx, time.Time{}, true)
+	c.groupRaces.lose()
+	if c.groupRaces.losses%racesToClose == 0 && c.groupRaces.stuck() {
+		c.closeGate(ctx)
 	}
 }
 
 // join reports whether the reader may enter the group of s now. If so, it moves the mark past the
 // reader's place.
 func (c *call) join(ctx context.Context, s *state) (admitted bool) {
-	j, stalled := c.joiner, c.joiner.stalled
-	j.stalled = time.Time{}
-	defer func() { j.hasRead = j.hasRead && admitted }()
+	j := c.joiner
+	lastStall := j.stall
+	j.stall = stall{}
 
-	readers := len(s.readersBut(j.me))
-	if readers >= maxReaders || !j.passed || slices.ContainsFunc(s.Queue, func(entry string) bool { return entry != mark }) {
-		return false
-	}
-	if !j.hasRead {
-		j.line, _ = c.readLine(ctx, s)
-		j.hasRead = true
-	}
-	if j.line == nil || s.marked() && s.next == 0 { // the mark is all that a writer without a line can set
-		return !s.marked() && readers < j.room(s.took)
-	}
-	ahead, own, behind := j.line.around(j.id, s.next)
-	switch {
-	case readers >= j.room(min(s.took, j.line.took)), slices.ContainsFunc(ahead, func(p place) bool { return !p.isReader() }):
-		return false
-	case own == 0: // it must not take the room of those that wait, who may see less of it
-		return len(ahead) == 0 || readers+len(ahead) < minRoom
-	case len(ahead) > 0: // they go first, unless they have died
-		if j.stalled = stalled; stalled.IsZero() || j.stalledAt != s.next {
-			j.stalled, j.stalledAt = time.Now(), s.next
+	// A waiter of a client that knows no line is a writer.
+	writerInQueue := slices.ContainsFunc(s.Queue, func(entry string) bool { return entry != mark })
+	others := len(s.readers.without(j.me))
+	if j.passed && !writerInQueue && others < maxReaders {
+		if !j.hasRead {
+			j.line, _ = c.readLine(ctx, s)
 		}
-		if time.Since(j.stalled) < time.Duration(len(ahead))*turnLength {
+		admitted = j.passLine(s, others, lastStall)
+	}
+	j.hasRead = admitted // after a refusal, only a newer line can change the answer
+	return admitted
+}
+
+// passLine is the part of join that depends on the line. others is the number of readers in the group.
+func (j *joiner) passLine(s *state, others int, lastStall stall) bool {
+	// A mark without a number is all that a writer can set if it is refused the line.
+	if j.line == nil || s.marked() && s.next == 0 {
+		return !s.marked() && others < j.room(s.took)
+	}
+
+	// The mark alone would not do to see a writer: a far one can't set it, and it outlasts one that
+	// gives up.
+	ahead, own, behind := j.line.around(j.id, s.next)
+	writerAhead := slices.ContainsFunc(ahead, func(p place) bool { return !p.isReader() })
+	full := others >= j.room(min(s.took, j.line.took))
+	if writerAhead || full {
+		return false
+	}
+	if own == 0 { // it must not take the room of waiting readers, which may see less of it
+		return len(ahead) == 0 || others+len(ahead) < minRoom
+	}
+	if len(ahead) > 0 { // they go first, unless they have died
+		j.stall = lastStall
+		if lastStall.since.IsZero() || lastStall.number != s.next {
+			j.stall = stall{since: time.Now(), number: s.next}
+		}
+		if time.Since(j.stall.since) < time.Duration(len(ahead))*turnLength {
 			return false
 		}
 	}
-	if s.setMark(own + 1); len(behind) > 0 {
-		s.setMark(behind[0].number)
-	}
-	return true
-}
 
-// around returns the number of a waiter's place, and the places that last before and after it, from
-// the number next on. A waiter without a place has the number zero, and comes last.
-func (l *line) around(id string, next int64) (ahead []place, own int64, behind []place) {
-	for _, p := range l.places {
-		switch {
-		case p.number < next:
-		case p.id == id:
-			own = p.number
-		case !p.until.After(l.now):
-		case own == 0:
-			ahead = append(ahead, p)
-		default:
-			behind = append(behind, p)
-		}
+	// The mark wakes the next waiter, and keeps this place from being called again.
+	next := own + 1
+	if len(behind) > 0 {
+		next = behind[0].number
 	}
-	return ahead, own, behind
+	s.setMark(next)
+	return true
 }

@@ -13,7 +13,6 @@ import (
 // waiter without a place polls. doc/dev/record.md has the rules.
 const (
 	linePrefix = "distmutex-line/"
-	gatePrefix = "distmutex-gate/"
 
 	maxPlaces = 128
 	idLength  = 10
@@ -25,6 +24,7 @@ type ticket struct {
 	number int64 // rises with each waiter that joins; zero if it has no place
 }
 
+// ticketOf returns the ticket of l, or a new one without a number.
 func ticketOf(l backend.Lease) ticket {
 	if t := parseTicket(l.Ticket); t.id != "" {
 		return t
@@ -38,10 +38,12 @@ func ticketOf(l backend.Lease) ticket {
 // place is one waiter's entry in the line.
 type place struct {
 	ticket
-	until time.Time // by state.now: the waiter is not called later
+	until time.Time // by reading.now: the waiter is not called later
 }
 
-// line is the record of a line as one call has read it.
+func (p place) lasts(at time.Time) bool { return p.until.After(at) }
+
+// line is the record of a line as one call has read it. Its Token is the last number given out.
 type line struct {
 	*state
 	places []place // by number, without those that were served or passed over
@@ -52,6 +54,38 @@ func (l *line) find(id string) int {
 	return slices.IndexFunc(l.places, func(p place) bool { return p.id == id })
 }
 
+// findOrAdd returns the index of a waiter's place. A new place comes last, with a number of at least
+// next. It returns false if the line is full.
+func (l *line) findOrAdd(id string, next int64) (i int, ok bool) {
+	if i := l.find(id); i >= 0 {
+		return i, true
+	}
+	if len(l.places) >= maxPlaces {
+		return 0, false
+	}
+	l.Token = min(max(l.Token+1, backend.Token(next)), backend.MaxToken)
+	l.places = append(l.places, place{ticket: ticket{id, int64(l.Token)}})
+	return len(l.places) - 1, true
+}
+
+// around returns the number of a waiter's place, and the places that last before and after it, from
+// the number next on. A waiter without a place has the number zero, and comes last.
+func (l *line) around(id string, next int64) (ahead []place, own int64, behind []place) {
+	for _, p := range l.places {
+		switch {
+		case p.number < next: // it was served or passed over
+		case p.id == id:
+			own = p.number
+		case !p.lasts(l.now): // it has ended
+		case own == 0:
+			ahead = append(ahead, p)
+		default:
+			behind = append(behind, p)
+		}
+	}
+	return ahead, own, behind
+}
+
 // remove takes a waiter's place out, if it has one.
 func (l *line) remove(id string) {
 	l.places = slices.DeleteFunc(l.places, func(p place) bool { return p.id == id })
@@ -59,7 +93,7 @@ func (l *line) remove(id string) {
 
 // lasting returns the places that have not ended by t.
 func lasting(all []place, t time.Time) []place {
-	return slices.DeleteFunc(slices.Clone(all), func(p place) bool { return !p.until.After(t) })
+	return slices.DeleteFunc(slices.Clone(all), func(p place) bool { return !p.lasts(t) })
 }
 
 // lineCall returns the call through which c reads and writes the line of its key.
@@ -76,21 +110,26 @@ func (c *call) readLine(ctx context.Context, lock *state) (*line, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A place stays for the length of a turn after its end, so a waiter that gives up finds out
-	// whether it was called in its last moment.
-	return &line{s, slices.DeleteFunc(s.places(), func(p place) bool {
-		return p.number < lock.next || p.until.Add(turnLength).Before(s.now)
-	})}, nil
+	places := slices.DeleteFunc(s.note.places(), func(p place) bool {
+		// The lock's record keeps the next number, so a waiter that was served need not leave the line.
+		served := p.number < lock.next
+		// A place stays for the length of a turn after its end, so a waiter that gives up finds out
+		// whether it was called in its last moment.
+		longOver := p.until.Add(turnLength).Before(s.now)
+		return served || longOver
+	})
+	return &line{state: s, places: places}, nil
 }
 
 func (c *call) writeLine(ctx context.Context, l *line) error {
-	l.setPlaces(l.places)
+	l.note = lineNote(l.places)
 	l.keep(placeLife)
 	return c.lineCall().writeOptional(ctx, l.state)
 }
 
 // callNext reads the line, and points the mark of a key without an owner at the first waiter other
-// than the one with the id gone. If there is none, it removes the mark.
+// than the one with the id gone. If there is none, it removes the mark. If the line can't be read, the
+// number of the mark is called unseen.
 func (c *call) callNext(ctx context.Context, s *state, gone string) {
 	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
 		var cancel context.CancelFunc
@@ -100,76 +139,26 @@ func (c *call) callNext(ctx context.Context, s *state, gone string) {
 	l, err := c.readLine(ctx, s)
 	switch {
 	case err == nil:
-		s.callFrom(l, gone)
+		l.callFirst(s, gone)
 	case s.next == 0: // nobody has ever had a place
 		s.unmark()
 	}
 }
 
-// callFrom is callNext for a line that was read already.
-func (s *state) callFrom(l *line, gone string) {
-	if l.latest.After(s.latest) {
-		s.latest = l.latest // the turn counts from the later read
+// callFirst is callNext for a line that was read already.
+func (l *line) callFirst(lock *state, gone string) {
+	if l.latest.After(lock.latest) {
+		lock.latest = l.latest // the turn counts from the later read
 	}
-	if len(l.places) > 0 {
-		s.next = l.places[len(l.places)-1].number + 1
+	if len(l.places) > 0 { // if none is called below, all are passed over
+		lock.next = l.places[len(l.places)-1].number + 1
 	}
 	l.remove(gone)
-	// The write takes about as long as the read did.
-	if waiting := lasting(l.places, l.now.Add(l.took)); len(waiting) > 0 {
-		s.setMark(waiting[0].number)
-		s.free()
-	} else {
-		s.unmark()
+	waiting := lasting(l.places, l.now.Add(l.took)) // the write takes about as long as the read did
+	if len(waiting) == 0 {
+		lock.unmark()
+		return
 	}
-}
-
-// inspect returns what s says, with the waiters of its line. A mark whose line is missing or can't
-// be read counts as one waiter.
-func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error) {
-	seen := s.inspection()
-	if s.marked() {
-		l, err := c.readLine(ctx, s)
-		if err != nil {
-			return seen, ctx.Err()
-		}
-		if l.version != "" {
-			seen.Waiting += len(lasting(l.places, l.now)) - 1
-		}
-	}
-	return seen, nil
-}
-
-// gate is the record that lets a slow waiter write the line. A conditional write never succeeds on
-// a record that changes within each of the writer's round trips. So a waiter that is stuck keeps
-// later arrivals from joining. The earlier ones are finitely many, and each writes once.
-type gate struct{ since, until time.Time }
-
-const (
-	gateFor    = time.Second
-	maxGateFor = 10 * time.Second // a gate that is closed for longer was written by a wrong clock
-)
-
-// passGate returns how long a waiter that arrived at the given time must not join the line. One that
-// may join and is stuck closes the gate, or keeps it closed.
-func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (closed time.Duration) {
-	via := c.call(c.op, gatePrefix+digest(c.key))
-	s, err := via.readOptional(ctx)
-	if err != nil {
-		return 0
-	}
-	g := s.gate()
-	left := g.until.Sub(s.now)
-	if left <= 0 || left > maxGateFor {
-		g.since, left = s.now, 0
-	}
-	if late := arrived.Sub(g.since); left > 0 && late > 0 {
-		return left + min(late/4, gateFor) // they come back one by one, in the order of their arrival
-	}
-	if length := min(gateFor+8*s.took, maxGateFor/2); stuck && left < length/2 {
-		s.setGate(gate{g.since, s.now.Add(length)})
-		s.keep(length)
-		_ = via.writeOptional(ctx, s) // after a conflict, another waiter has closed it
-	}
-	return 0
+	lock.setMark(waiting[0].number)
+	lock.free()
 }

@@ -47,24 +47,35 @@ type breaker struct {
 
 // do sends a request, or returns errResting.
 func (b *breaker) do(ctx context.Context, request func() error) error {
-	b.mu.Lock()
-	resting := time.Now().Before(b.until)
-	b.mu.Unlock()
-	if resting {
+	if b.resting() {
 		return errResting
 	}
 	err := request()
+	b.note(ctx, err)
+	return err
+}
+
+func (b *breaker) resting() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch now := time.Now(); {
+	return time.Now().Before(b.until)
+}
+
+// note counts the result of a request.
+func (b *breaker) note(ctx context.Context, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	switch {
 	case err == nil:
 		b.rest = 0
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these concern one record
-	case ctx.Err() != nil, now.Before(b.until): // the caller gave up, or a concurrent request has counted
+	case ctx.Err() != nil: // the caller gave up
+	case now.Before(b.until): // a concurrent request has counted
 	case b.rest == 0, errors.Is(err, backend.ErrUnavailable):
-		b.until, b.rest = now.Add(b.rest), min(max(2*b.rest, time.Second), maxRest)
+		b.until = now.Add(b.rest)
+		b.rest = min(max(2*b.rest, time.Second), maxRest)
 	default:
 		b.until = now.Add(maxRest)
 	}
-	return err
 }

@@ -19,25 +19,48 @@ import (
 //
 // Only this file knows these texts. Anything in them that can't be read counts as absent.
 
-// unpack moves the note out of Retired, and gives the mark its short name. It reads the group.
-func (s *state) unpack() {
-	if i := slices.IndexFunc(s.Retired, hasTilde); i >= 0 {
-		s.note = s.Retired[i]
-		s.Retired = slices.Delete(s.Retired, i, i+1)
-	}
-	if fields := s.noted("next"); len(fields) == 1 {
-		s.next = fromHex(fields[0])
-	}
-	if i := slices.IndexFunc(s.Queue, hasTilde); i >= 0 {
-		_, number, _ := strings.Cut(s.Queue[i], "~")
-		s.Queue[i], s.next = mark, max(s.next, fromHex(number))
-	}
-	if strings.HasPrefix(s.Owner, groupPrefix) && s.Holder != nil {
-		s.readers = unpackReaders(s.Holder.By.Label)
-	}
+// extras is the content of a record for which format 1 has no fields.
+type extras struct {
+	readers group // nil unless Owner stands for them
+	next    int64 // the places of the line below this number were served or passed over
+	note    note
 }
 
-func packReaders(all []reader) string {
+// unpack returns the extras of a record that was just parsed. It takes the note out of Retired, and
+// gives the mark its short name.
+func unpack(r *record) (x extras) {
+	if i := slices.IndexFunc(r.Retired, hasTilde); i >= 0 {
+		x.note = note(r.Retired[i])
+		r.Retired = slices.Delete(r.Retired, i, i+1)
+	}
+	x.next = x.note.next()
+	if i := slices.IndexFunc(r.Queue, hasTilde); i >= 0 {
+		_, number, _ := strings.Cut(r.Queue[i], "~")
+		x.next = max(x.next, fromHex(number))
+		r.Queue[i] = mark
+	}
+	if strings.HasPrefix(r.Owner, groupPrefix) && r.Holder != nil {
+		x.readers = unpackReaders(r.Holder.By.Label)
+	}
+	return x
+}
+
+// pack returns the record of key as it is stored. state.setReaders has packed the readers already.
+func pack(key string, r record, x extras) record {
+	if x.next > 0 {
+		x.note = nextNote(x.next)
+	}
+	if x.note != "" {
+		r.Retired = slices.Concat(newest(r.Retired, maxRetired-1), []string{string(x.note)})
+	}
+	if i := slices.Index(r.Queue, mark); i >= 0 {
+		r.Queue = slices.Clone(r.Queue)
+		r.Queue[i] = waiterName(key, x.next)
+	}
+	return r
+}
+
+func packReaders(all group) string {
 	var text []byte
 	for _, r := range all {
 		text = fmt.Appendf(text, " %s %s %x %x", r.owner, r.term.Stamp, r.term.Length, r.term.Ends)
@@ -46,7 +69,7 @@ func packReaders(all []reader) string {
 }
 
 // unpackReaders returns all readers or none, since a writer must wait for each of them.
-func unpackReaders(text string) (all []reader) {
+func unpackReaders(text string) (all group) {
 	for f := range slices.Chunk(strings.Fields(text), 4) {
 		if len(f) < 4 {
 			return nil
@@ -60,51 +83,56 @@ func unpackReaders(text string) (all []reader) {
 	return all
 }
 
-// packed returns the record of key as it is stored.
-func (s *state) packed(key string) record {
-	r, note := s.record, s.note
-	if s.next > 0 {
-		note = fmt.Sprintf("~next %x", s.next)
-	}
-	if note != "" {
-		r.Retired = slices.Concat(r.Retired[max(0, len(r.Retired)+1-maxRetired):], []string{note})
-	}
-	if i := slices.Index(r.Queue, mark); i >= 0 {
-		r.Queue = slices.Clone(r.Queue)
-		r.Queue[i] = waiterName(key, s.next)
-	}
-	return r
-}
-
 // waiterName is what Turn returns when the key is reserved for a number of its line.
 func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
 
-func (s *state) places() (all []place) {
-	for f := s.noted("line"); len(f) >= 3; f = f[3:] {
-		all = append(all, place{ticket{f[0], fromHex(f[1])}, time.UnixMicro(fromHex(f[2]))})
+// note is a tilde, its kind, and fields. A note of another kind reads as the zero value.
+type note string
+
+func (n note) fields(kind string) []string {
+	if text, ok := strings.CutPrefix(string(n), "~"+kind); ok {
+		return strings.Fields(text)
 	}
-	return all
+	return nil
 }
 
-func (s *state) setPlaces(all []place) {
+func nextNote(number int64) note { return note(fmt.Sprintf("~next %x", number)) }
+
+func (n note) next() int64 {
+	if f := n.fields("next"); len(f) == 1 {
+		return fromHex(f[0])
+	}
+	return 0
+}
+
+func lineNote(all []place) note {
 	text := []byte("~line")
 	for _, p := range all {
 		text = fmt.Appendf(text, " %v %x", p.ticket, p.until.UnixMicro())
 	}
-	s.note = string(text)
+	return note(text)
 }
 
-func (s *state) gate() (g gate) {
-	if f := s.noted("gate"); len(f) == 2 {
-		g = gate{time.UnixMicro(fromHex(f[0])), time.UnixMicro(fromHex(f[1]))}
+func (n note) places() (all []place) {
+	for f := n.fields("line"); len(f) >= 3; f = f[3:] {
+		t := ticket{id: f[0], number: fromHex(f[1])}
+		all = append(all, place{ticket: t, until: time.UnixMicro(fromHex(f[2]))})
+	}
+	return all
+}
+
+func gateNote(g gate) note {
+	return note(fmt.Sprintf("~gate %x %x", g.since.UnixMicro(), g.until.UnixMicro()))
+}
+
+func (n note) gate() (g gate) {
+	if f := n.fields("gate"); len(f) == 2 {
+		g.since = time.UnixMicro(fromHex(f[0]))
+		g.until = time.UnixMicro(fromHex(f[1]))
 	}
 	return g
-}
-
-func (s *state) setGate(g gate) {
-	s.note = fmt.Sprintf("~gate %x %x", g.since.UnixMicro(), g.until.UnixMicro())
 }
 
 func (t ticket) String() string { return fmt.Sprintf("%s %x", t.id, t.number) }
@@ -120,14 +148,6 @@ func parseTicket(text string) (t ticket) {
 		t = ticket{f[0], fromHex(f[1])}
 	}
 	return t
-}
-
-// noted returns the fields of the note, if it is of the given kind.
-func (s *state) noted(kind string) []string {
-	if text, ok := strings.CutPrefix(s.note, "~"+kind); ok {
-		return strings.Fields(text)
-	}
-	return nil
 }
 
 func hasTilde(entry string) bool { return strings.Contains(entry, "~") }

@@ -6,29 +6,26 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-const (
-	placeLife  = 30 * time.Second       // a place ends after this time, unless its waiter renews it
-	stuckAfter = 250 * time.Millisecond // a waiter that can't write the line for so long closes the gate
-)
+// placeLife is the time after which a place ends, unless its waiter renews it.
+const placeLife = 30 * time.Second
 
 // member takes, renews and gives up one place in a line.
 type member struct {
 	*call
 	ticket
-	arrived time.Time // by state.now; zero once it has passed the gate
+	arrived time.Time // by reading.now; zero once it has passed the gate
 	due     time.Time // of its next attempt to take or renew the place
 
 	// The line as this member last wrote it.
 	ahead int   // the number of places before its own
 	first int64 // the number of the first place
 
-	full   bool  // the line had no room
-	fullAt int64 // state.next at that time
-	left   bool  // it has removed its place
+	full    bool  // the line had no room
+	fullAt  int64 // the lock's next number at that time
+	hasLeft bool  // it has removed its place
 
 	failures int // requests for the line that have failed in a row
 	races        // in which others wrote the line or filled it first
@@ -36,100 +33,100 @@ type member struct {
 
 // keepPlace takes or renews a place if that is due, and reports whether it has.
 func (m *member) keepPlace(ctx context.Context, lock *state) bool {
-	if m.number > 0 && m.number < lock.next { // it was passed over
-		m.number, m.due = 0, time.Time{}
+	if passedOver := m.number > 0 && m.number < lock.next; passedOver {
+		m.number = 0
+		m.due = time.Time{}
 	}
-	began, moved := time.Now(), m.full && m.fullAt != lock.next
-	if began.Before(m.due) && !moved {
+	began := time.Now()
+	mayHaveRoom := m.full && m.fullAt != lock.next // a full line has moved
+	if began.Before(m.due) && !mayHaveRoom {
 		return false
 	}
-	life := placeLife
-	if deadline, ok := ctx.Deadline(); ok {
-		// The place ends by itself, early enough for the waiter to see its turn and take the key.
-		life = min(life, deadline.Sub(began)-m.opts.Poll-3*lock.took)
-	}
+	life := m.lifeOfPlace(ctx, lock)
 	if life <= 3*lock.took { // it would end before it is written
 		return false
 	}
 	m.full = false
-	if !m.arrived.IsZero() || m.stuck() {
-		if closed := m.passGate(ctx, m.arrived, m.stuck()); closed > 0 {
-			m.due = time.Now().Add(closed)
-			return false
-		}
-		m.arrived = time.Time{}
+	if !m.getPastGate(ctx) {
+		return false
 	}
+
 	l, err := m.readLine(ctx, lock)
 	if err != nil {
 		m.retryLater(err, lock.took)
 		return false
 	}
-	i := l.find(m.id)
-	if i < 0 && len(l.places) >= maxPlaces {
-		m.number, m.full, m.fullAt, m.due = 0, true, lock.next, began.Add(placeLife/3)
-		if moved {
+	i, ok := l.findOrAdd(m.id, lock.next)
+	if !ok {
+		m.number = 0
+		m.full, m.fullAt = true, lock.next
+		m.due = began.Add(placeLife / 3)
+		if mayHaveRoom { // another waiter was quicker
 			m.lose()
 		}
 		return false
 	}
-	if i < 0 {
-		l.Token = min(max(l.Token+1, backend.Token(lock.next)), backend.MaxToken)
-		i, l.places = len(l.places), append(l.places, place{ticket: ticket{m.id, int64(l.Token)}})
-	}
 	l.places[i].until = l.now.Add(life - time.Since(began))
-	m.sent, l.claims = true, true
+	l.claims = true
+	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeLine(ctx, l); err != nil {
 		m.retryLater(err, lock.took)
 		return false
 	}
-	m.number, m.failures, m.losses = l.places[i].number, 0, 0
-	if m.joiner != nil { // it has to see its place, and needs no gate to get to it
-		m.joiner.hasRead, m.joiner.passed = false, true
-	}
-	ahead := lasting(l.places[:i], l.now)
-	if m.ahead, m.first = len(ahead), m.number; m.ahead > 0 {
-		m.first = ahead[0].number
-	}
-	if m.due = began.Add(life); life == placeLife {
-		m.due = began.Add(placeLife*2/3 - rand.N(placeLife/6))
-	}
+	m.notePlace(l, i)
+	m.due = began.Add(renewAfter(life))
 	return true
 }
 
-// leave gives up a place that has not ended by itself, and passes its turn on. It reports whether to
-// read the lock and call it again.
-func (m *member) leave(ctx context.Context, lock *state) (again bool) {
-	called := func() bool { return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number) }
-	if m.left && !called() {
+// lifeOfPlace returns the time for which a place should last. It ends by itself before the waiter's
+// deadline, early enough for the waiter to see its turn and take the key. So the key is not reserved
+// for a waiter that has gone, and only one that is cancelled has to write to leave.
+func (m *member) lifeOfPlace(ctx context.Context, lock *state) time.Duration {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return placeLife
+	}
+	return min(placeLife, time.Until(deadline)-m.opts.Poll-3*lock.took)
+}
+
+// renewAfter returns the time after which a place with the given life is renewed.
+func renewAfter(life time.Duration) time.Duration {
+	if life < placeLife { // it lasts for as long as it is of use
+		return life
+	}
+	return placeLife*2/3 - rand.N(placeLife/6) // waiters that came together must not renew together
+}
+
+// getPastGate reports whether the member may write the line. If not, it sets the next attempt.
+func (m *member) getPastGate(ctx context.Context) bool {
+	if m.arrived.IsZero() && !m.stuck() {
+		return true
+	}
+	if closed := m.passGate(ctx, m.arrived, m.stuck()); closed > 0 {
+		m.due = time.Now().Add(closed)
 		return false
 	}
-	if m.stuck() {
-		m.passGate(ctx, time.Time{}, true)
+	m.arrived = time.Time{}
+	return true
+}
+
+// notePlace notes that the member has written l, in which its place has the index i.
+func (m *member) notePlace(l *line, i int) {
+	m.number = l.places[i].number
+	m.failures = 0
+	m.losses = 0
+
+	ahead := lasting(l.places[:i], l.now)
+	m.ahead = len(ahead)
+	m.first = m.number
+	if len(ahead) > 0 {
+		m.first = ahead[0].number
 	}
-	l, err := m.readLine(ctx, lock)
-	if err != nil {
-		return false
+
+	if m.joiner != nil {
+		m.joiner.hasRead = false // its copy of the line lacks this place
+		m.joiner.passed = true
 	}
-	i := l.find(m.id)
-	if i >= 0 {
-		m.number = l.places[i].number
-	}
-	if called() {
-		lock.pop()
-		lock.free()
-		lock.callFrom(l, m.id)
-		return errors.Is(m.swap(ctx, lock), ErrConflict)
-	}
-	if !l.dirty && (i < 0 || !l.places[i].until.After(l.now)) {
-		return false
-	}
-	l.remove(m.id)
-	if err = m.writeLine(ctx, l); errors.Is(err, ErrConflict) {
-		m.lose()
-		return sleep.For(ctx, backOff(lock.took, m.losses))
-	}
-	m.left = err == nil // but it may have been called meanwhile
-	return m.left
 }
 
 // retryLater sets the time of the next attempt, after a request for the line has ended with err.
@@ -139,20 +136,51 @@ func (m *member) retryLater(err error, roundTrip time.Duration) {
 		m.due = time.Now().Add(backOff(roundTrip, m.losses))
 		return
 	}
-	m.due = time.Now().Add(min(100*time.Millisecond<<min(m.failures, 6), placeLife/6))
+	pause := 100 * time.Millisecond << min(m.failures, 6)
+	m.due = time.Now().Add(min(pause, placeLife/6))
 	m.failures++
 }
 
-// races counts the attempts to write a record that were lost in a row.
-type races struct {
-	losses    int
-	firstLoss time.Time
+// isCalled reports whether the key is reserved for this member.
+func (m *member) isCalled(lock *state) bool {
+	return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number)
 }
 
-func (r *races) lose() {
-	if r.losses++; r.losses == 1 {
-		r.firstLoss = time.Now()
+// leave gives up a place that has not ended by itself, and passes its turn on. It reports whether to
+// read the lock and call it again.
+func (m *member) leave(ctx context.Context, lock *state) (again bool) {
+	if m.hasLeft && !m.isCalled(lock) {
+		return false
 	}
-}
+	if m.stuck() {
+		m.closeGate(ctx)
+	}
+	l, err := m.readLine(ctx, lock)
+	if err != nil {
+		return false
+	}
+	i := l.find(m.id)
+	if i >= 0 { // a Wait that was cancelled has returned no ticket with the number
+		m.number = l.places[i].number
+	}
+	if m.isCalled(lock) {
+		lock.pop()
+		lock.free()
+		l.callFirst(lock, m.id)
+		return errors.Is(m.swap(ctx, lock), ErrConflict)
+	}
 
-func (r *races) stuck() bool { return r.losses > 1 && time.Since(r.firstLoss) > stuckAfter }
+	// The line is dirty if a write that takes a place may still arrive.
+	hasPlace := i >= 0 && l.places[i].lasts(l.now)
+	if !hasPlace && !l.dirty {
+		return false
+	}
+	l.remove(m.id)
+	err = m.writeLine(ctx, l)
+	if errors.Is(err, ErrConflict) {
+		m.lose()
+		return sleep.For(ctx, backOff(lock.took, m.losses))
+	}
+	m.hasLeft = err == nil
+	return m.hasLeft // it may have been called meanwhile
+}

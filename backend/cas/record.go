@@ -57,7 +57,10 @@ func (p period) isSet() bool           { return p != period{} }
 func (p period) length() time.Duration { return time.Duration(p.Length) * time.Millisecond }
 
 func (p period) valid() bool {
-	return !p.isSet() || p.Stamp != "" && p.Length > 0 && p.Length <= backend.MaxPark.Milliseconds() && p.Ends >= 0
+	if !p.isSet() {
+		return true
+	}
+	return p.Stamp != "" && p.Length > 0 && p.Length <= backend.MaxPark.Milliseconds() && p.Ends >= 0
 }
 
 // description is what Describe or Park has stored.
@@ -75,7 +78,11 @@ func Turn(data []byte) string {
 		return ""
 	}
 	r, err := parse(data)
-	if err != nil || len(r.Queue) == 0 || !r.Turn.isSet() && !(strings.HasPrefix(r.Owner, groupPrefix) && hasTilde(r.Queue[0])) {
+	if err != nil || len(r.Queue) == 0 {
+		return ""
+	}
+	mayJoin := strings.HasPrefix(r.Owner, groupPrefix) && hasTilde(r.Queue[0])
+	if !r.Turn.isSet() && !mayJoin {
 		return ""
 	}
 	return r.Queue[0]
@@ -88,17 +95,24 @@ func parse(data []byte) (r record, err error) {
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
-	if d.Decode(&r) != nil || r.Format != format || len(bytes.TrimSpace(data[d.InputOffset():])) > 0 {
-		var head struct{ Format int }
-		if json.Unmarshal(data, &head) == nil && head.Format > format {
-			return record{}, fmt.Errorf("%w: it has format %d, and this version of distmutex knows format %d; upgrade this program", ErrBadRecord, head.Format, format)
-		}
-		return record{}, damaged("it is not the JSON of a lock")
+	err = d.Decode(&r)
+	trailing := bytes.TrimSpace(data[d.InputOffset():])
+	if err != nil || r.Format != format || len(trailing) > 0 {
+		return record{}, wrongFormat(data)
 	}
 	if flaw := r.flaw(); flaw != "" {
 		return record{}, damaged(flaw)
 	}
 	return r, nil
+}
+
+// wrongFormat returns the error for data that are no record of this format.
+func wrongFormat(data []byte) error {
+	var head struct{ Format int }
+	if json.Unmarshal(data, &head) == nil && head.Format > format {
+		return fmt.Errorf("%w: it has format %d, and this version of distmutex knows format %d; upgrade this program", ErrBadRecord, head.Format, format)
+	}
+	return damaged("it is not the JSON of a lock")
 }
 
 func damaged(reason string) error {
@@ -110,18 +124,23 @@ func inRecord(key string, err error) error { return fmt.Errorf("%q: %w", key, er
 
 // flaw says which rule of the format r breaks, or returns "".
 func (r *record) flaw() string {
-	owned, described := r.Owner != "", r.Holder != nil
+	owned := r.Owner != ""
+	described := r.Holder != nil
+	needsTurn := !owned && len(r.Queue) > 0
 	switch {
 	case r.Nonce == "":
 		return "it has no nonce"
-	case r.Token <= 0 || r.Token > backend.MaxToken || r.First < 0 || r.First > r.Token,
+	case r.Token <= 0 || r.Token > backend.MaxToken,
+		r.First < 0 || r.First > r.Token,
 		described && (r.Holder.Token < 0 || r.Holder.Token > backend.MaxToken):
 		return "a token is out of range"
-	case r.Keep < 0, !r.Term.valid() || !r.Park.valid() || !r.Turn.valid() || !r.Sweep.valid() || described && !r.Holder.Shown.valid():
+	case r.Keep < 0,
+		!r.Term.valid(), !r.Park.valid(), !r.Turn.valid(), !r.Sweep.valid(),
+		described && !r.Holder.Shown.valid():
 		return "a period is out of range"
 	case owned != r.Term.isSet(), !owned && (r.Park.isSet() || described):
 		return "it has only a part of a lease"
-	case r.Turn.isSet() != (!owned && len(r.Queue) > 0), slices.Contains(r.Queue, ""):
+	case r.Turn.isSet() != needsTurn, slices.Contains(r.Queue, ""):
 		return "its queue is inconsistent"
 	case len(r.Queue) > maxQueue || len(r.Retired) > maxRetired:
 		return "a list is too long"
@@ -129,9 +148,23 @@ func (r *record) flaw() string {
 	return ""
 }
 
+// lastUse returns the latest time, in µs by the store's clock, that the record depends on. It returns
+// false if a period has no end by that clock. The counter is the time of the last grant, or later.
+func (r *record) lastUse() (int64, bool) {
+	last := max(int64(r.Token), r.Keep)
+	for _, p := range []period{r.Term, r.Park, r.Turn, r.Sweep} {
+		if p.isSet() && p.Ends == 0 {
+			return 0, false
+		}
+		last = max(last, p.Ends)
+	}
+	return last, true
+}
+
 // encode returns the text of r with a new nonce.
 func (r record) encode() ([]byte, error) {
-	r.Format, r.Nonce = format, newStamp()
+	r.Format = format
+	r.Nonce = newStamp()
 	data, err := json.Marshal(r)
 	if err != nil || len(data) > MaxRecord { // only after another program has written the record
 		return nil, damaged("it can't be written again")
@@ -150,6 +183,9 @@ func validateHolder(by backend.Holder) error {
 	}
 	return nil
 }
+
+// newest returns the last n entries of a list, or all.
+func newest(list []string, n int) []string { return list[max(0, len(list)-n):] }
 
 func newStamp() string { return rand.Text()[:16] }
 

@@ -7,53 +7,41 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// turnLength is how long a free key is reserved for the first waiter.
+// turnLength is the time for which a free key is reserved for the first waiter.
 const turnLength = 2 * time.Second
 
-// mark is the entry of the queue that stands for the whole line. Any other entry is a waiter of a
-// client that knows no line.
+// mark is the entry of the queue that stands for the whole line (line.go). Any other entry is a
+// waiter of a client that knows no line.
 const mark = "~"
 
-// state is a record as one call has read it, with the changes that the call makes. Its methods
-// are the rules of a lock. They do no I/O, and replace slices instead of changing them, so a
-// state can be copied.
-//
-// A key is in one of three states:
+// state is the state machine of one lock, on a draft of its record. A key is in one of three states:
 //
 //	held      Owner is set, and its term or its park lasts; it is revoked if Owner is in Retired,
-//	          and shared if Owner stands for readers (readers.go)
+//	          and shared if Owner stands for readers
 //	reserved  Owner is empty, and the turn of Queue[0] lasts
 //	free      otherwise; the record may still name an owner or a turn that has run out
+//
+// grant leads to held. free leads to reserved if somebody waits, and otherwise to free. Time leads to
+// free, without a write. admit.go decides which caller may be granted the key.
+//
+// The methods do no I/O, and replace slices instead of changing them, so a state can be copied.
+// In all of them, me is the digest of the caller's owner.
 type state struct {
-	record
-	readers []reader // nil unless Owner stands for them
-	next    int64    // the places of the line below this number were served or passed over
-	note    string   // see pack.go
-	version string
-	data    []byte // as stored with that version
-	guessed bool   // it was not read, so the store has to check data, earliest and latest
-	dirty   bool   // the record has to be written
-	claims  bool   // the write takes the key or a place, so it has to be cancelled if it gets no answer
-	ofGroup bool   // readers held the key at the read
-	newTurn bool   // this call has begun the turn
+	draft
+	extras
 
-	asked            time.Time     // the local time before the read
-	took             time.Duration // the read
-	earliest, latest time.Time     // as in Entry
-	now              time.Time     // the local clock, within those bounds
-	clock            backend.Token // the store's clock as a token; zero if it has none
-	left             remaining
-	outdated         bool // others may have had larger tokens than this lease: see lateCreates
+	wasShared bool // readers held the key at the read
+	newTurn   bool // this call has begun the turn
+	outdated  bool // others may have had larger tokens than this lease: see lateCreates
 }
 
-// remaining has an upper bound for the rest of each period of a record.
-type remaining struct{ term, park, shown, turn, sweep time.Duration }
+// The lease.
 
 func (s *state) held() bool               { return s.Owner != "" && max(s.left.term, s.left.park) > 0 }
 func (s *state) heldBy(me string) bool    { return s.held() && s.Owner == me && !s.isRetired(me) }
 func (s *state) isRetired(me string) bool { return slices.Contains(s.Retired, me) }
 
-// holdToken is the token by which others know the hold.
+// holdToken returns the token by which others know the hold.
 func (s *state) holdToken() backend.Token {
 	if s.Holder != nil {
 		return s.Holder.Token
@@ -61,51 +49,7 @@ func (s *state) holdToken() backend.Token {
 	return s.Token
 }
 
-// begin returns a period of d that begins at the read.
-func (s *state) begin(d time.Duration) period {
-	s.dirty = true
-	p := period{Stamp: newStamp(), Length: int64((d + time.Millisecond - 1) / time.Millisecond)}
-	if !s.latest.IsZero() {
-		p.Ends = max(s.latest.Add(d).UnixMicro()+1, 1)
-	}
-	return p
-}
-
-// extend is like begin, but the result does not end before old, by either clock.
-func (s *state) extend(old period, left, d time.Duration) period {
-	if left <= 0 {
-		return s.begin(d)
-	}
-	p := s.begin(max(d, left))
-	if p.Ends != 0 {
-		p.Ends = max(s.begin(d).Ends, old.Ends)
-	}
-	return p
-}
-
-func (s *state) marked() bool   { return slices.Contains(s.Queue, mark) }
-func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
-
-// isFirst reports whether the waiter with this number is the first of all.
-func (s *state) isFirst(number int64) bool {
-	return len(s.Queue) > 0 && s.Queue[0] == mark && s.next == number
-}
-
-// lookIsDue reports whether the taker of a free key reads the line although there is no mark. A far
-// waiter can't set one while the record changes in quick succession. So a grant looks if it closely
-// follows the last grant or release, once in each second. If tokens don't follow the clock, one in 32
-// looks.
-func (s *state) lookIsDue(ttl time.Duration) bool {
-	const second = 1e6
-	if s.clock <= s.Token { // a hash, since a holder may use up tokens in steps of any size
-		return s.version != "" && uint64(s.Token)*0x9e3779b97f4a7c15>>59 == 0
-	}
-	// A busy process has released the key with the TTL for which it asks now.
-	sinceRelease := s.latest.Add(ttl).UnixMicro() - s.Keep
-	return min(int64(s.clock-s.Token), sinceRelease) < second/2 && s.clock/second != s.Token/second
-}
-
-// grant makes me the owner, or starts its term anew.
+// grant makes me the owner or a reader, or starts its term anew. It returns want with its tokens.
 func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 	if want.Reader {
 		return s.share(me, want)
@@ -116,8 +60,11 @@ func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 		}
 	}
 	s.Term = s.extend(s.Term, s.left.term, want.TTL)
-	s.Token, s.claims = max(s.Token, want.Token), true
-	want.Token, want.First = s.Token, s.First
+	s.Token = max(s.Token, want.Token)
+	s.claims = true
+
+	want.Token = s.Token
+	want.First = s.First
 	return want, nil
 }
 
@@ -126,22 +73,163 @@ func (s *state) take(owner string) error {
 	if s.Token >= backend.MaxToken {
 		return &backend.InvalidError{Field: "Token", Reason: "can't be reached: the key has had the largest token"}
 	}
-	s.free()
+	s.replaceOwner(owner)
 	// A late write can bring a deleted record back with an old counter. So each token is at
 	// least the clock, and not only the first.
-	s.Token = max(s.Token+1, s.clock)
-	s.Owner, s.First, s.Turn = owner, s.Token, period{}
+	s.Token = max(s.Token+1, s.clockToken)
+	s.First = s.Token
 	return nil
 }
 
-// free removes the lease, and starts the turn of the first waiter.
+// replaceOwner leaves nothing of the last lease or turn.
+func (s *state) replaceOwner(owner string) {
+	s.free()
+	s.Owner = owner
+	s.Turn = period{}
+}
+
+// free removes the lease, if there is one, and starts the turn of the first waiter anew.
 func (s *state) free() {
-	s.Owner, s.First, s.Holder, s.readers, s.dirty = "", 0, nil, nil, true
-	s.Term, s.Park, s.Turn = period{}, period{}, period{}
-	s.left.term, s.left.park, s.left.turn = 0, 0, 0
-	if s.newTurn = len(s.Queue) > 0; s.newTurn {
+	s.dirty = true
+	s.Owner = ""
+	s.First = 0
+	s.Holder = nil
+	s.readers = nil
+	s.Term, s.left.term = period{}, 0
+	s.Park, s.left.park = period{}, 0
+	s.Turn, s.left.turn = period{}, 0
+
+	s.newTurn = len(s.Queue) > 0
+	if s.newTurn {
 		s.Turn, s.left.turn = s.begin(turnLength), turnLength
 	}
+}
+
+// retire refuses all further calls of the owner, and of the last readers that it stands for.
+func (s *state) retire() {
+	all := slices.Clip(s.Retired)
+	for _, r := range s.readers {
+		all = append(all, r.owner)
+	}
+	all = append(all, s.Owner) // last, so that it is never cut off
+	s.Retired = newest(all, maxRetired)
+	s.dirty = true
+}
+
+// lost returns ErrLost for an owner that does not hold the key, and makes that answer definite. An
+// earlier Swap of that owner may still be on its way. If another holds the key, the version has
+// changed since, and that Swap will fail. Otherwise only a write makes sure of that. A reader whose
+// term has ended beside others is removed, for the same reason.
+func (s *state) lost(me string, ttl time.Duration) error {
+	s.dropReader(me)
+	s.keep(ttl)
+	if !s.held() {
+		s.dirty = true
+	}
+	return backend.ErrLost
+}
+
+// adopt brings the record up to date with a foreign lock. Any verb that writes then stores when
+// the foreign term ends, so a process that tries only once gets a dead holder's key at its next run.
+func (s *state) adopt(f Foreign) {
+	if f.Holder == "" {
+		// One of our holders stays, even if the other protocol has lost it: it may still be working.
+		if s.Owner == foreignOwner {
+			s.free()
+		}
+		return
+	}
+	stamp := digest(f.Stamp)
+	if s.Owner == foreignOwner && s.Term.Stamp == stamp {
+		return
+	}
+	s.replaceOwner(foreignOwner)
+	s.Term = s.begin(f.term())
+	s.Term.Stamp = stamp // the same for all clients that see this renewal
+	s.Holder = &description{By: f.holder(), Shown: s.Term}
+}
+
+func (s *state) describe(token backend.Token, by backend.Holder) {
+	s.Holder = &description{Token: token, By: by, Shown: s.begin(backend.DescribedFor)}
+}
+
+// inspection counts the whole line as one waiter.
+func (s *state) inspection() backend.Inspection {
+	if !s.held() {
+		return backend.Inspection{Waiting: len(s.Queue)}
+	}
+	seen := backend.Inspection{
+		Held:    true,
+		Revoked: s.isRetired(s.Owner),
+		Parked:  s.left.park > 0,
+		Token:   s.holdToken(),
+		Left:    max(s.left.term, s.left.park),
+		Waiting: len(s.Queue),
+		Readers: len(s.readers.lasting()),
+	}
+	shown := seen.Parked || s.left.shown > 0
+	if s.Holder != nil && shown && !seen.Revoked {
+		seen.Holder = new(s.Holder.By)
+	}
+	return seen
+}
+
+// The readers.
+
+// shared reports whether readers hold the key, and are not revoked.
+func (s *state) shared() bool { return len(s.readers) > 0 && s.heldBy(s.Owner) }
+
+// reads reports whether me holds the key as a reader.
+func (s *state) reads(me string) bool { return s.shared() && s.readers.find(me).left > 0 }
+
+// share adds me to the group, or starts its term anew. On a free key it founds the group.
+func (s *state) share(me string, want backend.Lease) (backend.Lease, error) {
+	if !s.shared() {
+		if err := s.take(groupPrefix + newStamp()); err != nil {
+			return backend.Lease{}, err
+		}
+	}
+	old := s.readers.find(me)
+	s.setReaders(s.readers.with(me, s.extend(old.term, old.left, want.TTL)))
+	s.claims = true
+
+	want.Token = s.First
+	want.First = s.First
+	want.Shared = true
+	return want, nil
+}
+
+// dropReader removes me from a group that others keep, even if its term has ended. It reports whether
+// me is the last reader instead, whose caller has to free the key or write the record otherwise.
+func (s *state) dropReader(me string) (last bool) {
+	if !s.readers.lists(me) || s.isRetired(s.Owner) { // a revoked group never changes
+		return false
+	}
+	others := s.readers.without(me)
+	if len(others) == 0 {
+		return true
+	}
+	s.setReaders(others)
+	return false
+}
+
+// setReaders stores the group, with a term that covers theirs.
+func (s *state) setReaders(g group) {
+	left, ends := g.cover()
+	s.readers = g
+	s.Term, s.left.term = s.begin(left), left
+	s.Term.Ends = ends
+	s.Holder = &description{Token: s.First, By: backend.Holder{Label: packReaders(g)}}
+}
+
+// The queue.
+
+func (s *state) marked() bool   { return slices.Contains(s.Queue, mark) }
+func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
+
+// isFirst reports whether the waiter with this number in the line is the first of all.
+func (s *state) isFirst(number int64) bool {
+	return len(s.Queue) > 0 && s.Queue[0] == mark && s.next == number
 }
 
 // setMark makes the mark stand for this number. If it is missing, it is added if there is room.
@@ -152,7 +240,8 @@ func (s *state) setMark(number int64) {
 		}
 		s.Queue = append(slices.Clip(s.Queue), mark)
 	}
-	s.next, s.dirty = number, true
+	s.next = number
+	s.dirty = true
 }
 
 // unmark removes the mark of a key that is not held.
@@ -167,67 +256,21 @@ func (s *state) unmark() {
 // turns with the other entries.
 func (s *state) pop() {
 	first := s.Queue[0]
-	if s.Queue = s.Queue[1:]; first == mark && s.next > 0 {
+	s.Queue = s.Queue[1:]
+	if first == mark && s.next > 0 {
 		s.setMark(s.next + 1)
 	}
 }
 
-// retire refuses all further calls of the owner, and of the last readers that it stands for.
-func (s *state) retire() {
-	all := slices.Clip(s.Retired)
-	for _, r := range s.readers {
-		all = append(all, r.owner)
+// moveOn starts the turn of the next waiter, after a lease or a turn has run out.
+func (s *state) moveOn() {
+	turnMissed := s.Turn.isSet()
+	lineMissed := turnMissed && s.Queue[0] == mark
+	if turnMissed {
+		s.pop()
 	}
-	all = append(all, s.Owner)
-	s.Retired, s.dirty = all[max(0, len(all)-maxRetired):], true
-}
-
-// keep marks the record as used for ttl from now, in case it is written. An unanswered Swap that
-// creates the record would succeed after a sweep, so the record has to outlast that Swap's term.
-func (s *state) keep(ttl time.Duration) {
-	if !s.latest.IsZero() {
-		s.Keep = max(s.Keep, s.latest.Add(ttl).UnixMicro())
+	s.free()
+	if lineMissed {
+		s.unmark() // or a client that can't read the line would call numbers for ever
 	}
-}
-
-// lost is the answer to an owner that does not hold the key. An earlier Swap of that owner may
-// still be on its way. If the key is held, the version has changed since, and that Swap will fail.
-// If it is not, only a write makes sure of that.
-// A reader whose term has ended beside others is removed, for the same reason.
-func (s *state) lost(me string, ttl time.Duration) error {
-	s.dropReader(me)
-	s.keep(ttl)
-	s.dirty = s.dirty || !s.held()
-	return backend.ErrLost
-}
-
-func (s *state) describe(token backend.Token, by backend.Holder) {
-	s.Holder = &description{Token: token, By: by, Shown: s.begin(backend.DescribedFor)}
-}
-
-func (s *state) inspection() backend.Inspection {
-	if !s.held() {
-		return backend.Inspection{Waiting: len(s.Queue)}
-	}
-	seen := backend.Inspection{
-		Held: true, Revoked: s.isRetired(s.Owner), Parked: s.left.park > 0,
-		Token: s.holdToken(), Left: max(s.left.term, s.left.park), Waiting: len(s.Queue), Readers: len(s.readersBut("")),
-	}
-	if s.Holder != nil && !seen.Revoked && (seen.Parked || s.left.shown > 0) {
-		seen.Holder = new(s.Holder.By)
-	}
-	return seen
-}
-
-// lastUse is the latest time, in µs by the store's clock, that the record depends on. It returns
-// false if a period has no end by that clock. The counter is the time of the last grant, or later.
-func (r *record) lastUse() (int64, bool) {
-	last := max(int64(r.Token), r.Keep)
-	for _, p := range []period{r.Term, r.Park, r.Turn, r.Sweep} {
-		if p.isSet() && p.Ends == 0 {
-			return 0, false
-		}
-		last = max(last, p.Ends)
-	}
-	return last, true
 }

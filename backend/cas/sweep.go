@@ -1,67 +1,55 @@
 package cas
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // This file decides when a client sweeps. doc/dev/sweep.md has the design.
 
-// closeGrace is how long Close lets a sweep go on.
-const closeGrace = time.Second
-
-// sweeper is the state of a Backend's sweeps.
-type sweeper struct {
-	late lateCreates
-
-	mu        sync.Mutex
-	closed    bool
-	nextSweep time.Time
-	refusals  int           // sweeps in a row that could not read or write the control record
-	sweeping  *runningSweep // the last one; nil before the first
-}
-
-type runningSweep struct {
-	cancel  context.CancelFunc
-	closing chan time.Time // receives the time at which Close will cancel
-	done    chan struct{}
-}
+// closingTime is the time for which Close lets a sweep go on.
+const closingTime = time.Second
 
 // startSweep removes unused records in the background, if that is due. It is called after each
 // write, since the records of a burst of keys must go even if no new key follows.
 func (b *Backend) startSweep() {
-	_, deletes := b.store.(Deleter)
-	_, batches := b.store.(BatchDeleter)
-	if !b.scans() || !deletes && !batches || b.opts.Retain < 0 {
+	if b.opts.Retain < 0 || !b.scans() || !b.deletes() {
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed || time.Now().Before(b.nextSweep) || b.sweeping != nil && !b.sweeping.ended() {
-		return
+	if r := b.sweeps.begin(b.opts.Retain); r != nil {
+		go b.runSweep(r)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r := &runningSweep{cancel, make(chan time.Time, 1), make(chan struct{})}
-	b.nextSweep, b.sweeping = time.Now().Add(b.opts.Retain), r
-	go func() {
-		defer close(r.done)
-		defer cancel()
-		sh, err := b.claimShift(ctx)
-		if b.backOffSweeps(err) {
-			return
-		}
-		if sh != nil {
-			err = sh.run(ctx, r.closing)
-		}
-		if err != nil && ctx.Err() == nil && b.opts.Report != nil {
-			b.opts.Report(b.call("sweep", controlKey).fail(ctx, err))
-		}
-	}()
+}
+
+func (b *Backend) deletes() bool {
+	_, singly := b.store.(Deleter)
+	_, inBatches := b.store.(BatchDeleter)
+	return singly || inBatches
+}
+
+// runSweep works one shift, unless no pass is due or another client is at work.
+func (b *Backend) runSweep(r *runningSweep) {
+	defer close(r.done)
+	defer r.cancel()
+	sh, err := b.claimShift(r.ctx)
+	if repeated := b.sweeps.noteClaim(err, b.opts.Retain); repeated {
+		return // it was reported the first time
+	}
+	if sh != nil {
+		err = sh.run(r.ctx, r.closing)
+	}
+	if err != nil && r.ctx.Err() == nil && b.opts.Report != nil {
+		b.opts.Report(b.call("sweep", controlKey).fail(r.ctx, err))
+	}
+}
+
+// runningSweep connects the goroutine of a sweep with Close.
+type runningSweep struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	closing chan time.Time // receives the time at which Close will cancel
+	done    chan struct{}
 }
 
 func (r *runningSweep) ended() bool {
@@ -73,65 +61,73 @@ func (r *runningSweep) ended() bool {
 	}
 }
 
-// delaySweep notes that no sweep is due for d.
-func (b *Backend) delaySweep(d time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.nextSweep = time.Now().Add(d)
+// schedule lets a client run one sweep at a time, and none before it is due.
+type schedule struct {
+	mu       sync.Mutex
+	closed   bool
+	due      time.Time
+	refusals int           // sweeps in a row that could not read or write the control record
+	last     *runningSweep // nil before the first
 }
 
-// backOffSweeps doubles the pause after each failure to claim a shift, since the control record may
+// begin returns a sweep that the caller has to run, or nil if none is due.
+func (s *schedule) begin(interval time.Duration) *runningSweep {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	running := s.last != nil && !s.last.ended()
+	if s.closed || running || time.Now().Before(s.due) {
+		return nil
+	}
+	s.due = time.Now().Add(interval)
+	ctx, cancel := context.WithCancel(context.Background())
+	s.last = &runningSweep{ctx: ctx, cancel: cancel, closing: make(chan time.Time, 1), done: make(chan struct{})}
+	return s.last
+}
+
+// delay notes that no sweep is due for d.
+func (s *schedule) delay(d time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.due = time.Now().Add(d)
+}
+
+// noteClaim doubles the interval after each failure to claim a shift, since the control record may
 // be forbidden for good. It reports whether err only repeats the last failure.
-func (b *Backend) backOffSweeps(err error) (repeated bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (s *schedule) noteClaim(err error, interval time.Duration) (repeated bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if err == nil {
-		b.refusals = 0
+		s.refusals = 0
 		return false
 	}
-	b.nextSweep = time.Now().Add(b.opts.Retain << min(b.refusals, 7))
-	b.refusals++
-	return b.refusals > 1
+	s.due = time.Now().Add(interval << min(s.refusals, 7))
+	s.refusals++
+	return s.refusals > 1
 }
 
-// Close implements [backend.Closer]. If this client is removing unused records, it goes on for up
-// to a second, so that short-lived programs make progress, and leaves the rest to the next client.
-// Then it closes the store, if that is a backend.Closer.
-func (b *Backend) Close(ctx context.Context) error {
-	err := b.endSweep(ctx)
-	if c, ok := b.store.(backend.Closer); ok {
-		err = cmp.Or(c.Close(ctx), err)
-	}
-	return err
-}
-
-// endSweep stops the sweep within closeGrace, and prevents further ones.
-func (b *Backend) endSweep(ctx context.Context) error {
-	b.mu.Lock()
-	r, first := b.sweeping, !b.closed
-	b.closed = true
-	b.mu.Unlock()
+// close stops a running sweep within closingTime, and prevents further ones.
+func (s *schedule) close(ctx context.Context) error {
+	s.mu.Lock()
+	r := s.last
+	first := !s.closed
+	s.closed = true
+	s.mu.Unlock()
 	if r == nil {
 		return nil
 	}
+
 	if first {
-		r.closing <- time.Now().Add(closeGrace)
+		r.closing <- time.Now().Add(closingTime)
 	}
 	defer r.cancel()
-	defer time.AfterFunc(closeGrace, r.cancel).Stop()
+	timer := time.AfterFunc(closingTime, r.cancel)
+	defer timer.Stop()
 	select {
 	case <-r.done:
 	case <-ctx.Done():
 	}
-	if r.ended() {
+	if r.ended() { // even if ctx has ended too
 		return nil
 	}
 	return ctx.Err()
-}
-
-func ignoreConflict(err error) error {
-	if errors.Is(err, ErrConflict) {
-		return nil
-	}
-	return err
 }

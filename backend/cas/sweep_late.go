@@ -4,8 +4,6 @@ import (
 	"maps"
 	"sync"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // lateCreates remembers the terms that this client may have written long after it had read that
@@ -17,15 +15,17 @@ type lateCreates struct {
 	pruneAt int
 }
 
-// note is called when a Swap of s has returned. It reports whether that Swap would create a lease
+// note is called when a Swap of d has returned. It reports whether that Swap would create a lease
 // and has been under way for so long that its token can't be handed out without another read.
-func (l *lateCreates) note(s *state, answered bool) (late bool) {
-	if s.version != "" || s.Owner == "" || s.clock == 0 { // without a clock there is no sweep
+func (l *lateCreates) note(d *draft, answered bool) (late bool) {
+	createsLease := !d.exists() && d.Owner != ""
+	if !createsLease || !d.hasClock() { // without a clock there is no sweep
 		return false
 	}
 	now := time.Now()
 	// Only the wall clock counts a suspension of the machine.
-	late = max(now.Sub(s.asked), now.Round(0).Sub(s.asked)) > minRetain/2
+	underWay := max(now.Sub(d.asked), now.Round(0).Sub(d.asked))
+	late = underWay > minRetain/2
 	if answered && !late {
 		return false
 	}
@@ -38,18 +38,19 @@ func (l *lateCreates) note(s *state, answered bool) (late bool) {
 		maps.DeleteFunc(l.ends, func(_ string, end time.Time) bool { return now.After(end) })
 		l.pruneAt = 2*len(l.ends) + 64
 	}
-	l.ends[s.Term.Stamp] = now.Add(s.Term.length() + minRetain)
+	l.ends[d.Term.Stamp] = now.Add(d.Term.length() + minRetain)
 	return late
 }
 
-// outdated reports whether s is such a lease, and so old that a sweep may have come before it. No
+// outdated reports whether d is such a lease, and so old that a sweep may have come before it. No
 // caller knows its token, since a grant that is answered begins a term with another stamp.
-func (l *lateCreates) outdated(s *state) bool {
-	if s.Owner == "" || s.clock-s.First < backend.Token(minRetain.Microseconds()) {
+func (l *lateCreates) outdated(d *draft) bool {
+	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
+	if d.Owner == "" || age < minRetain.Microseconds() {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, noted := l.ends[s.Term.Stamp]
+	_, noted := l.ends[d.Term.Stamp]
 	return noted
 }

@@ -25,52 +25,59 @@ func (p pass) stamp() string {
 	if !p.complete() {
 		until = p.until.UnixMicro()
 	}
-	return fmt.Sprintf(passFormat, p.shift, p.began.UnixMicro(), until, p.width, "/"+base64.RawURLEncoding.EncodeToString([]byte(p.cursor)))
+	cursor := "/" + base64.RawURLEncoding.EncodeToString([]byte(p.cursor)) // a word even if it is empty
+	return fmt.Sprintf(passFormat, p.shift, p.began.UnixMicro(), until, p.width, cursor)
 }
+
+// control is the record of controlKey, as the sweep sees it.
+type control struct{ *draft }
 
 // pass returns false if the control record has no pass, as after an earlier version has swept. One
 // that began in the future does not count either: it would stop the sweeps of short-lived processes
 // until the store's clock is there again.
-func (s *state) pass() (p pass, ok bool) {
+func (c control) pass() (p pass, ok bool) {
 	var began, until int64
 	var encoded string
-	if _, err := fmt.Sscanf(s.Sweep.Stamp, passFormat, &p.shift, &began, &until, &p.width, &encoded); err != nil {
+	if _, err := fmt.Sscanf(c.Sweep.Stamp, passFormat, &p.shift, &began, &until, &p.width, &encoded); err != nil {
 		return pass{}, false
 	}
 	cursor, err := base64.RawURLEncoding.DecodeString(encoded[1:])
-	p.began, p.cursor, p.width = time.UnixMicro(began), string(cursor), min(max(p.width, minWidth), maxWidth)
+	p.cursor = string(cursor)
+	p.began = time.UnixMicro(began)
+	p.width = min(max(p.width, minWidth), maxWidth)
 	if until != 0 {
 		p.until = time.UnixMicro(until)
 	}
-	return p, err == nil && (s.latest.IsZero() || !p.began.After(s.latest))
+	inFuture := c.hasClock() && p.began.After(c.latest)
+	return p, err == nil && !inFuture
 }
 
 // setPass stores p. The next pass is due one Retain after a complete one began. The period of an
 // incomplete one only keeps earlier versions from claiming a sweep, which would drop its cursor.
-func (s *state) setPass(p pass, retain time.Duration) {
+func (c control) setPass(p pass, retain time.Duration) {
 	if p.complete() {
-		retain = max(retain-s.age(p), time.Millisecond)
+		retain = max(retain-c.age(p), time.Millisecond)
 	}
-	s.Sweep = s.begin(retain)
-	s.Sweep.Stamp = p.stamp()
+	c.Sweep = c.begin(retain)
+	c.Sweep.Stamp = p.stamp()
 }
 
 // skipPass postpones the first pass of a new store, which has nothing to sweep.
-func (s *state) skipPass(retain time.Duration) {
-	s.setPass(pass{shift: newStamp(), began: s.earliest}, retain)
+func (c control) skipPass(retain time.Duration) {
+	c.setPass(pass{shift: newStamp(), began: c.earliest}, retain)
 }
 
-func (s *state) age(p pass) time.Duration { return max(s.earliest.Sub(p.began), 0) }
+func (c control) age(p pass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// untilShift returns how long no client is to begin a shift. The period of an earlier version does
-// not count, since that version may have done little in it.
-func (s *state) untilShift() time.Duration {
-	switch p, ok := s.pass(); {
+// untilShift returns the time before any client may begin a shift. The period of an earlier version
+// does not count, since that version may have done little in it.
+func (c control) untilShift() time.Duration {
+	switch p, ok := c.pass(); {
 	case !ok:
 		return 0
 	case p.complete():
-		return s.left.sweep
+		return c.left.sweep
 	default:
-		return min(p.until.Sub(s.earliest), s.left.sweep)
+		return min(p.until.Sub(c.earliest), c.left.sweep)
 	}
 }

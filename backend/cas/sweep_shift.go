@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"sync"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 const (
@@ -18,9 +16,9 @@ const (
 	saveSlack              = 2 * time.Second
 	maxSaveTries           = 32
 
-	// lastSave is the part of closeGrace that is kept for saving. A read says little about that
+	// lastSave is the part of closingTime that is kept for saving. A read says little about that
 	// time, since a write may wait for a disk.
-	lastSave = closeGrace / 4
+	lastSave = closingTime / 4
 
 	minWidth, maxWidth = 8, 1024
 
@@ -55,29 +53,40 @@ type shift struct {
 func (b *Backend) claimShift(ctx context.Context) (*shift, error) {
 	c := b.call("sweep", controlKey)
 	s, err := c.read(ctx)
-	if err != nil || s.earliest.IsZero() {
+	if err != nil || !s.hasClock() {
 		return nil, err
 	}
-	if left := s.untilShift(); left > 0 {
-		b.delaySweep(left)
+	ctl := control{&s.draft}
+	if left := ctl.untilShift(); left > 0 {
+		b.sweeps.delay(left)
 		return nil, nil
 	}
-	if s.version == "" {
-		s.skipPass(b.opts.Retain)
+	if !s.exists() {
+		ctl.skipPass(b.opts.Retain)
 		return nil, ignoreConflict(c.write(ctx, s))
 	}
-	p, ok := s.pass()
+	p, ok := ctl.pass()
 	if ok && !p.complete() {
 		p.width = min(2*p.width, maxWidth) // the last shift was too short for its width
 	} else {
 		p = pass{began: s.earliest, width: minWidth}
 	}
-	p.shift, p.until = newStamp(), s.latest.Add(firstSave+saveSlack)
-	sh := &shift{Backend: b, roundTrip: time.Since(s.asked), stale: s.version, pass: p, resumed: p.cursor, scanned: p.cursor, unused: map[string]string{}}
-	sh.overdue = s.age(p) > b.opts.Retain
-	s.setPass(p, b.opts.Retain)
-	if err = c.write(ctx, s); errors.Is(err, ErrConflict) { // perhaps only with a self-test
-		b.delaySweep(saveSlack)
+	p.shift = newStamp()
+	p.until = s.latest.Add(firstSave + saveSlack)
+	sh := &shift{
+		Backend:   b,
+		roundTrip: time.Since(s.asked),
+		overdue:   ctl.age(p) > b.opts.Retain,
+		stale:     s.version, // after the write below
+		pass:      p,
+		unused:    map[string]string{},
+		resumed:   p.cursor,
+		scanned:   p.cursor,
+	}
+	ctl.setPass(p, b.opts.Retain)
+	err = c.write(ctx, s)
+	if errors.Is(err, ErrConflict) { // perhaps only with a self-test
+		b.sweeps.delay(saveSlack)
 	}
 	if err != nil {
 		return nil, ignoreConflict(err)
@@ -91,14 +100,17 @@ func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- sh.sweep(work) }()
-	for pause := firstSave; ; {
+	pause := firstSave
+	for {
 		select {
 		case end := <-closing:
-			defer time.AfterFunc(time.Until(end)-lastSave, stop).Stop()
+			timer := time.AfterFunc(time.Until(end)-lastSave, stop)
+			defer timer.Stop()
 		case <-time.After(pause):
 			pause = min(2*pause, longestSave)
+			err := sh.save(ctx, func(c control) time.Time { return c.latest.Add(pause + saveSlack) })
 			// After any other error the next save may succeed, and two sweeps at once do no harm.
-			if sh.save(ctx, func(s *state) time.Time { return s.latest.Add(pause + saveSlack) }) == errRelieved {
+			if err == errRelieved {
 				stop()
 			}
 		case err := <-done:
@@ -110,17 +122,22 @@ func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
 // end saves how the shift has ended, and returns the error to report.
 func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 	// An error that won't pass completes the pass, so it is met only once in each Retain.
-	until := func(*state) time.Time { return time.Time{} }
+	until := func(control) time.Time { return time.Time{} }
 	switch {
 	case err != nil && stopped && !errors.Is(err, ErrUnsafe):
-		err, until = nil, func(s *state) time.Time { return s.earliest }
+		// The shift was cut short, which is no error. Another client may go on at once.
+		err = nil
+		until = func(c control) time.Time { return c.earliest }
 	case isUnavailable(ctx, err):
 		sh.pass.width /= 4 // the next shift doubles it
 		// The cursor may be the cause, as after a restore from a backup.
 		if sh.scanned == sh.resumed && sh.overdue {
 			sh.pass.cursor = ""
 		}
-		until = func(s *state) time.Time { return s.latest.Add(min(saveSlack+s.age(sh.pass)/2, sh.opts.Retain)) }
+		until = func(c control) time.Time {
+			pause := saveSlack + c.age(sh.pass)/2 // grows for as long as the outage lasts
+			return c.latest.Add(min(pause, sh.opts.Retain))
+		}
 	}
 	saveErr := sh.save(ctx, until)
 	if saveErr == errRelieved {
@@ -130,7 +147,7 @@ func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 }
 
 // save stores the progress, with the time until which no other shift begins.
-func (sh *shift) save(ctx context.Context, until func(*state) time.Time) error {
+func (sh *shift) save(ctx context.Context, until func(control) time.Time) error {
 	c := sh.call("sweep", controlKey)
 	for range maxSaveTries {
 		s, err := c.read(ctx)
@@ -140,14 +157,16 @@ func (sh *shift) save(ctx context.Context, until func(*state) time.Time) error {
 		sh.progress.Lock()
 		p := sh.pass
 		sh.progress.Unlock()
-		if stored, _ := s.pass(); stored.shift != p.shift {
-			sh.delaySweep(s.untilShift())
+		ctl := control{&s.draft}
+		if stored, _ := ctl.pass(); stored.shift != p.shift {
+			sh.sweeps.delay(ctl.untilShift())
 			return errRelieved
 		}
-		p.until = until(s)
-		s.setPass(p, sh.opts.Retain)
-		if err = c.write(ctx, s); err == nil {
-			sh.delaySweep(s.untilShift())
+		p.until = until(ctl)
+		ctl.setPass(p, sh.opts.Retain)
+		err = c.write(ctx, s)
+		if err == nil {
+			sh.sweeps.delay(ctl.untilShift())
 		}
 		if !errors.Is(err, ErrConflict) { // each new client's self-test writes the record
 			return err
@@ -158,28 +177,37 @@ func (sh *shift) save(ctx context.Context, until func(*state) time.Time) error {
 
 // sweep removes the records from the cursor on that were unused for Options.Retain.
 func (sh *shift) sweep(ctx context.Context) error {
-	// A Delete that ignores its condition could free a lock that was just taken. The test runs
-	// beside the first read, since a short-lived process has time for only a few round trips.
+	// The test runs beside the first read, since a short-lived process has time for only a few round
+	// trips.
 	sh.tested = make(chan struct{})
 	go func() {
 		defer close(sh.tested)
-		var deleted int
-		if deleted, sh.testErr = sh.remove(ctx, map[string]string{controlKey: sh.stale}); deleted > 0 {
-			sh.testErr = fmt.Errorf("%w: it deleted a record by a version that was out of date, so no records are removed", ErrUnsafe)
-		}
+		sh.testErr = sh.testDelete(ctx)
 	}()
 
 	sh.widenAt = time.Now().Add(sh.opts.Retain / 16)
-	err := sh.scan(ctx, PageQuery{Cursor: sh.scanned}, func(key string, e Entry) error {
+	visit := func(key string, e Entry) error {
 		sh.consider(key, e)
 		return sh.advance(ctx)
-	}, func(next string) error {
+	}
+	betweenPages := func(next string) error {
 		if len(next) <= MaxCursor {
 			sh.scanned = next
 		}
 		return sh.advance(ctx)
-	})
+	}
+	err := sh.scan(ctx, PageQuery{Cursor: sh.scanned}, visit, betweenPages)
 	return cmp.Or(sh.round(ctx), err) // a Scan may end with the error of one record
+}
+
+// testDelete checks that the store refuses a Delete with a stale version. One that ignores its
+// condition could free a lock that was just taken.
+func (sh *shift) testDelete(ctx context.Context) error {
+	deleted, err := sh.remove(ctx, map[string]string{controlKey: sh.stale})
+	if deleted > 0 {
+		return fmt.Errorf("%w: it deleted a record by a version that was out of date, so no records are removed", ErrUnsafe)
+	}
+	return err
 }
 
 // consider adds a record to the next round if it is unused.
@@ -189,12 +217,17 @@ func (sh *shift) consider(key string, e Entry) {
 		sh.skipped = cmp.Or(sh.skipped, inRecord(key, err))
 		return
 	}
-	if last, known := r.lastUse(); known && !e.Earliest.IsZero() && last < e.Earliest.Add(-sh.opts.Retain).UnixMicro() {
-		if len(sh.unused) == 0 {
-			sh.gathering = time.Now()
-		}
-		sh.unused[key] = e.Version
+	lastUse, known := r.lastUse()
+	if !known || e.Earliest.IsZero() {
+		return
 	}
+	if retainedSince := e.Earliest.Add(-sh.opts.Retain); lastUse >= retainedSince.UnixMicro() {
+		return
+	}
+	if len(sh.unused) == 0 {
+		sh.gathering = time.Now()
+	}
+	sh.unused[key] = e.Version
 }
 
 // advance sends a round if one is ready, and moves the cursor past what is done.
@@ -203,7 +236,9 @@ func (sh *shift) advance(ctx context.Context) error {
 	if _, batches := sh.store.(BatchDeleter); batches {
 		width = maxWidth
 	}
-	if n := len(sh.unused); n >= width || n > 0 && time.Since(sh.gathering) >= gatherFor {
+	full := len(sh.unused) >= width
+	due := len(sh.unused) > 0 && time.Since(sh.gathering) >= gatherFor
+	if full || due {
 		if err := sh.round(ctx); err != nil {
 			return err
 		}
@@ -219,10 +254,12 @@ func (sh *shift) advance(ctx context.Context) error {
 // round deletes the gathered records. Rounds widen for as long as the pass lasts, so its length
 // grows only with the logarithm of the number of records, and narrow when the store is slow.
 func (sh *shift) round(ctx context.Context) error {
-	if <-sh.tested; sh.testErr != nil || len(sh.unused) == 0 {
+	<-sh.tested
+	if sh.testErr != nil || len(sh.unused) == 0 {
 		return sh.testErr
 	}
-	began, unused := time.Now(), sh.unused
+	began := time.Now()
+	unused := sh.unused
 	sh.unused = make(map[string]string, len(unused))
 	_, err := sh.remove(ctx, unused)
 	if err != nil && (ctx.Err() != nil || isUnavailable(ctx, err)) {
@@ -236,7 +273,8 @@ func (sh *shift) round(ctx context.Context) error {
 	case now.Sub(began) > 2*sh.roundTrip+slowRound:
 		sh.pass.width = max(sh.pass.width/2, minWidth)
 	case len(unused) >= sh.pass.width && now.After(sh.widenAt):
-		sh.pass.width, sh.widenAt = min(2*sh.pass.width, maxWidth), now.Add(sh.opts.Retain/16)
+		sh.pass.width = min(2*sh.pass.width, maxWidth)
+		sh.widenAt = now.Add(sh.opts.Retain / 16)
 	}
 	return nil
 }
@@ -264,9 +302,4 @@ func (b *Backend) remove(ctx context.Context, versions map[string]string) (delet
 		err = cmp.Or(err, ignoreConflict(result))
 	}
 	return deleted, err
-}
-
-// isUnavailable reports whether an error of the store is likely to pass by itself.
-func isUnavailable(ctx context.Context, err error) bool {
-	return errors.Is(backend.WrapError(ctx, "", "", "", err), backend.ErrUnavailable)
 }

@@ -24,6 +24,7 @@ type tracker struct {
 	pruneAt int
 }
 
+// tracked is the tracker's knowledge of one key.
 type tracked struct {
 	used                           time.Time
 	term, park, shown, turn, sweep sighting
@@ -47,7 +48,7 @@ type sighting struct {
 }
 
 // left returns an upper bound for the rest of p. earliest is a lower bound of the store's clock,
-// or zero.
+// or zero. elapsed turns a time by the local clock into the part of p that has surely passed.
 func (g *sighting) left(p period, elapsed func(time.Duration) time.Duration, now, earliest time.Time) time.Duration {
 	if g.stamp != p.Stamp {
 		*g = sighting{stamp: p.Stamp, first: now}
@@ -56,7 +57,10 @@ func (g *sighting) left(p period, elapsed func(time.Duration) time.Duration, now
 	if p.Ends != 0 && !earliest.IsZero() {
 		left = min(left, time.UnixMicro(p.Ends).Sub(earliest))
 	}
-	if g.ended = g.ended || left <= 0; g.ended {
+	if left <= 0 {
+		g.ended = true
+	}
+	if g.ended {
 		return 0
 	}
 	return left
@@ -75,39 +79,46 @@ func (t *tracker) observe(key string, s *state) {
 }
 
 func (t *tracker) observeLocked(key string, s *state) {
-	r, earliest := &s.record, s.earliest
-	if !r.Term.isSet() && !r.Turn.isSet() && !r.Sweep.isSet() {
-		if k := t.keys[key]; k == nil || len(k.claims) == 0 {
-			delete(t.keys, key)
-			s.left = remaining{}
-			return
-		}
+	hasPeriods := s.Term.isSet() || s.Turn.isSet() || s.Sweep.isSet()
+	hasClaims := t.keys[key] != nil && len(t.keys[key].claims) > 0
+	if !hasPeriods && !hasClaims { // a free key takes no memory
+		delete(t.keys, key)
+		s.left = remaining{}
+		return
 	}
 	now := time.Now()
 	k := t.use(key, now)
 	s.left = remaining{
-		term:  k.term.left(r.Term, exactly, now, earliest),
-		park:  k.park.left(r.Park, lessDrift, now, earliest),
-		turn:  k.turn.left(r.Turn, exactly, now, earliest),
-		sweep: k.sweep.left(r.Sweep, exactly, now, earliest),
+		term:  k.term.left(s.Term, exactly, now, s.earliest),
+		park:  k.park.left(s.Park, lessDrift, now, s.earliest),
+		turn:  k.turn.left(s.Turn, exactly, now, s.earliest),
+		sweep: k.sweep.left(s.Sweep, exactly, now, s.earliest),
 	}
-	if r.Holder != nil {
-		s.left.shown = k.shown.left(r.Holder.Shown, exactly, now, earliest)
+	if s.Holder != nil {
+		s.left.shown = k.shown.left(s.Holder.Shown, exactly, now, s.earliest)
 	}
-	known := k.readers
-	if k.readers = nil; len(s.readers) == 0 {
-		return
-	}
-	// The group's term and the longest of its readers' are both upper bounds, so the shorter counts.
-	cover := s.left.term
-	k.readers, s.readers, s.left.term = make(map[string]sighting, len(s.readers)), slices.Clone(s.readers), 0
-	for i, r := range s.readers {
-		g := known[r.term.Stamp]
-		left := min(g.left(r.term, exactly, now, earliest), cover)
-		k.readers[r.term.Stamp], s.readers[i].left, s.left.term = g, left, max(s.left.term, left)
-	}
+	k.observeReaders(s, now)
 }
 
+// observeReaders sets the rest of each reader's term, and forgets the terms that are gone. The
+// group's term and the longest of its readers' are both upper bounds, so the shorter counts.
+func (k *tracked) observeReaders(s *state, now time.Time) {
+	if len(s.readers) == 0 {
+		k.readers = nil
+		return
+	}
+	sightings := make(map[string]sighting, len(s.readers))
+	s.readers = slices.Clone(s.readers) // a copy of s may share them
+	for i, r := range s.readers {
+		g := k.readers[r.term.Stamp]
+		s.readers[i].left = min(g.left(r.term, exactly, now, s.earliest), s.left.term)
+		sightings[r.term.Stamp] = g
+	}
+	k.readers = sightings
+	s.left.term, _ = s.readers.cover()
+}
+
+// use returns the entry of a key, which may be new. t.mu is held.
 func (t *tracker) use(key string, now time.Time) *tracked {
 	k := t.keys[key]
 	if k == nil {
@@ -139,7 +150,8 @@ func (t *tracker) prune(now time.Time) {
 	maps.DeleteFunc(t.keys, func(_ string, k *tracked) bool { return now.Sub(k.used) > trackedFor })
 	keys := make(map[string]*tracked, len(t.keys)) // a map never shrinks
 	maps.Copy(keys, t.keys)
-	t.keys, t.pruneAt = keys, max(minTracked, 2*len(keys))
+	t.keys = keys
+	t.pruneAt = max(minTracked, 2*len(keys))
 }
 
 // wrote notes that s is now stored, and updates what is left of its periods.
@@ -147,6 +159,7 @@ func (t *tracker) wrote(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if k := t.keys[key]; k != nil {
+		// This write has cancelled the Swaps that were sent before its read.
 		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool { return !c.failed.After(s.asked) })
 	}
 	t.observeLocked(key, s)
@@ -177,15 +190,23 @@ func (t *tracker) noAnswer(key string, s *state) {
 func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if k := t.keys[key]; k != nil {
-		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool {
-			if c.version == s.version || c.version == "" && c.term > minRetain {
-				term, found = max(term, c.term), true
-				return false
-			}
-			return !c.failed.After(s.asked) // otherwise s may be the older of the two
-		})
+	k := t.keys[key]
+	if k == nil {
+		return 0, false
 	}
+	var open []claim
+	for _, c := range k.claims {
+		outlastsSweep := c.version == "" && c.term > minRetain
+		switch {
+		case c.version == s.version || outlastsSweep:
+			found = true
+			term = max(term, c.term)
+			open = append(open, c)
+		case c.failed.After(s.asked): // s may be the older of the two
+			open = append(open, c)
+		}
+	}
+	k.claims = open
 	return term, found
 }
 

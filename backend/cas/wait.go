@@ -14,54 +14,11 @@ import (
 // maxPause is the longest time between two reads of a waiter, so that it does not miss its turn.
 const maxPause = turnLength / 2
 
-// admit reports whether me, with the given number in the line or zero, may have the key now. When a
-// lease or a turn has run out, a caller that waits starts the turn of the next waiter, and one that
-// only tries goes first: otherwise dead waiters could keep a cron job from running.
-//
-// A writer's refusal that changes nothing never depends on the line. So no Swap that was based on the
-// same version can grant the key after it. A reader's does, and relies on read to cancel that Swap.
-func (c *call) admit(ctx context.Context, s *state, me string, ttl time.Duration, number int64, waits bool) bool {
-	switch {
-	case s.isRetired(me):
-		return false
-	case s.shared() && c.joiner != nil:
-		return s.reads(me) || c.join(ctx, s)
-	case s.held():
-		return s.Owner == me
-	case s.isFirst(number):
-	case len(s.Queue) == 0:
-		// A second look would lose each race against callers that only read and write.
-		if number > 0 || !c.looked && s.lookIsDue(ttl) {
-			c.looked = true
-			c.callNext(ctx, s, "")
-		}
-	case !s.reserved():
-		lineMissed := s.Turn.isSet() && s.Queue[0] == mark
-		if s.Turn.isSet() {
-			s.pop()
-		}
-		if s.free(); lineMissed {
-			s.unmark() // or a client that can't read the line would call numbers for ever
-		}
-		if !waits {
-			return true
-		}
-		c.callNext(ctx, s, "")
-	case s.newTurn && s.marked(): // a foreign holder has left
-		c.callNext(ctx, s, "")
-	}
-	if s.isFirst(number) {
-		s.pop()
-		return true
-	}
-	return len(s.Queue) == 0
-}
-
 // waiter is one call of Wait.
 type waiter struct {
 	member
 	want backend.Lease
-	me   string
+	me   string // the digest of its owner
 
 	began     time.Time
 	contended bool      // another owner was seen
@@ -80,18 +37,27 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	w := &waiter{member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)}, want: want, me: digest(want.Owner), began: time.Now()}
+	w := &waiter{
+		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
+		want:   want,
+		me:     digest(want.Owner),
+		began:  time.Now(),
+	}
 	w.joiner = joinerOf(want, w.me)
 	b.waiters.Add(1)
 	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
 	for err == nil {
 		var got *backend.Lease
-		if got, err = w.step(ctx); got != nil {
+		got, err = w.step(ctx)
+		if got != nil {
 			return *got, nil
 		}
 	}
-	if _, invalid := errors.AsType[*backend.InvalidError](err); !invalid && ctx.Err() == nil && w.last != nil && w.number > 0 {
+
+	// After an error the caller would go to the end of the line, and leave a dead place behind.
+	hasPlace := w.last != nil && w.number > 0
+	if hasPlace && !isInvalid(err) && ctx.Err() == nil {
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
 	}
 	if w.contended {
@@ -107,17 +73,19 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return nil, err
 	}
 	last := w.last
-	if w.last = s; last == nil && w.number == 0 {
+	w.last = s
+	if last == nil && w.number == 0 {
 		w.arrived = s.now
 	}
 	if s.isRetired(w.me) {
-		return &backend.Lease{}, nil
+		return &backend.Lease{}, nil // a hint: the Acquire that follows is refused
 	}
-	if w.admit(ctx, s, w.me, w.want.TTL, w.number, true) {
+	if w.admit(ctx, s, applicant{me: w.me, ttl: w.want.TTL, number: w.number, waits: true}) {
 		return w.take(ctx, s)
 	}
-	w.contended, w.lostRace = true, false
-	if last == nil || last.First != s.First || last.Turn != s.Turn || s.shared() && last.next != s.next {
+	w.contended = true
+	w.lostRace = false
+	if last == nil || hasMoved(last, s) {
 		w.since = time.Now()
 	}
 	unchanged := last != nil && last.version == s.version
@@ -128,10 +96,18 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return nil, err
 	}
 	joined := w.keepPlace(ctx, s)
-	if !conflict && (!joined || s.marked()) {
+	owesMark := joined && !s.marked() // the next step sets it
+	if !conflict && !owesMark {
 		w.pause(ctx, s, joined, unchanged)
 	}
 	return nil, nil
+}
+
+// hasMoved reports whether a hold or a turn has begun between two reads, or a waiter has joined the
+// readers.
+func hasMoved(before, after *state) bool {
+	readerJoined := after.shared() && before.next != after.next
+	return before.First != after.First || before.Turn != after.Turn || readerJoined
 }
 
 // take writes the grant. After a conflict it returns neither a lease nor an error.
@@ -159,8 +135,9 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 // of waiters to a held key, and succeeds once in a hold for all of them. A waiter that is refused the
 // line sets it too, for Inspect. Such a writer also does so to stop new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
-	changed := *s
-	placed, refused := w.first > 0 && w.number >= max(s.next, 1), w.failures > 0 && s.next == 0
+	changed := *s // s stays as it is stored, unless the write succeeds
+	placed := w.first > 0 && w.number >= max(s.next, 1)
+	refused := w.failures > 0 && s.next == 0
 	if s.shared() {
 		refused = w.failures > 0 && !w.want.Reader
 	}
@@ -181,44 +158,73 @@ func (w *waiter) announce(ctx context.Context, s *state) error {
 // line, and unchanged that the last read found nothing new.
 func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	began := time.Now()
+	limit := w.longestPause(s, joined)
+	if w.watch(ctx, s, limit, unchanged) {
+		return
+	}
+	if deadline, ok := ctx.Deadline(); ok { // the waiters ahead may all give up
+		limit = min(limit, max(deadline.Sub(began)/4, w.opts.Poll, s.took))
+	}
+	sleep.For(ctx, min(w.pollInterval(s, began), limit)-time.Since(began))
+}
+
+// longestPause returns the time after which the waiter has to read even if nobody wakes it.
+func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	// Nobody announces that a lease or a turn has run out.
+	rest := max(s.left.term, s.left.park, s.left.turn)
 	// A coarse clock shows the same rest until its next tick, which is no reason to read without pause.
-	rest := max(s.left.term, s.left.park, s.left.turn, min(w.opts.Poll, s.latest.Sub(s.earliest)))
+	rest = max(rest, min(w.opts.Poll, s.tick()))
+
 	limit := min(rest+time.Millisecond, maxPause)
 	if joined { // the holder may have found the line empty just before, and remove the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.took))
 	}
 	if w.due.After(s.asked) {
-		limit = min(limit, w.due.Sub(began))
+		limit = min(limit, time.Until(w.due))
 	}
+	return limit
+}
 
-	if watcher, ok := w.store.(Watcher); ok && w.number > 0 && s.marked() {
-		watch, cancel := context.WithTimeout(ctx, limit)
-		defer cancel()
-		err := watcher.Watch(watch, w.key, s.version, waiterName(w.key, w.number))
-		inVain := w.woken && unchanged
-		if w.woken = err == nil; watch.Err() != nil || w.woken && !inVain {
-			return
-		}
-		if w.woken { // a Watch that never blocks must not cause a busy loop
-			sleep.For(ctx, w.opts.Poll-time.Since(began))
-			return
-		}
+// watch waits for the store to announce the waiter's turn, for at most limit. It returns false if the
+// waiter has to poll instead.
+func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, unchanged bool) bool {
+	watcher, ok := w.store.(Watcher)
+	canBeCalled := w.number > 0 && s.marked()
+	if !ok || !canBeCalled {
+		return false
 	}
-	age, ahead := began.Sub(w.since), 0
+	began := time.Now()
+	wokenInVain := w.woken && unchanged
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err := watcher.Watch(limited, w.key, s.version, waiterName(w.key, w.number))
+	w.woken = err == nil
+	if limited.Err() != nil {
+		return true
+	}
+	if w.woken && wokenInVain { // a Watch that never blocks must not cause a busy loop
+		sleep.For(ctx, w.opts.Poll-time.Since(began))
+	}
+	return w.woken
+}
+
+// pollInterval returns a random pause between two reads. A hold that has lasted long is likely to
+// last longer, and each waiter ahead takes its time.
+func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
+	age := now.Sub(w.since)
+	ahead := 0
 	switch {
 	case w.number > 0:
-		ahead = max(slices.Index(s.Queue, mark), 0) + int(min(int64(w.ahead), w.number-s.next))
-	case s.next > 0 && len(s.Queue) > 0:
+		inQueue := max(slices.Index(s.Queue, mark), 0)
+		inLine := min(int64(w.ahead), w.number-s.next)
+		ahead = inQueue + int(inLine)
+	case s.next > 0 && len(s.Queue) > 0: // others have places, and all of them go first
 		ahead = maxPlaces
 	default: // all poll, and they may be many
-		age = began.Sub(w.began)
+		age = now.Sub(w.began)
 	}
-	if deadline, ok := ctx.Deadline(); ok { // those ahead may all give up
-		limit = min(limit, max(deadline.Sub(began)/4, w.opts.Poll, s.took))
-	}
-	// A hold that has lasted long is likely to last longer, and each waiter ahead takes its time.
 	slowest := time.Duration(max(50, w.waiters.Load())) * w.opts.Poll
-	poll := min(min(w.opts.Poll+age/8, slowest)*time.Duration(ahead+1), maxPause)
-	sleep.For(ctx, min(poll-rand.N(poll/4+1), limit)-time.Since(began))
+	ofFirst := min(w.opts.Poll+age/8, slowest)
+	interval := min(ofFirst*time.Duration(ahead+1), maxPause)
+	return interval - rand.N(interval/4+1)
 }

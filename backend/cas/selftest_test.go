@@ -34,7 +34,7 @@ func TestStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 	}
 }
 
-func TestManyClientsProbeAtOnce(t *testing.T) {
+func TestManyClientsRunTheSelfTestAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(exact)
 		var wg sync.WaitGroup
@@ -55,7 +55,7 @@ func TestManyClientsProbeAtOnce(t *testing.T) {
 	})
 }
 
-func TestProbeKeepsALockOnItsKey(t *testing.T) {
+func TestSelfTestKeepsALockOnItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := checked(t, newServer(exact))
 		held := acquire(t, c, lease(cas.ControlKey, "a", time.Minute))

@@ -1,0 +1,66 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
+// seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
+// three times. A key has room for 48 readers, or fewer if the store is too slow for their renewals.
+func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
+	if err := want.Validate(); err != nil {
+		return backend.Lease{}, err
+	}
+	want = want.Started()
+	me := digest(want.Owner)
+	c := b.call("acquire", want.Key)
+	if got, done, err := c.grantUnread(ctx, me, want); done {
+		return got, err
+	}
+
+	c.joiner = joinerOf(want, me)
+	a := applicant{me: me, ttl: want.TTL, number: ticketOf(want).number}
+	began := time.Now()
+	overtaken := overtakings{lastToken: backend.MaxToken}
+	err = c.update(ctx, func(s *state) (err error) {
+		b.guesser.saw(want.Key, s)
+		overtaken.note(s, me)
+		// The callers that overtake a reader may be readers too, so it goes on for a while.
+		goesOn := overtaken.count < maxOvertaken || want.Reader && time.Since(began) < maxPause
+		if goesOn && c.admit(ctx, s, a) {
+			got, err = s.grant(me, want)
+			return err
+		}
+		seen := s.inspection()
+		got = backend.Lease{Token: seen.Token, TTL: seen.Left, Shared: s.shared()}
+		return backend.ErrHeld
+	})
+	if err != nil && !errors.Is(err, backend.ErrHeld) {
+		return backend.Lease{}, err
+	}
+	return got, err
+}
+
+// maxOvertaken limits the races that one Acquire loses. A far caller may find a busy key free in
+// each read, and has to get on to Wait.
+const maxOvertaken = 3
+
+// overtakings counts the reads of one Acquire before which another owner has taken the key.
+type overtakings struct {
+	count     int
+	lastToken backend.Token // MaxToken before the first read
+}
+
+func (o *overtakings) note(s *state, me string) {
+	switch {
+	case s.Owner == me || s.reads(me): // a copy of its own write has won, so ErrHeld would be wrong
+		o.count = 0
+	case s.exists() && s.Token > o.lastToken:
+		o.count++
+	}
+	o.lastToken = s.Token
+}

@@ -1,0 +1,82 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Inspect implements [backend.Inspector]. It writes no record. It counts at most 128 waiters, and
+// one that has died for up to 30 s. Where the store refuses the line, it counts one waiter if any
+// has come during the present hold.
+func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	if err := backend.ValidateKey(key); err != nil {
+		return backend.Inspection{}, err
+	}
+	c := b.call("inspect", key)
+	s, err := c.read(ctx)
+	if err != nil {
+		return backend.Inspection{}, c.fail(ctx, err)
+	}
+	seen, err := c.inspect(ctx, s)
+	if err != nil {
+		return backend.Inspection{}, c.fail(ctx, err)
+	}
+	return seen, nil
+}
+
+// List implements [backend.Lister]. It writes no record, and includes holds that were never
+// described. If the store is no [Scanner] or [Pager], the error is
+// errors.ErrUnsupported.
+func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+	if err := backend.ValidatePrefix(prefix); err != nil {
+		return nil, err
+	}
+	c := b.call("list", prefix)
+	if !b.scans() {
+		return nil, &backend.Error{Op: c.op, Key: prefix, Node: b.opts.Name, Err: errors.ErrUnsupported}
+	}
+	if err := ctx.Err(); err != nil {
+		return nil, c.fail(ctx, err)
+	}
+	var all []backend.Listing
+	collect := func(key string, e Entry) error {
+		s, err := b.stateOf(key, e)
+		if err != nil {
+			return inRecord(key, err)
+		}
+		if !s.held() {
+			return nil
+		}
+		seen, err := b.call(c.op, key).inspect(ctx, s)
+		all = append(all, backend.Listing{Key: key, Inspection: seen})
+		return err
+	}
+	err := b.scan(ctx, PageQuery{Prefix: prefix, Owned: true}, collect, func(string) error { return nil })
+	if err != nil {
+		return nil, c.fail(ctx, err)
+	}
+	// A scan may return a key twice.
+	slices.SortStableFunc(all, func(a, b backend.Listing) int { return strings.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(all, func(a, b backend.Listing) bool { return a.Key == b.Key }), nil
+}
+
+// inspect returns what s says, with the waiters of its line. A mark whose line is missing or can't
+// be read counts as one waiter.
+func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error) {
+	seen := s.inspection()
+	if !s.marked() {
+		return seen, nil
+	}
+	l, err := c.readLine(ctx, s)
+	if err != nil {
+		return seen, ctx.Err()
+	}
+	if l.exists() {
+		seen.Waiting += len(lasting(l.places, l.now)) - 1 // in place of the mark
+	}
+	return seen, nil
+}

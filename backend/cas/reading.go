@@ -1,0 +1,56 @@
+package cas
+
+import (
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// reading has the clocks of the client and of the store at one read.
+type reading struct {
+	asked time.Time     // the local time before the read
+	took  time.Duration // its round trip
+
+	earliest, latest time.Time     // bound the store's clock, as in Entry
+	now              time.Time     // the local clock, moved into those bounds
+	clockToken       backend.Token // now as a token; zero if the store has no clock
+}
+
+var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
+
+// readingOf interprets the clock of an entry that has just arrived. The caller sets asked and took.
+func readingOf(e Entry) (reading, error) {
+	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
+		return reading{}, errClock
+	}
+	r := reading{earliest: e.Earliest, latest: e.Latest}
+	now := time.Now().UnixMicro()
+	if r.hasClock() {
+		// The local clock only refines a coarse one, so that tokens rise if a record is lost within
+		// one of its ticks.
+		now = min(max(now, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
+		r.clockToken = tokenAt(now)
+	}
+	r.now = time.UnixMicro(now)
+	return r, nil
+}
+
+func (r *reading) hasClock() bool { return !r.latest.IsZero() }
+
+// tick returns the uncertainty of the store's clock.
+func (r *reading) tick() time.Duration { return r.latest.Sub(r.earliest) }
+
+// endOf returns period.Ends for a period that begins at the read. It counts from the upper bound, so
+// the period may end late, but never early.
+func (r *reading) endOf(length time.Duration) int64 {
+	if !r.hasClock() {
+		return 0
+	}
+	return max(r.latest.Add(length).UnixMicro()+1, 1)
+}
+
+// tokenAt turns µs since 1970 into a token. A clock that is centuries off must not use all up.
+func tokenAt(micros int64) backend.Token {
+	return min(max(backend.Token(micros), 1), backend.MaxToken-backend.MaxToken/8)
+}

@@ -1,0 +1,118 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/receipt"
+)
+
+// Release implements [backend.Backend].
+func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
+	if err := held.Validate(); err != nil {
+		return err
+	}
+	r := release{
+		member:  member{call: b.urgentCall("release", held.Key), ticket: ticketOf(held)},
+		held:    held,
+		me:      digest(held.Owner),
+		receipt: receipt.Begin(ctx),
+	}
+	if done, err := r.freeUnread(ctx); done {
+		return err
+	}
+	for {
+		var last *state
+		err := r.update(ctx, func(s *state) error {
+			last = s
+			return r.decide(ctx, s)
+		})
+		if err != nil || held.Token != 0 {
+			return err
+		}
+		// The lease was never granted, so its owner may have a place in the line.
+		if again := r.leave(ctx, last); !again {
+			return nil
+		}
+	}
+}
+
+// release is one call of Release.
+type release struct {
+	member
+	held    backend.Lease
+	me      string // the digest of its owner
+	receipt *receipt.Receipt
+}
+
+// freeUnread frees the key if its record is still as this client wrote it, which saves a read. If it
+// is not done, the caller reads.
+func (r *release) freeUnread(ctx context.Context) (done bool, err error) {
+	s, known := r.seen.lastWritten(r.key)
+	onlyHolder := s.heldBy(r.me) || len(s.readers) == 1 && s.reads(r.me)
+	if !known || !onlyHolder {
+		return false, nil
+	}
+	// A release begins no term, so it needs no fresh reading of the store's clock. An estimate
+	// will do for the next waiter's turn and for the sweep, on which exclusion does not depend.
+	if s.hasClock() {
+		s.latest = s.latest.Add(time.Since(s.asked))
+	}
+	s.keep(r.held.TTL)
+	r.passOn(ctx, &s)
+
+	err = r.write(ctx, &s)
+	if errors.Is(err, ErrConflict) {
+		return false, nil
+	}
+	if err == nil {
+		r.guesser.released(r.key, &s)
+	}
+	return true, r.fail(ctx, err)
+}
+
+// decide takes the owner out of s, and returns the answer of Release.
+func (r *release) decide(ctx context.Context, s *state) error {
+	// A write cancels every Swap of this owner that is still on its way. It would get in the way of a
+	// holder or of a waiter whose turn it is, so then read says whether there is such a Swap.
+	if !s.held() && !s.reserved() {
+		s.dirty = true
+	}
+	s.keep(r.held.TTL)
+
+	wasHeld := s.heldBy(r.me) || s.reads(r.me)
+	amongReaders := r.held.Reader && s.shared()
+	taken := s.held() && !amongReaders
+	// A copy of this call's write would have left a record, and one without this owner.
+	notFreedHere := r.copies == noCopy || !s.exists() || s.Owner == r.me
+
+	owns := s.Owner == r.me && !s.isRetired(r.me) // even if its term has ended
+	lastReader := s.dropReader(r.me)
+	if owns || lastReader {
+		r.passOn(ctx, s)
+	}
+
+	if wasHeld {
+		return nil
+	}
+	answer := backend.ReleaseAnswer(r.held, taken)
+	switch {
+	case notFreedHere:
+		r.receipt.NoteGone()
+	case answer != nil && r.copies == knownCopy:
+		return mask.Repeated(answer)
+	}
+	return answer
+}
+
+// passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
+// would then block the key for a whole term.
+func (r *release) passOn(ctx context.Context, s *state) {
+	s.free()
+	if s.marked() {
+		r.callNext(ctx, s, r.id)
+	}
+}

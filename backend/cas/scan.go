@@ -1,0 +1,52 @@
+package cas
+
+import (
+	"cmp"
+	"context"
+	"errors"
+)
+
+// scans reports whether scan may be called.
+func (b *Backend) scans() bool {
+	_, scans := b.store.(Scanner)
+	_, pages := b.store.(Pager)
+	return scans || pages
+}
+
+var errSameCursor = errors.New("the store returned a page whose Next is its own cursor")
+
+// scan calls visit for the records that q selects, and between for the cursor between two pages. A
+// Scanner has one page, and knows only q.Prefix.
+func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entry) error, between func(cursor string) error) error {
+	pager, ok := b.store.(Pager)
+	if !ok {
+		return b.store.(Scanner).Scan(ctx, q.Prefix, visit)
+	}
+	var unreadable error
+	for {
+		var page Page
+		err := b.request(ctx, func(ctx context.Context) (err error) {
+			page, err = pager.Page(ctx, q)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for key, e := range page.Entries {
+			if err := visit(key, e); err != nil {
+				return err
+			}
+		}
+		unreadable = cmp.Or(unreadable, page.Unreadable)
+		switch page.Next {
+		case "":
+			return unreadable
+		case q.Cursor:
+			return errSameCursor
+		}
+		if err := between(page.Next); err != nil {
+			return err
+		}
+		q.Cursor = page.Next
+	}
+}

@@ -1,0 +1,134 @@
+package cas
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// controlKey has the record on which clients test the store and take turns at sweeping. It is an
+// ordinary record, so a program that happens to lock this key works too.
+const controlKey = "distmutex-control"
+
+// trust is the result of the self-test.
+type trust struct {
+	passed  atomic.Bool
+	testing chan struct{} // a semaphore: the first calls of a backend share one self-test
+}
+
+func newTrust() trust { return trust{testing: make(chan struct{}, 1)} }
+
+// Check finds a wrong address or missing rights when a program starts. It runs the self-test, which
+// reads and writes one record, and checks that writes with a wrong version are refused. If they are
+// not, the error is [ErrUnsafe]. The backend does the same before its first write. The self-test
+// can't prove that a store is atomic under load; package conformance tests that.
+//
+// If [Options].Check is set, Check calls that instead.
+func (b *Backend) Check(ctx context.Context) error {
+	if b.opts.Check != nil {
+		return backend.WrapError(ctx, "check", "", b.opts.Name, b.opts.Check(ctx))
+	}
+	return b.call("check", controlKey).fail(ctx, b.selfTest(ctx))
+}
+
+func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.trust.passed.Load() }
+
+// ensureTrusted runs the self-test unless the store has passed it.
+func (b *Backend) ensureTrusted(ctx context.Context) error {
+	if b.isTrusted() {
+		return nil
+	}
+	select {
+	case b.trust.testing <- struct{}{}:
+		defer func() { <-b.trust.testing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if b.isTrusted() { // another call was first
+		return nil
+	}
+	err := b.selfTest(ctx)
+	if errors.Is(err, ErrBadRecord) { // the caller's error names its own key, which is healthy
+		return inRecord(controlKey, err)
+	}
+	return err
+}
+
+func (b *Backend) selfTest(ctx context.Context) error {
+	err := b.selfTestOnce(ctx)
+	if errors.Is(err, ErrUnsafe) { // somebody may have deleted the record meanwhile
+		err = b.selfTestOnce(ctx)
+	}
+	if err == nil || errors.Is(err, ErrUnsafe) {
+		b.trust.passed.Store(err == nil)
+	}
+	return err
+}
+
+func (b *Backend) selfTestOnce(ctx context.Context) error {
+	c := b.call("check", controlKey)
+	s, err := c.readOrCreate(ctx)
+	if err != nil {
+		return err
+	}
+	b.sweeps.delay(control{&s.draft}.untilShift()) // spares the first write a read of this record
+
+	// Whether this write succeeds or loses against another client's, stale is out of date after it.
+	stale := s.version
+	err = c.write(ctx, s)
+	if errors.Is(err, ErrConflict) {
+		s, err = c.read(ctx)
+		if err == nil && s.version == stale {
+			return fmt.Errorf("%w: it refused the version that it returns, so Get may be stale", ErrUnsafe)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return c.tryWrongVersions(ctx, s, stale)
+}
+
+// readOrCreate returns the control record, which exists afterwards.
+func (c *call) readOrCreate(ctx context.Context) (*state, error) {
+	s, err := c.read(ctx)
+	if err != nil || s.exists() {
+		return s, err
+	}
+	if c.opts.Retain > 0 {
+		control{&s.draft}.skipPass(c.opts.Retain)
+	}
+	err = c.write(ctx, s)
+	if errors.Is(err, ErrConflict) {
+		s, err = c.read(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !s.exists() {
+		return nil, fmt.Errorf("%w: it created no record, or returned no version for it", ErrUnsafe)
+	}
+	return s, nil
+}
+
+// tryWrongVersions returns nil if the store refuses to write s with a stale version, and with none.
+func (c *call) tryWrongVersions(ctx context.Context, s *state, stale string) error {
+	for _, wrong := range []struct{ version, what string }{
+		{stale, "it accepted a version that was out of date"},
+		{"", "it created a record that existed already"},
+	} {
+		s.version = wrong.version
+		switch err := c.write(ctx, s); {
+		case err == nil:
+			return fmt.Errorf("%w: %s", ErrUnsafe, wrong.what)
+		case errors.Is(err, ErrConflict): // as it should
+		case ctx.Err() != nil, isUnavailable(ctx, err), errors.Is(err, backend.ErrFull):
+			return err
+		default:
+			return fmt.Errorf("a Swap with a wrong version must return cas.ErrConflict, but the store returned: %w", err)
+		}
+	}
+	return nil
+}

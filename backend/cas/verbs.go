@@ -1,0 +1,139 @@
+package cas
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/repair"
+)
+
+// This file has the verbs that change a lease which exists already.
+
+// Renew implements [backend.Backend].
+func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
+	if err := held.Validate(); err != nil {
+		return err
+	}
+	me := digest(held.Owner)
+	return b.urgentCall("renew", held.Key).update(ctx, func(s *state) error {
+		switch {
+		case s.reads(me):
+			s.setReaders(s.readers.with(me, s.begin(held.TTL)))
+		case s.heldBy(me):
+			s.Term = s.begin(held.TTL)
+		default:
+			return s.lost(me, held.TTL)
+		}
+		s.Token = max(s.Token, held.Token)
+		return nil
+	})
+}
+
+// Transfer implements [backend.Transferrer]. A key remembers the last 15 or 16 owners that have
+// transferred or were revoked, until its record is removed. An earlier one can acquire the free
+// key again, as a new lease with a new token.
+func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got backend.Lease, err error) {
+	if err := backend.ValidateTransfer(from, to); err != nil {
+		return backend.Lease{}, err
+	}
+	to = to.Started()
+	giver, taker := digest(from.Owner), digest(to.Owner)
+	err = b.urgentCall("transfer", to.Key).update(ctx, func(s *state) (err error) {
+		switch {
+		case s.heldBy(giver) && !s.isRetired(taker):
+			s.Token = max(s.Token, from.Token)
+			s.retire()
+		case s.heldBy(taker): // the call is repeated
+		default:
+			return s.lost(taker, to.TTL)
+		}
+		got, err = s.grant(taker, to)
+		return err
+	})
+	if err != nil {
+		return backend.Lease{}, err
+	}
+	return got, nil
+}
+
+// coarseClock is the width of a clock's bounds from which a park ends noticeably late by itself.
+const coarseClock = 100 * time.Millisecond
+
+// Park implements [backend.Parker].
+func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
+		return err
+	}
+	me := digest(held.Owner)
+	var endsLate bool
+	err := b.urgentCall("park", held.Key).update(ctx, func(s *state) error {
+		if !s.heldBy(me) {
+			return s.lost(me, held.TTL)
+		}
+		s.Token = max(s.Token, held.Token)
+		s.Park = s.extend(s.Park, s.left.park, d)
+		s.describe(held.Token, by)
+		endsLate = !s.hasClock() || s.tick() > coarseClock
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if endsLate {
+		repair.ReleaseOnTime(ctx)
+	} else {
+		b.seen.forget(held.Key) // a program may park millions of keys
+	}
+	return nil
+}
+
+// Describe implements [backend.Describer]. It stores nothing for a reader.
+func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	if err := cmp.Or(held.Validate(), validateHolder(by)); err != nil {
+		return err
+	}
+	me := digest(held.Owner)
+	return b.call("describe", held.Key).update(ctx, func(s *state) error {
+		if s.reads(me) {
+			return nil
+		}
+		if !s.heldBy(me) {
+			return backend.ErrLost
+		}
+		s.describe(held.Token, by)
+		return nil
+	})
+}
+
+// Revoke implements [backend.Revoker]. The owner is refused for as long as [Backend.Transfer] says.
+func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
+	if err := backend.ValidateKey(key); err != nil {
+		return 0, err
+	}
+	var revoked string // the owner that the last round has retired
+	err = b.call("revoke", key).update(ctx, func(s *state) error {
+		left = 0
+		if revoked != "" && s.isRetired(revoked) && !s.held() {
+			return nil // the store applied this call's Swap, and reported a conflict with a copy of it
+		}
+		if !s.held() || s.holdToken() != token {
+			return backend.ErrLost
+		}
+		if s.Owner == foreignOwner {
+			return errForeign
+		}
+		left = s.left.term
+		revoked = s.Owner
+		if !s.isRetired(s.Owner) {
+			s.retire()
+			s.Park = period{}
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return left, nil
+}
