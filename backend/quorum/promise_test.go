@@ -197,3 +197,17 @@ func TestFloorIsNoRepair(t *testing.T) {
 		}
 	})
 }
+
+func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes, _ := doubt(t, 3)
+		held := holdOnAll(t, q, lease("a"))
+		nodes[1].set(nil, time.Hour)
+		holdOnAll(t, q, held) // the call is repeated
+		nodes[0].away.Store(true)
+		err := renewAfter(t, time.Second, q, &held)
+		if why, ok := errors.AsType[*quorum.UncountedError](err); !ok || why.Reason != quorum.ClockAhead {
+			t.Errorf("got %v, want an error that names the clock", err)
+		}
+	})
+}
