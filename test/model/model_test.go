@@ -1,0 +1,173 @@
+// Package model_test checks the rules of the quorum with the model checker Spin. See README.md.
+package model_test
+
+import (
+	"errors"
+	"flag"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+var steps = flag.Bool("steps", false, "print the steps of each counterexample; the search takes up to six times the states")
+
+// property is the name of an assertion in a model.
+type property string
+
+const (
+	none           property = "none"
+	exclusion      property = "exclusion"
+	parkKeepsOut   property = "parkKeepsOut"
+	importedOnce   property = "importedOnce"
+	revokeEndsHold property = "revokeEndsHold"
+	tokensRise     property = "tokensRise"
+	tokensDiffer   property = "tokensDiffer"
+
+	// A counterexample to this one is good: a hold has outlived quick restarts.
+	noRenewalByQuarantinedMajority property = "noRenewalByQuarantinedMajority"
+)
+
+// setting is a model with its switches. No schedule in it violates a property.
+type setting struct {
+	name, model, switches string
+	variants              []variant
+}
+
+// variant differs from its setting only in its own switches, so they are the cause of a violation.
+type variant struct {
+	name, switches string
+	violates       property
+}
+
+var settings = []setting{
+	{"writers", "exclusion.pml", "", []variant{
+		{"every renewal counts", "EVERY_RENEWAL_COUNTS", exclusion},
+		{"a promise never ends", "ENDLESS_PROMISE", exclusion},
+		{"a repair in quarantine is a promise", "REPAIR_PROMISES", exclusion},
+		{"no quarantine", "QUARANTINE=0", exclusion},
+		{"a quarantine shorter than MaxTTL", "QUARANTINE=1", exclusion},
+		{"a minority grants", "TO_ACQUIRE=1", exclusion},
+		{"a minority renews", "TO_RENEW=1", exclusion},
+		{"validity counts from the reply", "VALID_FROM_REPLY", exclusion},
+		{"Renew ignores the owner", "RENEW_IGNORES_OWNER", exclusion},
+		{"Release ignores the owner", "RELEASE_IGNORES_OWNER", exclusion},
+		{"a renewal overtakes the release of a late repair", "UNORDERED_REPAIR", exclusion},
+		{"a hold can outlive quick restarts", "CHECK_SURVIVAL", noRenewalByQuarantinedMajority},
+		{"alternative: no renewal counts in quarantine", "NO_PROMISES CHECK_SURVIVAL", none},
+		{"alternative: every grant is confirmed", "EVERY_RENEWAL_COUNTS CONFIRM_AFTER=0", none},
+	}},
+	{"terms that differ", "exclusion.pml", "MAX_TTL=3 SHORT_TTL=2", []variant{
+		{"a quarantine of the shorter term", "QUARANTINE=2", exclusion},
+		{"alternative: slow grants are confirmed", "EVERY_RENEWAL_COUNTS CONFIRM_AFTER=2", exclusion},
+	}},
+	{"beside a released client", "exclusion.pml", "RELEASED_RIVAL", nil},
+	{"readers", "exclusion.pml", "READERS", []variant{
+		{"a reader joins a writer", "READER_JOINS_WRITER", exclusion},
+	}},
+	{"parks and restarts", "exclusion.pml", "PARKS", []variant{
+		{"no Acquire follows a Transfer", "TRANSFER_SUFFICES", exclusion},
+		{"limit: restarts end a park", "CHECK_PARK", parkKeepsOut},
+		{"limit: a restart revives a credential", "CHECK_IMPORT", importedOnce},
+	}},
+	{"revocations and restarts", "exclusion.pml", "REVOKES", []variant{
+		{"Revoke deletes the lease", "REVOKE_DELETES", exclusion},
+		{"limit: a restart undoes a revocation", "CHECK_REVOKE", revokeEndsHold},
+	}},
+	{"parks", "exclusion.pml", "NO_RESTARTS PARKS CHECK_PARK CHECK_IMPORT", []variant{
+		{"a minority parks", "TO_PARK=1", parkKeepsOut},
+		{"a minority transfers", "TO_TRANSFER=1", importedOnce},
+		{"no tombstone", "NO_TOMBSTONE", importedOnce},
+	}},
+	{"revocations", "exclusion.pml", "NO_RESTARTS PARKS REVOKES CHECK_REVOKE", []variant{
+		{"a minority revokes", "TO_REVOKE=1", revokeEndsHold},
+		{"Revoke returns one node's term", "REVOKE_RETURNS_LAST", revokeEndsHold},
+		{"no tombstone", "NO_TOMBSTONE", revokeEndsHold},
+	}},
+	{"tokens", "tokens.pml", "RESTARTS=2", []variant{
+		{"a floor passes for a repair", "FLOOR_IS_REPAIR", tokensRise},
+		{"no node is raised", "NO_RAISE", tokensRise},
+		{"no clock replaces a lost counter", "NO_CLOCK", tokensRise},
+		{"a client's clock is not clamped", "NO_CLAMP", tokensRise},
+		{"no quarantine", "QUARANTINE=0", tokensRise},
+		{"limit: a floor far ahead of the clocks", "FLOOR=FAR", tokensRise},
+	}},
+	{"tokens with a floor at the clock", "tokens.pml", "FLOOR=NOW", nil},
+	{"tokens of readers", "tokens.pml", "READERS", []variant{
+		{"a reader takes its largest token", "READER_TAKES_LARGEST", tokensRise},
+	}},
+	{"tokens when leases end early", "tokens.pml", "EARLY_EXPIRY NO_CLOCK RESTARTS=2", []variant{
+		{"a node above the token counts", "LARGER_TOKEN_COUNTS", tokensDiffer},
+	}},
+}
+
+// memory is the limit of a search, in MB. The searches run one at a time.
+const memory = "2000"
+
+func TestModel(t *testing.T) {
+	effort.Long(t, "the model of the quorum")
+	spin := findSpin(t)
+	for _, s := range settings {
+		t.Run(s.name, func(t *testing.T) {
+			for _, v := range append([]variant{{"as in the code", "", none}}, s.variants...) {
+				t.Run(v.name, func(t *testing.T) { check(t, spin, s, v) })
+			}
+		})
+	}
+}
+
+func check(t *testing.T, spin string, s setting, v variant) {
+	switches := s.switches + " " + v.switches
+	if *steps {
+		switches += " TRACE"
+	}
+	c := newChecker(t, spin, s.model, switches)
+	report := c.search(memory)
+	got, err := violated(report)
+	if err != nil {
+		t.Fatalf("%v:\n%s", err, report)
+	}
+	t.Logf("violated: %s; %s; %.1f s of CPU", got, statesLine.FindString(report), c.cpu.Seconds())
+	if *steps && got != none {
+		t.Log("\n" + c.trace())
+	}
+	if got != v.violates {
+		t.Errorf("violated: got %s, want %s (-steps prints a counterexample)", got, v.violates)
+	}
+}
+
+func TestIncompleteSearchIsNoProof(t *testing.T) {
+	effort.Long(t, "how Spin reports a search that was cut short")
+	c := newChecker(t, findSpin(t), "exclusion.pml", "")
+	whole := c.search(memory)
+	for name, report := range map[string]string{
+		"too little memory": c.search("68"),
+		"too little depth":  c.search(memory, "-m5"),
+		"half a report":     whole[:len(whole)*3/4],
+	} {
+		if got, err := violated(report); !errors.Is(err, errIncomplete) {
+			t.Errorf("%s: got %q, %v for this report:\n%s", name, got, err, report)
+		}
+	}
+}
+
+// A misspelt switch would be ignored, and its search would prove less than it says.
+func TestModelsKnowEverySwitch(t *testing.T) {
+	for _, s := range settings {
+		text, err := models.ReadFile(s.model)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all := strings.Fields(s.switches)
+		for _, v := range s.variants {
+			all = append(all, strings.Fields(v.switches)...)
+		}
+		for _, definition := range all {
+			name, _, _ := strings.Cut(definition, "=")
+			if !regexp.MustCompile(`(#ifn?def |defined\()` + name + `\b`).Match(text) {
+				t.Errorf("%s: %s has no switch %s", s.name, s.model, name)
+			}
+		}
+	}
+}
