@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // OwnerStates is the number of owners of whom a request may still reach the server.

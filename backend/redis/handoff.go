@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 const (

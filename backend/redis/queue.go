@@ -7,7 +7,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // turnLife is the time for which a server of a quorum reserves a lock for the waiter whose turn it is.

@@ -12,7 +12,7 @@ package redis
 
 // To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
 // verb: acquire.go, wait.go, renew.go, release.go. Below them, internal/client carries requests,
-// internal/wake receives notifications, and internal/guard quarantines a node of a quorum.
+// internal/guard quarantines a node of a quorum, and the module's internal/wake receives notifications.
 
 import (
 	"cmp"

@@ -10,7 +10,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // server is shared by all protocols: the client, the state of owners, and the subscribers.

@@ -6,7 +6,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // subscribers receive the notifications for a client. The servers of a cluster forward them

@@ -31,7 +31,7 @@ var layers = map[string]layer{
 	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep", "internal/receipt"}},
 	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair", "internal/mask", "internal/receipt"}, libs: []string{"golang.org/x/sync"}},
-	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "backend/redis/internal/wake", "internal/absent", "internal/bypass", "internal/mask", "internal/receipt"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask", "internal/receipt"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
@@ -53,12 +53,12 @@ var layers = map[string]layer{
 	"adapters/internal/watch":   {ours: []string{"backend", "mutex"}},
 
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
+	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// These parts of the Redis backend don't import each other.
 	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/redis/internal/guard":  {ours: []string{"backend", "backend/quorum"}, libs: []string{"github.com/redis/go-redis/v9", "golang.org/x/sync"}},
-	"backend/redis/internal/wake":   {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 }
 
 // withoutHTTP are the packages that every program links, so they must stay small.

@@ -11,8 +11,8 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/distmutex/distmutex/backend/redis/internal/wake"
 	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 const inbox = "inbox:me"
