@@ -63,6 +63,7 @@ func (l *handoff) waitInLine(ctx context.Context, want backend.Lease, heir strin
 		joined = true
 		return join(entry, joinedAt)
 	}
+	var last reply
 	for {
 		sent := time.Now()
 		r, err := ask()
@@ -71,7 +72,7 @@ func (l *handoff) waitInLine(ctx context.Context, want backend.Lease, heir strin
 		}
 		switch {
 		case err != nil:
-			return seen, err
+			return seen, last.explainEndless(ctx, err)
 		case r.outcome == ownerReleased:
 			return seen, backend.ErrHeld
 		case r.outcome == succeeded:
@@ -79,6 +80,7 @@ func (l *handoff) waitInLine(ctx context.Context, want backend.Lease, heir strin
 			want.Token, want.Start, want.Shared = r.token, sent, r.shared
 			return want, nil
 		}
+		last = r
 		joinedAt, seen.Key = r.joinedAt, want.Key
 		told, err := w.Wait(ctx, r.pollDelay())
 		if err != nil {

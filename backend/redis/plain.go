@@ -86,7 +86,8 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		holder, left, err := query.result()
 		if err != nil || holder != "" && holder != want.Owner {
-			return reply{outcome: lockTaken, left: left}, err
+			// Without a counter, nothing says whether the holder will announce its release.
+			return reply{outcome: lockTaken, left: left, foreign: true}, err
 		}
 		return reply{outcome: succeeded}, nil
 	})

@@ -115,9 +115,9 @@ func earliestTurn(position int, roundTrip time.Duration) time.Duration {
 func (q queue) enqueue(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
-		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombstonesKey(want.Key)}
+		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombstonesKey(want.Key), counterKey(want.Key)}
 		return q.runScript(ctx, enqueueScript, keys, value,
-			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds())
+			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds())
 	})
 }
 

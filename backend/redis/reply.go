@@ -39,6 +39,7 @@ type reply struct {
 
 	readers int64 // how many hold the lock
 	shared  bool  // readers hold the lock; after a grant, the caller is one of them
+	foreign bool  // the holder may use another library, whose release notifies nobody
 
 	uncounted error // why the node is quarantined, if it is
 	sentAgain bool  // the client repeated a release, and this answers the last request
@@ -67,6 +68,7 @@ type form struct {
 	outcome outcome
 	fields  []field
 	shared  bool
+	foreign bool
 }
 
 func means(o outcome, fields ...field) form { return form{outcome: o, fields: fields} }
@@ -74,6 +76,12 @@ func means(o outcome, fields ...field) form { return form{outcome: o, fields: fi
 // byReaders returns the same form for a lock that readers hold.
 func (f form) byReaders() form {
 	f.shared = true
+	return f
+}
+
+// byForeigner returns the same form for a lock that another library holds.
+func (f form) byForeigner() form {
+	f.foreign = true
 	return f
 }
 
@@ -99,7 +107,7 @@ func (f forms) parse(values []any) (reply, error) {
 	if !ok || !known || len(form.fields) != len(values)-1 {
 		return reply{}, fmt.Errorf("%w: %d values after status %d", errReply, len(values)-1, status)
 	}
-	r := reply{outcome: form.outcome, shared: form.shared}
+	r := reply{outcome: form.outcome, shared: form.shared, foreign: form.foreign}
 	for i, field := range form.fields {
 		if err := r.set(field, values[1+i]); err != nil {
 			return reply{}, err

@@ -18,16 +18,18 @@ var (
 	})
 	renewScript   = newScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
 	releaseScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
-	waitScript    = newScript(lua("lib/holder", "wait"), forms{
-		1: means(succeeded),
-		0: means(lockTaken, leftField),
+	waitScript    = newScript(lua("lib/holder", "lib/foreign", "wait"), forms{
+		1:  means(succeeded),
+		0:  means(lockTaken, leftField),
+		-4: means(lockTaken, leftField).byForeigner(),
 	})
 
 	// The queue of a single server.
 	passScript = newScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
-	joinScript = newScript(lua("lib/holder", "lib/park", "lib/line", "join"), forms{
+	joinScript = newScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
+		-4: means(lockTaken, leftField, positionField, joinedAtField, timeField).byForeigner(),
 		-1: means(ownerReleased),
 	})
 
@@ -38,9 +40,10 @@ var (
 		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/line", "lib/admission", "read")+"end\n"+
 		lua("lib/park", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
 	reserveScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
-	enqueueScript = newScript(lua("lib/holder", "lib/turn", "enqueue"), forms{
-		1: means(succeeded),
-		0: means(lockTaken, leftField, positionField),
+	enqueueScript = newScript(lua("lib/holder", "lib/turn", "lib/foreign", "enqueue"), forms{
+		1:  means(succeeded),
+		0:  means(lockTaken, leftField, positionField),
+		-4: means(lockTaken, leftField, positionField).byForeigner(),
 	})
 
 	// Readers: see readers.go.

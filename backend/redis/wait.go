@@ -11,7 +11,8 @@ import (
 )
 
 // Wait joins the queue of waiters and returns a grant: a release passes the key to the longest
-// waiter in the same step. Waiters rarely poll, unless the server's notifications don't arrive.
+// waiter in the same step. Waiters rarely poll, unless the server's notifications don't arrive,
+// or the holder uses another library, which sends none.
 //
 // With Options.Unordered, on a node of a quorum, and if the client reaches several servers, Wait
 // returns a hint instead: when the key is free or was released, when its holder's term has ended,
@@ -36,7 +37,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return s.waitForHint(ctx, want, func() (reply, error) {
-		return s.runScript(ctx, waitScript, []string{want.Key}, s.value(want))
+		return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), counterLife.Milliseconds())
 	})
 }
 
@@ -45,6 +46,7 @@ func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 const (
 	pollInterval = time.Second            // while notifications arrive; longer further back in the queue
 	fallbackPoll = 200 * time.Millisecond // while they don't
+	foreignPoll  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
 	expirySpread = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
 )
 
@@ -62,22 +64,32 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 		return seen, err
 	}
 	defer w.Leave()
-	r, err := s.owners.do(ctx, want, look)
 	hint := backend.Lease{Ticket: want.Ticket}
-	switch {
-	case err != nil:
-		return seen, err
-	case r.outcome == succeeded:
-		return hint, nil
-	}
-	if !w.Live() {
-		r.position = -1 // without notifications, it polls often
-	}
-	if _, err := w.Wait(ctx, r.pollDelay()); err != nil {
+	var last reply
+	for began := time.Now(); ; {
+		r, err := s.owners.do(ctx, want, look)
+		switch {
+		case err != nil:
+			return seen, last.explainEndless(ctx, err)
+		case r.outcome == succeeded:
+			return hint, nil
+		}
+		last = r
 		seen.Key = want.Key
-		return seen, r.explainEndless(ctx, err)
+		if !w.Live() {
+			r.position = -1 // without notifications, it polls often
+		}
+		told, err := w.Wait(ctx, min(r.pollDelay(), 2*pollInterval-time.Since(began)))
+		if err != nil {
+			return seen, r.explainEndless(ctx, err)
+		}
+
+		// The frequent polls behind another library only look, which costs less than an attempt.
+		lookAgain := r.foreign && len(told) == 0 && time.Since(began) < pollInterval
+		if !lookAgain {
+			return hint, nil
+		}
 	}
-	return hint, nil
 }
 
 // explainEndless adds errNoExpiry to the error of a cancelled wait, if the key never expires.
@@ -99,10 +111,14 @@ const (
 // ended or the next poll is due. At the end of a term, the first waiter wakes first.
 func (r *reply) pollDelay() time.Duration {
 	ahead := time.Duration(max(r.position, 0))
-	d := jitter(pollInterval + pollInterval*maxSlowdown*min(ahead, farPosition)/farPosition)
-	if r.position < 0 {
-		d = jitter(fallbackPoll)
+	interval := pollInterval
+	switch {
+	case r.foreign && ahead < 2: // the second waiter stands in for a first one that leaves
+		interval = foreignPoll
+	case r.position < 0:
+		interval = fallbackPoll
 	}
+	d := jitter(interval + interval*maxSlowdown*min(ahead, farPosition)/farPosition)
 	if r.left >= 0 {
 		d = min(d, r.left+time.Millisecond+rand.N(expirySpread)+ahead*expirySpread)
 	}

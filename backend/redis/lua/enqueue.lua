@@ -1,25 +1,29 @@
 -- Joins the queue for a lock of a quorum, unless it is the caller's turn. It is appended to
--- lib/holder.lua and lib/turn.lua.
+-- lib/holder.lua, lib/turn.lua and lib/foreign.lua.
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the queue
 -- KEYS[3]  the turn: the ticket for which the lock is reserved
 -- KEYS[4]  the tombstones
+-- KEYS[5]  the token counter
 -- ARGV[1]  the owner of the waiter's attempt
 -- ARGV[2]  its entry in the queue
 -- ARGV[3]  how long a turn lasts, in milliseconds
 -- ARGV[4]  how long the queue outlives this call, in milliseconds
+-- ARGV[5]  how long a counter outlives the term of its lock, in milliseconds
 --
 -- Returns  {1}                          it is the caller's turn, or the lock is its own,
 --                                       or this owner was released before
 --          {0, milliseconds, position}  another's, or reserved for another: the rest of
 --                                       its term (-1: it never ends), and how many
 --                                       waiters are before the caller
+--          {-4, …}                      the same, for a holder of another library
 
 local holder = whose()
 if holder == ARGV[1] or redis.call('ZSCORE', KEYS[4], ARGV[1]) then
   return {1}
 end
+local status = 0
 local left
 if not holder then
   -- No release chose the next one: a term ended, or the lock was deleted by hand.
@@ -36,6 +40,7 @@ if not holder then
   left = redis.call('PTTL', KEYS[3])
 else
   left = redis.call('PTTL', KEYS[1])
+  status = refusal(holder, left, KEYS[5], ARGV[5])
 end
 
 local position = redis.call('ZRANK', KEYS[2], ARGV[2])
@@ -47,4 +52,4 @@ redis.call('PEXPIRE', KEYS[2], ARGV[4])
 if holder then
   await(holder, position)
 end
-return {0, left, position}
+return {status, left, position}

@@ -1,5 +1,5 @@
--- Acquires a lock, or joins the line for it. It is appended to lib/holder.lua, lib/park.lua and
--- lib/line.lua.
+-- Acquires a lock, or joins the line for it. It is appended to lib/holder.lua, lib/park.lua,
+-- lib/line.lua and lib/foreign.lua.
 --
 -- KEYS     as in lib/line.lua
 -- KEYS[5]  the record of a park
@@ -18,6 +18,7 @@
 --                                                (-1: it never ends), how many waiters
 --                                                are before the caller (-1: it is not in
 --                                                the line), when it joined
+--          {-4, …}                               the same, for a holder of another library
 --          {-1}                                  this owner was released before
 
 readClock()
@@ -68,6 +69,8 @@ if holder == ARGV[1] then
 end
 
 local left = redis.call('PTTL', KEYS[1])
+local mayBePassed = left >= 0 and left <= tonumber(ARGV[7])
+local status = refusal(holder, left, KEYS[2], ARGV[4] - ARGV[2], mayBePassed)
 local came = ARGV[6]
 if came == '0' or tonumber(came) > now then -- this server's clock was set back
   came = stamp
@@ -76,10 +79,10 @@ if ARGV[5] == '' then -- an entry from before stays, for when it can be notified
   if string.find(holder, '\0readers\0', 1, true) then
     await(holder, 0) -- which stops new readers
   end
-  return {0, left, -1, came, stamp}
+  return {status, left, -1, came, stamp}
 end
 redis.call('ZADD', KEYS[4], came, ARGV[5])
 redis.call('PEXPIRE', KEYS[4], ARGV[8])
 local position = redis.call('ZRANK', KEYS[4], ARGV[5])
 await(holder, position)
-return {0, left, position, came, stamp}
+return {status, left, position, came, stamp}
