@@ -52,6 +52,14 @@ var layers = map[string]layer{
 	"adapters/internal/options": {ours: []string{"mutex"}},
 	"adapters/internal/watch":   {ours: []string{"backend", "mutex"}},
 
+	// These have the API of another library, and speak its protocol.
+	"adapters/redsync":                  {ours: []string{"backend", "mutex", "adapters/redsync/redis", "adapters/internal/expiring", "adapters/internal/plainlock"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"adapters/redsync/redis":            {},
+	"adapters/redsync/redis/goredis/v9": {ours: []string{"adapters/redsync/redis"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"adapters/redislock":                {ours: []string{"backend", "mutex", "adapters/internal/expiring", "adapters/internal/plainlock", "internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"adapters/internal/expiring":        {ours: []string{"backend", "mutex", "internal/sleep"}},
+	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
+
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
 	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},

@@ -1,0 +1,86 @@
+// Package expiring gives the holds of a session the manners of redsync and redislock: a wait that
+// ends after a number of pauses, and a lock that ends unless it is extended.
+package expiring
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// Source takes locks from a session.
+type Source struct {
+	Session *mutex.Session
+	Renew   bool // locks ignore their expiry, and last until Unlock or the session's MaxHold
+}
+
+// Pauses returns the pause before the next try, or false if there is none.
+type Pauses func() (time.Duration, bool)
+
+// NoPauses allows one try.
+func NoPauses() (time.Duration, bool) { return 0, false }
+
+// Lock locks all keys. If they are held or the store is unavailable, it waits for the sum of the
+// pauses, in one call of the session, so that it keeps its place in the queue.
+func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, next Pauses) (*Lock, error) {
+	switch {
+	case s.Session == nil:
+		return nil, &backend.InvalidError{Field: "Session", Reason: "is nil"}
+	case expiry <= 0:
+		return nil, &backend.InvalidError{Field: "expiry", Reason: "is not positive"}
+	}
+	holds, err := hold(ctx, s.group(keys), next)
+	if err != nil {
+		return nil, err
+	}
+	l := newLock(holds)
+	if !s.Renew {
+		l.expireAfter(expiry)
+	}
+	return l, nil
+}
+
+func (s *Source) group(keys []string) *mutex.Group {
+	group := s.Session.All(keys...)
+	if s.Renew {
+		return group
+	}
+	return group.With(mutex.LockOptions{MaxHold: mutex.Unlimited}) // the expiry ends a hold that hangs
+}
+
+func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {
+	holds, refusal := group.TryHold(ctx)
+	if !errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable) {
+		return holds, refusal
+	}
+	pause, more := next()
+	if !more {
+		return nil, refusal
+	}
+
+	waiting, stop := context.WithCancel(ctx)
+	ranOut := make(chan bool)
+	go func() {
+		for more && sleep.For(waiting, pause) {
+			pause, more = next()
+		}
+		stop()
+		ranOut <- !more
+	}()
+	holds, err := group.Hold(waiting)
+	stop()
+	outOfTries := <-ranOut
+	switch {
+	case err == nil:
+		return holds, nil
+	case ctx.Err() != nil:
+		return nil, errors.Join(refusal, ctx.Err())
+	case outOfTries:
+		return group.TryHold(ctx) // the pauses may have been shorter than a request
+	}
+	return nil, err
+}

@@ -1,0 +1,101 @@
+package expiring
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// Lock is a hold with an expiry. The session renews it in the store's own terms, and a timer unlocks
+// it, so every store takes every expiry. Its methods may be called concurrently.
+type Lock struct {
+	holds *mutex.Holds
+
+	mu       sync.Mutex
+	timer    *time.Timer // nil if the lock has no expiry
+	end      time.Time   // of the expiry
+	unlocked bool        // Unlock was called
+	answered bool        // an Unlock has had a definite answer
+}
+
+func newLock(holds *mutex.Holds) *Lock {
+	l := &Lock{holds: holds}
+
+	// A session expects an Unlock of a lost hold too, and the originals don't.
+	lasting, cancel := holds.Context(context.Background())
+	context.AfterFunc(lasting, func() {
+		cancel()
+		if holds.Err() != nil {
+			l.abandon()
+		}
+	})
+	return l
+}
+
+// abandon unlocks for a program that does not. If that fails, the lease ends with its term.
+func (l *Lock) abandon() { _ = l.holds.Unlock(context.Background()) }
+
+func (l *Lock) expireAfter(expiry time.Duration) {
+	l.end = time.Now().Add(expiry)
+	l.timer = time.AfterFunc(sleep.Later(expiry), l.abandon)
+}
+
+// Token returns the fencing token of one key.
+func (l *Lock) Token(key string) backend.Token { return l.holds.Token(key) }
+
+// Until returns the time before which the holder may rely on the lock.
+func (l *Lock) Until() time.Time {
+	valid := l.holds.Until()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.timer != nil && l.end.Before(valid) {
+		return l.end
+	}
+	return valid
+}
+
+// Extend starts the expiry anew, and reports whether the lock still lasted.
+func (l *Lock) Extend(expiry time.Duration) bool {
+	lost := l.holds.Err() != nil
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case lost || l.unlocked || l.expired():
+		return false
+	case l.timer == nil:
+		return true
+	case !l.timer.Stop():
+		return false
+	}
+	l.expireAfter(expiry)
+	return true
+}
+
+// Unlock returns mutex.ErrLost if the lock has expired, was lost, or was unlocked before. After any
+// other error it can be called again.
+func (l *Lock) Unlock(ctx context.Context) error {
+	l.mu.Lock()
+	expired := l.expired()
+	l.unlocked = true
+	if l.timer != nil {
+		l.timer.Stop()
+	}
+	l.mu.Unlock()
+
+	err := l.holds.Unlock(ctx)
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if expired || l.answered {
+		return mutex.ErrLost
+	}
+	l.answered = err == nil || errors.Is(err, mutex.ErrLost)
+	return err
+}
+
+func (l *Lock) expired() bool { return l.timer != nil && !time.Now().Before(l.end) }

@@ -1,0 +1,40 @@
+package plainlock
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// ReleaseTime is the least time that a release gets, as with mutex.Hold.Unlock.
+const ReleaseTime = time.Second
+
+// ForRelease returns a context that ends when ctx has ended and ReleaseTime has passed.
+func ForRelease(ctx context.Context) (context.Context, context.CancelFunc) {
+	earliest := time.Now().Add(ReleaseTime)
+	detached := context.WithoutCancel(ctx)
+
+	// go-redis interrupts a read only for a deadline, so the result has one where possible.
+	deadline, bounded := ctx.Deadline()
+	if ctx.Err() != nil || bounded && deadline.Before(earliest) {
+		return context.WithDeadline(detached, earliest)
+	}
+	var release context.Context
+	var cancel context.CancelFunc
+	if bounded {
+		release, cancel = context.WithDeadline(detached, deadline)
+	} else {
+		release, cancel = context.WithCancel(detached)
+	}
+	stop := context.AfterFunc(ctx, func() {
+		if ctx.Err() == context.Canceled { // else release has the same deadline, and reports it
+			sleep.For(release, time.Until(earliest))
+			cancel()
+		}
+	})
+	return release, func() {
+		stop()
+		cancel()
+	}
+}

@@ -1,0 +1,74 @@
+package plainlock
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/wake"
+)
+
+// subscribers is global because the originals have no object to keep it in: programs call New for
+// each lock, and close nothing. It is empty while nobody waits.
+var subscribers = subscriberTable{byClient: make(map[goredis.UniversalClient]*sharedSubscriber)}
+
+// idleLife is the time for which a connection outlives its last waiter. It limits the dials to a few
+// a second, and ends before a program's test would take the goroutines for a leak.
+const idleLife = 200 * time.Millisecond
+
+// subscriberTable gives all waiters of a client one connection.
+type subscriberTable struct {
+	mu       sync.Mutex
+	byClient map[goredis.UniversalClient]*sharedSubscriber
+}
+
+type sharedSubscriber struct {
+	*wake.Subscriber
+	users int
+}
+
+func (t *subscriberTable) join(client goredis.UniversalClient) (_ *wake.Subscriber, leave func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.byClient[client]
+	if s == nil {
+		s = &sharedSubscriber{Subscriber: wake.New(wake.Config{
+			Redis:       client,
+			Log:         slog.New(slog.DiscardHandler), // without a subscription, waiters are as fast as the original's
+			Go:          func(f func()) { go f() },
+			ClosedConns: func() uint32 { return client.PoolStats().StaleConns },
+		})}
+		t.byClient[client] = s
+	}
+	s.users++
+	return s.Subscriber, func() { time.AfterFunc(idleLife, func() { t.leave(client) }) }
+}
+
+func (t *subscriberTable) leave(client goredis.UniversalClient) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.byClient[client]
+	s.users--
+	if s.users == 0 {
+		s.Close()
+		delete(t.byClient, client)
+	}
+}
+
+// subscribable returns the client that hears of the releases of key, or nil. It accepts only the
+// types of go-redis: a program's mock or wrapper does not expect calls that the original never made.
+func subscribable(server goredis.Scripter, key string) goredis.UniversalClient {
+	switch c := server.(type) {
+	case *goredis.Client:
+		return c
+	case *goredis.ClusterClient:
+		return c
+	case *goredis.Ring: // its servers don't forward messages to each other
+		if shard, err := c.GetShardClientForKey(key); err == nil {
+			return shard
+		}
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package redislock
+
+import goredis "github.com/redis/go-redis/v9"
+
+// In each script, KEYS are the locks and ARGV[1] is their value. The reply 0 is a refusal.
+var (
+	// ARGV[2] is the token, and ARGV[3] the TTL in milliseconds. All keys have to be free, or all the token's.
+	obtainScript = goredis.NewScript(`
+local free, own = 0, 0
+for i = 1, #KEYS do
+  local holder = redis.call('GET', KEYS[i])
+  if not holder then
+    free = free + 1
+  elseif string.sub(holder, 1, #ARGV[2]) == ARGV[2] then
+    own = own + 1
+  end
+end
+if free < #KEYS and own < #KEYS then
+  return 0
+end
+for i = 1, #KEYS do
+  redis.call('SET', KEYS[i], ARGV[1], 'PX', ARGV[3])
+end
+return 1`)
+
+	// ARGV[2] is the TTL in milliseconds.
+	refreshScript = goredis.NewScript(refuseUnlessHeld + `
+for i = 1, #KEYS do
+  redis.call('PEXPIRE', KEYS[i], ARGV[2])
+end
+return 1`)
+
+	// ARGV[2] is the prefix of the channels, or empty. The user may lack the right to publish.
+	releaseScript = goredis.NewScript(refuseUnlessHeld + `
+for i = 1, #KEYS do
+  redis.call('DEL', KEYS[i])
+  if ARGV[2] ~= '' then
+    redis.pcall('PUBLISH', ARGV[2] .. KEYS[i], '')
+  end
+end
+return 1`)
+
+	// The reply is the shortest TTL in milliseconds, of the keys that have one.
+	ttlScript = goredis.NewScript(refuseUnlessHeld + `
+local shortest
+for i = 1, #KEYS do
+  local left = redis.call('PTTL', KEYS[i])
+  if left >= 0 then
+    shortest = math.min(shortest or left, left)
+  end
+end
+return shortest or 0`)
+)
+
+const refuseUnlessHeld = `
+for i = 1, #KEYS do
+  if redis.call('GET', KEYS[i]) ~= ARGV[1] then
+    return 0
+  end
+end`

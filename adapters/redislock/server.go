@@ -1,0 +1,82 @@
+package redislock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+	"github.com/distmutex/distmutex/backend"
+)
+
+// server is the store of New.
+type server struct{ client RedisClient }
+
+func (s server) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
+	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
+	millis := max(ttl.Milliseconds(), 1) // the original takes any TTL, and SET does not
+	try := func() error { return h.run(ctx, obtainScript, ErrNotObtained, h.value, token, millis) }
+	waiter := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{s.client}}
+	defer waiter.Close()
+
+	for {
+		err := try()
+		switch {
+		case err == nil:
+			return h, nil
+		case !errors.Is(err, ErrNotObtained):
+			return nil, err
+		}
+		pause := o.RetryStrategy.NextBackoff()
+		if pause <= 0 {
+			return nil, ErrNotObtained
+		}
+		// If the reply to an early try is lost, the next try finds its own token.
+		if waiter.Pause(ctx, pause, func() bool { return try() == nil }) {
+			h.wonEarly = true
+			return h, nil
+		}
+		if ctx.Err() != nil {
+			return nil, errors.Join(ErrNotObtained, ctx.Err())
+		}
+	}
+}
+
+type serverHold struct {
+	client   RedisClient
+	keys     []string
+	value    string
+	wonEarly bool // its release is not announced: see plainlock.Waiter
+}
+
+func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
+	millis, err := ttlScript.Run(ctx, h.client, h.keys, h.value).Int64()
+	return time.Duration(millis) * time.Millisecond, err
+}
+
+func (h *serverHold) refresh(ctx context.Context, ttl time.Duration) error {
+	return h.run(ctx, refreshScript, ErrNotObtained, h.value, ttl.Milliseconds())
+}
+
+func (h *serverHold) release(ctx context.Context) error {
+	prefix := plainlock.ChannelPrefix
+	if h.wonEarly {
+		prefix = ""
+	}
+	ctx, cancel := plainlock.ForRelease(ctx)
+	defer cancel()
+	return h.run(ctx, releaseScript, ErrLockNotHeld, h.value, prefix)
+}
+
+func (*serverHold) fencingToken(string) backend.Token { return 0 }
+
+// run returns refusal if the script refuses. It does not wrap errors, since programs compare them with ==.
+func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {
+	done, err := script.Run(ctx, h.client, h.keys, args...).Bool()
+	if err == nil && !done {
+		return refusal
+	}
+	return err
+}

@@ -1,0 +1,62 @@
+package redislock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// session is the store of On and Renewing.
+type session struct{ source expiring.Source }
+
+func (s *session) obtain(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {
+	if o.Token != "" {
+		return nil, fmt.Errorf("redislock: Options.Token for %q on a session: %w: use redislock.New, or Export and Import of package mutex",
+			keys[0], errors.ErrUnsupported)
+	}
+	l, err := s.source.Lock(ctx, keys, ttl, func() (time.Duration, bool) {
+		pause := o.RetryStrategy.NextBackoff()
+		return pause, pause > 0
+	})
+	held := errors.Is(err, mutex.ErrHeld)
+	switch {
+	case held && ctx.Err() != nil:
+		return nil, errors.Join(ErrNotObtained, ctx.Err())
+	case held:
+		return nil, ErrNotObtained
+	case err != nil:
+		return nil, err
+	}
+	return sessionHold{l}, nil
+}
+
+type sessionHold struct{ lock *expiring.Lock }
+
+func (h sessionHold) fencingToken(key string) backend.Token { return h.lock.Token(key) }
+
+func (h sessionHold) ttl(context.Context) (time.Duration, error) {
+	return max(time.Until(h.lock.Until()), 0), nil
+}
+
+func (h sessionHold) refresh(ctx context.Context, ttl time.Duration) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if !h.lock.Extend(ttl) {
+		return ErrNotObtained
+	}
+	return nil
+}
+
+func (h sessionHold) release(ctx context.Context) error {
+	err := h.lock.Unlock(ctx)
+	if errors.Is(err, mutex.ErrLost) {
+		return ErrLockNotHeld
+	}
+	return err
+}

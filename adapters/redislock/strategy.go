@@ -1,0 +1,56 @@
+package redislock
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// RetryStrategy paces the tries of a call. A try after a wake-up does not count.
+//
+// The strategies of this package are safe for concurrent use. But those that count go on counting
+// in the next call, so make one for each.
+type RetryStrategy interface {
+	// NextBackoff returns the pause before the next try. Zero or less means that there is none.
+	NextBackoff() time.Duration
+}
+
+// NoRetry allows one try.
+func NoRetry() RetryStrategy { return constant{} }
+
+// LinearBackoff always pauses for the same time.
+func LinearBackoff(pause time.Duration) RetryStrategy { return constant{pause} }
+
+type constant struct{ pause time.Duration }
+
+func (c constant) NextBackoff() time.Duration { return c.pause }
+
+// LimitRetry gives up after n pauses of s.
+func LimitRetry(s RetryStrategy, n int) RetryStrategy {
+	return &counting{nth: func(call int64) time.Duration {
+		if call > int64(n) {
+			return 0
+		}
+		return s.NextBackoff()
+	}}
+}
+
+// ExponentialBackoff pauses for 4 ms, 8 ms, 16 ms and so on up to about 19 hours, but for at least
+// shortest, and for at most longest unless that is zero.
+func ExponentialBackoff(shortest, longest time.Duration) RetryStrategy {
+	const maxDoublings = 24
+	return &counting{nth: func(call int64) time.Duration {
+		pause := 4 * time.Millisecond << min(call-1, maxDoublings)
+		if longest == 0 || pause < shortest {
+			return max(pause, shortest)
+		}
+		return min(pause, longest)
+	}}
+}
+
+// counting is a strategy whose pause depends on the number of the call, counted from 1.
+type counting struct {
+	calls atomic.Int64
+	nth   func(call int64) time.Duration
+}
+
+func (c *counting) NextBackoff() time.Duration { return c.nth(c.calls.Add(1)) }

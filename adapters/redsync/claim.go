@@ -1,0 +1,148 @@
+package redsync
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+	"github.com/distmutex/distmutex/backend"
+)
+
+// claim is one value on the servers: the tries of a Lock, and the hold that results from them.
+//
+// Requests may outlive their calls, and an Option may change the settings then. So they use copies.
+type claim struct {
+	value     string
+	lanes     []lane
+	ambiguous bool // the program chose the value, so a key with it may be another's
+	wonEarly  bool // its release is not announced: see plainlock.Waiter
+
+	mu  sync.Mutex
+	end time.Time
+}
+
+func newClaim(nodes []*node, value string) *claim {
+	c := &claim{value: value, lanes: make([]lane, len(nodes))}
+	for i, n := range nodes {
+		c.lanes[i].node = n
+	}
+	return c
+}
+
+// try asks for the lock once, and undoes that if it fails.
+func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool) error {
+	key, expiry := s.key, s.expiry
+	start := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, s.ofExpiry(s.timeoutShare))
+	got := c.ask(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
+		a := setIfFree(conn, key, c.value, expiry)
+		// A refusal may answer the client's own repetition of a request that was granted.
+		l.mayDelete = a.vote == agreed || !c.ambiguous
+		return a
+	}})
+	if got.majority(agreed) && c.startTerm(s, start) {
+		return nil
+	}
+	c.undo(ctx, key, got)
+	return cmp.Or(got.err(), ErrFailed)
+}
+
+// settledWithoutLaggards ends an early try. Woken waiters often split the servers among themselves,
+// and would all block the lock while they wait for a dead one to decide.
+func (c *claim) settledWithoutLaggards(got answers) bool {
+	return got.settled() || got.count(refused) > 0 && c.onlyLaggardsLeft(got)
+}
+
+// undo deletes what a failed try may have set, and waits for the servers that answered the try. It
+// wakes nobody, or waiters would keep waking each other.
+func (c *claim) undo(ctx context.Context, key string, try answers) {
+	settled := func(undone answers) bool {
+		for i, a := range try {
+			if (a.vote == agreed || a.vote == refused) && undone[i].vote == pending {
+				return false
+			}
+		}
+		return true
+	}
+	ctx, cancel := plainlock.ForRelease(ctx)
+	c.ask(ctx, cancel, round{settled: settled, failFast: true, release: true, send: func(conn redis.Conn, l *lane) answer {
+		if !l.mayDelete {
+			return answer{vote: skipped}
+		}
+		l.mayDelete = false
+		return run(conn, releaseScript, key, c.value, "")
+	}})
+}
+
+func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
+	key := s.key
+	channel := plainlock.ChannelPrefix + key
+	if c.wonEarly {
+		channel = ""
+	}
+	ctx, cancel := plainlock.ForRelease(ctx)
+	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, release: true, send: func(conn redis.Conn, l *lane) answer {
+		if c.ambiguous && !l.mayDelete { // the next holder may be there already
+			return freeOrTaken(conn, key)
+		}
+		return run(conn, releaseScript, key, c.value, channel)
+	}})
+	if !got.majority(agreed) {
+		return false, got.err()
+	}
+	return true, nil
+}
+
+func (c *claim) extend(ctx context.Context, s *settings) (bool, error) {
+	key, expiry := s.key, s.expiry
+	ifFree := "refuse"
+	if s.retake {
+		ifFree = "take"
+	}
+	start := time.Now()
+	ctx, cancel := context.WithCancel(ctx)
+	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
+		a := run(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree)
+		l.mayDelete = l.mayDelete || a.vote == agreed
+		return a
+	}})
+	if !got.majority(agreed) {
+		return false, got.err()
+	}
+	if !c.startTerm(s, start) {
+		return false, ErrExtendFailed
+	}
+	return true, nil
+}
+
+func (c *claim) valid(ctx context.Context, s *settings) (bool, error) {
+	key := s.key
+	ctx, cancel := context.WithCancel(ctx)
+	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, _ *lane) answer {
+		return hasValue(conn, key, c.value)
+	}})
+	return got.majority(agreed), got.err()
+}
+
+// startTerm notes an expiry that counts from start, unless it is over already.
+func (c *claim) startTerm(s *settings, start time.Time) bool {
+	end := start.Add(s.expiry - s.ofExpiry(s.driftShare))
+	if !time.Now().Before(end) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.end = end
+	return true
+}
+
+func (c *claim) until() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.end
+}
+
+func (*claim) token(*settings) backend.Token { return 0 }

@@ -1,0 +1,84 @@
+package redsync
+
+import (
+	"fmt"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+)
+
+// The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to release.
+var (
+	// ARGV: the value, and a channel or nothing. The user may lack the right to publish.
+	releaseScript = newScript(`
+local holder = redis.call('GET', KEYS[1])
+if holder ~= ARGV[1] then
+  return holder and 0 or -1
+end
+redis.call('DEL', KEYS[1])
+if ARGV[2] ~= '' then
+  redis.pcall('PUBLISH', ARGV[2], '')
+end
+return 1`)
+
+	// ARGV: the value, the expiry in milliseconds, and what to do with a free key.
+	extendScript = newScript(`
+local holder = redis.call('GET', KEYS[1])
+if not holder and ARGV[3] == 'take' then
+  redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+  return 1
+end
+return holder == ARGV[1] and redis.call('PEXPIRE', KEYS[1], ARGV[2]) or 0`)
+)
+
+func newScript(text string) *redis.Script {
+	return redis.NewScript(1, text, goredis.NewScript(text).Hash())
+}
+
+func run(conn redis.Conn, script *redis.Script, keyAndArgs ...any) answer {
+	reply, err := conn.Eval(script, keyAndArgs...)
+	switch {
+	case err != nil:
+		return failure(err)
+	case reply == int64(1):
+		return answer{vote: agreed}
+	case reply == int64(0):
+		return answer{vote: refused}
+	case reply == int64(-1):
+		return answer{vote: foundFree}
+	}
+	return failure(fmt.Errorf("unexpected reply of type %T from the server", reply))
+}
+
+func setIfFree(conn redis.Conn, key, value string, expiry time.Duration) answer {
+	return agreedIf(conn.SetNX(key, value, expiry))
+}
+
+func hasValue(conn redis.Conn, key, value string) answer {
+	if value == "" { // which Get returns for a free key
+		return answer{vote: refused}
+	}
+	stored, err := conn.Get(key)
+	return agreedIf(stored == value, err)
+}
+
+// freeOrTaken answers as a release does for a caller that does not hold the key.
+func freeOrTaken(conn redis.Conn, key string) answer {
+	stored, err := conn.Get(key)
+	if err == nil && stored == "" {
+		return answer{vote: foundFree}
+	}
+	return agreedIf(false, err)
+}
+
+func agreedIf(ok bool, err error) answer {
+	switch {
+	case err != nil:
+		return failure(err)
+	case ok:
+		return answer{vote: agreed}
+	}
+	return answer{vote: refused}
+}

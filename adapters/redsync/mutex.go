@@ -1,0 +1,119 @@
+package redsync
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Mutex is a lock and its latest hold. Unlock and Extend act only on that hold, so they are harmless
+// on a Mutex that never got the lock. Its methods may be called concurrently.
+type Mutex struct {
+	store    store
+	settings settings
+
+	mu    sync.Mutex
+	value string
+	hold  hold // nil until it is needed
+}
+
+// Name returns the key.
+func (m *Mutex) Name() string { return m.settings.key }
+
+// Value returns the value of the latest hold, or else that of WithValue. With [New] it is what the
+// servers store, and anybody who knows it can unlock.
+func (m *Mutex) Value() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.value
+}
+
+// Until returns the time before which the holder may rely on the lock, or zero before the first
+// Lock or Extend. On a session it is at most the session's TTL ahead, and moves with each renewal.
+func (m *Mutex) Until() time.Time { return m.latest().until() }
+
+// FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is zero.
+func (m *Mutex) FencingToken() backend.Token { return m.latest().token(&m.settings) }
+
+// Lock is LockContext without a deadline.
+func (m *Mutex) Lock() error { return m.LockContext(context.Background()) }
+
+// LockContext tries for the lock as often as [WithTries] says. It returns the error of the last try,
+// which is an *ErrTaken if another holds the lock, or ErrFailed if ctx ends before that try.
+func (m *Mutex) LockContext(ctx context.Context) error { return m.lock(ctx, m.settings.tries) }
+
+// TryLock is TryLockContext without a deadline.
+func (m *Mutex) TryLock() error { return m.TryLockContext(context.Background()) }
+
+// TryLockContext is LockContext with one try.
+func (m *Mutex) TryLockContext(ctx context.Context) error { return m.lock(ctx, 1) }
+
+// Unlock is UnlockContext without a deadline.
+func (m *Mutex) Unlock() (bool, error) { return m.UnlockContext(context.Background()) }
+
+// UnlockContext releases the latest hold, and reports whether it did. The error is
+// ErrLockAlreadyExpired if the key was free, and an *ErrTaken if another holds it. The release gets
+// at least a second, even if ctx has ended.
+func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
+	return m.latest().unlock(orBackground(ctx), &m.settings)
+}
+
+// Extend is ExtendContext without a deadline.
+func (m *Mutex) Extend() (bool, error) { return m.ExtendContext(context.Background()) }
+
+// ExtendContext starts the expiry anew, and reports whether it did. The error is an *ErrTaken if the
+// hold has ended, whether or not another has the key.
+func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
+	return m.latest().extend(orBackground(ctx), &m.settings)
+}
+
+// Valid is ValidContext without a deadline.
+func (m *Mutex) Valid() (bool, error) { return m.ValidContext(context.Background()) }
+
+// ValidContext reports whether the latest hold lasted during the call. With true, an error is about a
+// minority of the servers. The hold may have ended since, so prefer Until.
+func (m *Mutex) ValidContext(ctx context.Context) (bool, error) {
+	return m.latest().valid(orBackground(ctx), &m.settings)
+}
+
+func (m *Mutex) lock(ctx context.Context, tries int) error {
+	value, err := m.settings.newValue()
+	if err != nil {
+		return err
+	}
+	if tries < 1 {
+		return ErrFailed
+	}
+	h, err := m.store.lock(orBackground(ctx), &m.settings, value, tries)
+	if err != nil {
+		return err
+	}
+	m.setLatest(value, h)
+	return nil
+}
+
+func (m *Mutex) setLatest(value string, h hold) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.value = value
+	m.hold = h
+}
+
+func (m *Mutex) latest() hold {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.hold == nil {
+		m.hold = m.store.adopt(m.value)
+	}
+	return m.hold
+}
+
+// orBackground accepts a nil context, as the original does.
+func orBackground(ctx context.Context) context.Context {
+	if ctx == nil {
+		return context.Background()
+	}
+	return ctx
+}

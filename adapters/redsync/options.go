@@ -1,0 +1,107 @@
+package redsync
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"time"
+)
+
+// settings are the key and the options of a Mutex.
+type settings struct {
+	key          string
+	expiry       time.Duration
+	tries        int
+	pause        DelayFunc
+	driftShare   float64
+	timeoutShare float64
+	ownValue     func() (string, error) // nil: values are random
+	retake       bool
+	failFast     bool
+}
+
+func (s *settings) newValue() (string, error) {
+	if s.ownValue != nil {
+		return s.ownValue()
+	}
+	var random [16]byte
+	rand.Read(random[:]) // never fails: it ends the process instead
+	return base64.StdEncoding.EncodeToString(random[:]), nil
+}
+
+func (s *settings) ofExpiry(share float64) time.Duration {
+	return time.Duration(share * float64(s.expiry))
+}
+
+// Option changes a Mutex, while none of its calls is in progress.
+type Option interface {
+	Apply(*Mutex)
+}
+
+// OptionFunc makes an Option of a function.
+type OptionFunc func(*Mutex)
+
+// Apply implements Option.
+func (f OptionFunc) Apply(m *Mutex) { f(m) }
+
+// DelayFunc returns the pause that follows a number of failed tries, counted from 1.
+type DelayFunc func(tries int) time.Duration
+
+// WithExpiry sets how long a lock lasts after Lock or Extend. Default 8 s.
+func WithExpiry(d time.Duration) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.expiry = d })
+}
+
+// WithTries sets how often Lock tries. A try after a wake-up does not count. Default 32.
+func WithTries(n int) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.tries = n })
+}
+
+// WithRetryDelay sets the pause between two tries. Default: from 50 to 250 ms, at random.
+func WithRetryDelay(d time.Duration) Option {
+	return WithRetryDelayFunc(func(int) time.Duration { return d })
+}
+
+// WithRetryDelayFunc is WithRetryDelay for pauses that differ.
+func WithRetryDelayFunc(f DelayFunc) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.pause = f })
+}
+
+// WithDriftFactor sets the share of the expiry that Until leaves out, for clocks that run at
+// different speeds. Default 0.01.
+func WithDriftFactor(share float64) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.driftShare = share })
+}
+
+// WithTimeoutFactor sets the share of the expiry after which the context of a try ends. Default 0.05.
+func WithTimeoutFactor(share float64) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.timeoutShare = share })
+}
+
+// WithGenValueFunc makes each Lock take its value from f.
+//
+// Mutexes with equal values exclude each other. So a try whose reply was lost is not undone, since
+// the key might be another's, and it blocks that server until the expiry. Prefer unique values:
+// an Unlock after the expiry frees any later lock with the same value.
+func WithGenValueFunc(f func() (string, error)) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.ownValue = f })
+}
+
+// WithValue lets the mutex unlock or extend the lock whose Value is v, which another process may have
+// taken. Lock does not use it.
+func WithValue(v string) Option {
+	return OptionFunc(func(m *Mutex) { m.setLatest(v, nil) })
+}
+
+// WithSetNXOnExtend makes Extend take the key again where it is free. Others may have held it meanwhile.
+func WithSetNXOnExtend() Option {
+	return OptionFunc(func(m *Mutex) { m.settings.retake = true })
+}
+
+// WithFailFast makes a call return as soon as its result is certain. By default it gives the
+// remaining servers 50 ms more, unless they were slow or failed the last time.
+func WithFailFast(on bool) Option {
+	return OptionFunc(func(m *Mutex) { m.settings.failFast = on })
+}
+
+// WithShufflePools does nothing, since all servers are asked at once.
+func WithShufflePools(bool) Option { return OptionFunc(func(*Mutex) {}) }

@@ -1,0 +1,43 @@
+// Package redis is the interface between package redsync and a Redis client. Package goredis/v9
+// below it implements it for go-redis 9, and a program may implement it for another client.
+package redis
+
+import (
+	"context"
+	"time"
+)
+
+// Pool reaches one server. Get may be called concurrently.
+type Pool interface {
+	// Get returns a connection whose commands run under ctx.
+	Get(ctx context.Context) (Conn, error)
+}
+
+// Conn sends commands for one goroutine. A nil reply is the zero value, and no error.
+type Conn interface {
+	Get(name string) (string, error)
+	Set(name string, value string) (bool, error)
+	SetNX(name string, value string, expiry time.Duration) (bool, error)
+	PTTL(name string) (time.Duration, error)
+
+	// Eval runs a script, also if the server does not know it yet. An integer reply is an int64.
+	Eval(script *Script, keysAndArgs ...any) (any, error)
+
+	// ScriptLoad stores a script on the server, and sets its Hash.
+	ScriptLoad(script *Script) error
+
+	// Close gives the connection back to its pool.
+	Close() error
+}
+
+// Script is a Lua script.
+type Script struct {
+	KeyCount int    // how many of the first arguments of Eval are keys
+	Src      string // the text
+	Hash     string // the SHA-1 of Src, in hexadecimal
+}
+
+// NewScript returns a Script with these fields.
+func NewScript(keyCount int, src, hash string) *Script {
+	return &Script{KeyCount: keyCount, Src: src, Hash: hash}
+}

@@ -1,0 +1,143 @@
+package redsync
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+)
+
+// stragglerWait is the time for which a call whose result is certain waits for the other servers.
+// Healthy servers thus agree when it returns, as with the original, and a process may then exit.
+const stragglerWait = 50 * time.Millisecond
+
+// round is one request to each server.
+type round struct {
+	send     func(redis.Conn, *lane) answer
+	settled  func(answers) bool // whether the result is certain
+	failFast bool               // the call does not wait for stragglers
+	release  bool               // the request is sent however long it has to wait in its lane
+}
+
+// ask runs a round. It calls cancel, which ends ctx, when stragglers have had time to finish.
+func (c *claim) ask(ctx context.Context, cancel context.CancelFunc, r round) answers {
+	type arrival struct {
+		node   int
+		answer answer
+	}
+	arrivals := make(chan arrival, len(c.lanes))
+	for i := range c.lanes {
+		c.lanes[i].start(ctx, r, func(a answer) { arrivals <- arrival{i, a} })
+	}
+
+	got := make(answers, len(c.lanes))
+	defer func() {
+		if got.count(pending) == 0 {
+			cancel()
+		} else {
+			time.AfterFunc(plainlock.ReleaseTime, cancel)
+		}
+	}()
+	for !r.settled(got) {
+		a := <-arrivals
+		got[a.node] = a.answer
+	}
+	if r.failFast || c.onlyLaggardsLeft(got) {
+		return got
+	}
+
+	tooLate := time.After(stragglerWait)
+	for !c.onlyLaggardsLeft(got) {
+		select {
+		case a := <-arrivals:
+			got[a.node] = a.answer
+		case <-tooLate:
+			c.noteLaggards(got)
+			return got
+		}
+	}
+	return got
+}
+
+func (c *claim) onlyLaggardsLeft(got answers) bool {
+	for i, a := range got {
+		if a.vote == pending && !c.lanes[i].node.lagging.Load() {
+			return false
+		}
+	}
+	return true
+}
+
+func (c *claim) noteLaggards(got answers) {
+	for i, a := range got {
+		if a.vote == pending {
+			c.lanes[i].node.lagging.Store(true)
+		}
+	}
+}
+
+// lane sends the requests of one claim to one server, each after the end of the one before. Calls
+// don't wait for all servers, so a release could otherwise overtake its grant, or delete the next one.
+type lane struct {
+	node *node
+
+	// mayDelete says that the claim may have set the key there, and that a key with its value is not
+	// another's. Only the request whose turn it is uses it.
+	mayDelete bool
+
+	mu   sync.Mutex
+	last chan struct{} // closed when the latest request has ended; nil before the first
+}
+
+// start sends a request in the background, and calls report once.
+func (l *lane) start(ctx context.Context, r round, report func(answer)) {
+	done := make(chan struct{})
+	l.mu.Lock()
+	before := l.last
+	l.last = done
+	l.mu.Unlock()
+
+	go func() {
+		defer close(done)
+		if awaitTurn(ctx, before) {
+			report(l.send(ctx, r))
+			return
+		}
+		report(failure(ctx.Err()))
+		<-before
+		if r.release {
+			ctx, cancel := plainlock.ForRelease(ctx)
+			defer cancel()
+			l.send(ctx, r)
+		}
+	}()
+}
+
+func awaitTurn(ctx context.Context, before <-chan struct{}) bool {
+	if before == nil {
+		return true
+	}
+	select {
+	case <-before:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (l *lane) send(ctx context.Context, r round) answer {
+	began := time.Now()
+	conn, err := l.node.pool.Get(ctx)
+	if err != nil {
+		l.node.lagging.Store(true)
+		return failure(err)
+	}
+	defer conn.Close()
+	a := r.send(conn, l)
+	if a.vote != skipped {
+		l.node.lagging.Store(a.vote == failed || time.Since(began) > stragglerWait)
+	}
+	return a
+}

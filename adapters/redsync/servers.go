@@ -1,0 +1,63 @@
+package redsync
+
+import (
+	"context"
+	"sync/atomic"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+)
+
+// servers is the store of New. It does not build on backend/redis, whose contract differs from the
+// original's: that grants again to an equal value, stores more than the value, and limits keys and terms.
+type servers struct {
+	nodes   []*node
+	clients []goredis.Scripter // of each node; nil for a program's own pool
+}
+
+type node struct {
+	pool    redis.Pool
+	lagging atomic.Bool // its latest request was slow or failed
+}
+
+func newServers(pools []redis.Pool) *servers {
+	s := &servers{clients: make([]goredis.Scripter, len(pools))}
+	for i, pool := range pools {
+		s.nodes = append(s.nodes, &node{pool: pool})
+		if p, ok := pool.(interface {
+			GoRedis() goredis.UniversalClient
+		}); ok {
+			s.clients[i] = p.GoRedis()
+		}
+	}
+	return s
+}
+
+func (s *servers) adopt(value string) hold { return newClaim(s.nodes, value) }
+
+func (s *servers) lock(ctx context.Context, set *settings, value string, tries int) (hold, error) {
+	c := newClaim(s.nodes, value)
+	c.ambiguous = set.ownValue != nil
+	waiter := plainlock.Waiter{Keys: []string{set.key}, Servers: s.clients}
+	defer waiter.Close()
+	early := func() bool { return c.try(ctx, set, c.settledWithoutLaggards) == nil }
+
+	for made := 1; ; made++ {
+		err := c.try(ctx, set, answers.settled)
+		switch {
+		case err == nil:
+			return c, nil
+		case made == tries:
+			return nil, err
+		}
+		if waiter.Pause(ctx, set.pause(made), early) {
+			c.wonEarly = true
+			return c, nil
+		}
+		if ctx.Err() != nil {
+			return nil, ErrFailed
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package redsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// session is the store of On and Renewing. Its errors are those of a single server.
+type session struct{ source expiring.Source }
+
+func (s *session) lock(ctx context.Context, set *settings, _ string, tries int) (hold, error) {
+	made := 0
+	l, err := s.source.Lock(ctx, []string{set.key}, set.expiry, func() (time.Duration, bool) {
+		made++
+		if made == tries {
+			return 0, false
+		}
+		return set.pause(made), true
+	})
+	switch {
+	case err != nil && ctx.Err() != nil && tries > 1:
+		return nil, ErrFailed
+	case err != nil:
+		return nil, translate(err)
+	}
+	h := &sessionHold{source: &s.source}
+	h.lock.Store(l)
+	return h, nil
+}
+
+func (s *session) adopt(value string) hold { return noHold{hasValue: value != ""} }
+
+// translate returns the original's error for that of a session.
+func translate(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, mutex.ErrHeld):
+		return answers{{vote: refused}}.err()
+	case errors.Is(err, mutex.ErrLost):
+		return answers{{vote: foundFree}}.err()
+	}
+	return answers{failure(err)}.err()
+}
+
+type sessionHold struct {
+	source *expiring.Source
+	lock   atomic.Pointer[expiring.Lock] // an Extend with WithSetNXOnExtend may replace it
+}
+
+func (h *sessionHold) until() time.Time                { return h.lock.Load().Until() }
+func (h *sessionHold) token(s *settings) backend.Token { return h.lock.Load().Token(s.key) }
+
+func (h *sessionHold) unlock(ctx context.Context, _ *settings) (bool, error) {
+	err := h.lock.Load().Unlock(ctx)
+	return err == nil, translate(err)
+}
+
+func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
+	if err := ctx.Err(); err != nil {
+		return false, translate(err)
+	}
+	old := h.lock.Load()
+	if old.Extend(s.expiry) {
+		return true, nil
+	}
+	if !s.retake {
+		return false, translate(mutex.ErrHeld)
+	}
+	_ = old.Unlock(ctx) // it has ended, but its release may still be on its way
+	l, err := h.source.Lock(ctx, []string{s.key}, s.expiry, expiring.NoPauses)
+	if err != nil {
+		return false, translate(err)
+	}
+	h.lock.Store(l)
+	return true, nil
+}
+
+func (h *sessionHold) valid(context.Context, *settings) (bool, error) {
+	if time.Until(h.until()) > 0 {
+		return true, nil
+	}
+	return false, translate(mutex.ErrHeld)
+}
+
+// noHold is the hold of a mutex on a session that has not locked.
+type noHold struct{ hasValue bool }
+
+func (noHold) until() time.Time              { return time.Time{} }
+func (noHold) token(*settings) backend.Token { return 0 }
+
+func (h noHold) unlock(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrLost) }
+func (h noHold) extend(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrHeld) }
+func (h noHold) valid(_ context.Context, s *settings) (bool, error)  { return h.fail(s, mutex.ErrHeld) }
+
+func (h noHold) fail(s *settings, usual error) (bool, error) {
+	if h.hasValue {
+		return false, fmt.Errorf("redsync: WithValue for %q on a session: %w: use redsync.New, or Export and Import of package mutex",
+			s.key, errors.ErrUnsupported)
+	}
+	return false, translate(usual)
+}

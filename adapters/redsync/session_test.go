@@ -1,0 +1,95 @@
+package redsync_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/redsync"
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func newSession(t *testing.T, b backend.Backend) *mutex.Session {
+	t.Helper()
+	s, err := mutex.NewSession(b, &mutex.Options{MaxHold: time.Minute, Report: func(_ string, err error) { t.Log(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.Close(context.Background()) })
+	return s
+}
+
+func TestWhenALockOnASessionEnds(t *testing.T) {
+	for name, c := range map[string]struct {
+		on           func(*mutex.Session) *redsync.Redsync
+		expiry, want time.Duration
+	}{
+		"an expiry below the shortest term": {redsync.On, 2 * time.Millisecond, 3 * time.Millisecond},
+		"an expiry beyond TTL and MaxHold":  {redsync.On, 2 * time.Minute, 3 * time.Minute},
+		"renewed until MaxHold":             {redsync.Renewing, time.Second, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rs, began := c.on(newSession(t, memory.New(nil))), time.Now()
+				first := mustLock(t, rs.NewMutex("k", redsync.WithExpiry(c.expiry)))
+				time.Sleep(c.expiry / 2)
+				if ok, err := first.Extend(); !ok {
+					t.Fatal(err)
+				}
+				next := mustLock(t, rs.NewMutex("k", redsync.WithRetryDelay(time.Hour)))
+				if got := time.Since(began); (got - c.want).Abs() > c.want/100 {
+					t.Errorf("the next got the lock after %v, want %v", got, c.want)
+				}
+				if first.Until().After(time.Now()) || next.FencingToken() <= first.FencingToken() {
+					t.Error("the first hold is still valid, or its token is not the smaller")
+				}
+				if _, err := first.Unlock(); !errors.Is(err, redsync.ErrLockAlreadyExpired) {
+					t.Errorf("late unlock: got %v, want %v", err, redsync.ErrLockAlreadyExpired)
+				}
+				mustUnlock(t, next)
+			})
+		})
+	}
+}
+
+func TestWaiterOnASessionKeepsItsPlaceOverItsTries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memory.New(nil)
+		holder := mustLock(t, redsync.On(newSession(t, store)).NewMutex("k"))
+		order := make(chan int)
+		for i := range 5 {
+			m := redsync.On(newSession(t, store)).NewMutex("k")
+			go func() {
+				if err := m.Lock(); err != nil {
+					t.Error(err)
+				}
+				order <- i
+				_, _ = m.Unlock()
+			}()
+			time.Sleep(300 * time.Millisecond)
+		}
+		mustUnlock(t, holder)
+		for want := range 5 {
+			if got := <-order; got != want {
+				t.Errorf("got waiter %d, want %d", got, want)
+			}
+		}
+	})
+}
+
+func TestSessionRefusesWhatItCannotDo(t *testing.T) {
+	rs := redsync.On(newSession(t, memory.New(nil)))
+	if _, err := rs.NewMutex("k", redsync.WithValue("v")).Unlock(); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("WithValue: got %v, want %v", err, errors.ErrUnsupported)
+	}
+	for _, m := range []*redsync.Mutex{rs.NewMutex(""), rs.NewMutex("k", redsync.WithExpiry(0)), redsync.On(nil).NewMutex("k")} {
+		err := m.Lock()
+		if _, ok := errors.AsType[*backend.InvalidError](err); !ok {
+			t.Errorf("got %v, want an *InvalidError", err)
+		}
+	}
+}
