@@ -7,6 +7,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/config v1.33.26
 	github.com/aws/aws-sdk-go-v2/service/s3 v1.116.1
 	github.com/aws/aws-sdk-go-v2/service/sts v1.54.0
+	github.com/bsm/redislock v0.10.0
 	github.com/caddyserver/certmagic v0.25.6
 	github.com/distmutex/distmutex v0.0.0
 	github.com/go-co-op/gocron/v2 v2.23.2

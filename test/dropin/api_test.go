@@ -1,0 +1,81 @@
+package dropin
+
+import (
+	"fmt"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestOursHaveTheWholeAPI(t *testing.T) {
+	t.Parallel()
+	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(strings.TrimSpace(output(t, "go", "list", raceFlag(), "-export", "-f", "{{.Export}}", path)))
+	})
+	for _, path := range []string{
+		"github.com/go-redsync/redsync/v4",
+		"github.com/go-redsync/redsync/v4/redis",
+		"github.com/go-redsync/redsync/v4/redis/goredis/v9",
+		"github.com/bsm/redislock",
+	} {
+		got := exported(must(packages.Import(changeImports.Replace(path))))
+		want := exported(must(packages.Import(path)))
+		if len(want) < 2 {
+			t.Errorf("%s exports only %v", path, want)
+		}
+		for _, declaration := range want {
+			if !slices.Contains(got, changeImports.Replace(declaration)) {
+				t.Errorf("missing: %s", declaration)
+			}
+		}
+	}
+}
+
+// exported lists the declarations of a package, with the methods of its types.
+func exported(p *types.Package) []string {
+	all := []string{"package " + p.Name()}
+	for _, name := range p.Scope().Names() {
+		object := p.Scope().Lookup(name)
+		if !object.Exported() {
+			continue
+		}
+		all = append(all, name+" "+shape(object.Type().Underlying()))
+		for _, receiver := range []types.Type{object.Type(), types.NewPointer(object.Type())} {
+			for method := range types.NewMethodSet(receiver).Methods() {
+				if method.Obj().Exported() {
+					all = append(all, fmt.Sprintf("%v.%s %s", receiver, method.Obj().Name(), shape(method.Type())))
+				}
+			}
+		}
+	}
+	return all
+}
+
+// shape describes a type without the names of parameters, and without private fields.
+func shape(t types.Type) string {
+	var parts []string
+	switch t := t.(type) {
+	case *types.Signature:
+		return fmt.Sprint("func", shape(t.Params()), t.Variadic(), shape(t.Results()))
+	case *types.Interface:
+		return fmt.Sprintf("interface with %d methods", t.NumMethods())
+	case *types.Tuple:
+		for v := range t.Variables() {
+			parts = append(parts, v.Type().String())
+		}
+	case *types.Struct:
+		for field := range t.Fields() {
+			if field.Exported() {
+				parts = append(parts, field.String())
+			}
+		}
+	default:
+		return t.String()
+	}
+	return fmt.Sprint(parts)
+}

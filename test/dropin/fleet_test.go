@@ -1,0 +1,155 @@
+package dropin
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	oldlock "github.com/bsm/redislock"
+	oldsync "github.com/go-redsync/redsync/v4"
+	oldredis "github.com/go-redsync/redsync/v4/redis"
+	oldpool "github.com/go-redsync/redsync/v4/redis/goredis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redislock"
+	"github.com/distmutex/distmutex/adapters/redsync"
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+	"github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+func oldRedsync(servers []*redistest.Server) *oldsync.Redsync {
+	var pools []oldredis.Pool
+	for _, s := range servers {
+		pools = append(pools, oldpool.NewPool(s.Client()))
+	}
+	return oldsync.New(pools...)
+}
+
+func newRedsync(servers []*redistest.Server) *redsync.Redsync {
+	var pools []redis.Pool
+	for _, s := range servers {
+		pools = append(pools, goredis.NewPool(s.Client()))
+	}
+	return redsync.New(pools...)
+}
+
+// process calls work under the lock, unless it gives up waiting. It returns the error of the release.
+type process func(ctx context.Context, work func()) error
+
+type anyMutex interface {
+	LockContext(context.Context) error
+	Unlock() (bool, error)
+}
+
+func withMutex(m anyMutex) process {
+	return func(ctx context.Context, work func()) error {
+		if m.LockContext(ctx) != nil {
+			return nil
+		}
+		work()
+		_, err := m.Unlock()
+		return err
+	}
+}
+
+func withObtain[O any, L interface{ Release(context.Context) error }](obtain func(context.Context, string, time.Duration, O) (L, error), options O) process {
+	return func(ctx context.Context, work func()) error {
+		l, err := obtain(ctx, "k", time.Minute, options)
+		if err != nil {
+			return nil
+		}
+		work()
+		return l.Release(context.Background())
+	}
+}
+
+func TestOldAndNewProcessesTakeTurns(t *testing.T) {
+	t.Parallel()
+	redsyncs := func(servers []*redistest.Server) (old, changed process) {
+		return withMutex(oldRedsync(servers).NewMutex("k", oldsync.WithExpiry(time.Minute))),
+			withMutex(newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Minute)))
+	}
+	redislocks := func(servers []*redistest.Server) (old, changed process) {
+		pause := oldlock.LinearBackoff(100 * time.Millisecond)
+		return withObtain(oldlock.New(servers[0].Client()).Obtain, &oldlock.Options{RetryStrategy: pause}),
+			withObtain(redislock.New(servers[0].Client()).Obtain, &redislock.Options{RetryStrategy: pause})
+	}
+	for _, c := range []struct {
+		name    string
+		servers int
+		pair    func([]*redistest.Server) (old, changed process)
+	}{{"redsync", 1, redsyncs}, {"redsync on a quorum", 3, redsyncs}, {"redislock", 1, redislocks}} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+				servers := redistest.Start(t, f, c.servers)
+				takeTurns(t, func() (old, changed process) { return c.pair(servers) })
+			})
+		})
+	}
+}
+
+// takeTurns lets four old and four new processes contend, so that some of each always wait.
+func takeTurns(t *testing.T, pair func() (old, changed process)) {
+	const total = 200
+	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer stop()
+	var holders, oldTurns, newTurns atomic.Int32
+	contend := func(p process, turns *atomic.Int32) {
+		for ctx.Err() == nil {
+			err := p(ctx, func() {
+				if holders.Add(1) > 1 {
+					t.Error("two processes hold the lock")
+				}
+				time.Sleep(30 * time.Millisecond)
+				holders.Add(-1)
+				turns.Add(1)
+			})
+			if err != nil {
+				t.Errorf("release: %v", err)
+			}
+			if oldTurns.Load()+newTurns.Load() >= total {
+				stop()
+			}
+			time.Sleep(50 * time.Millisecond) // or it would take the lock again before anybody polls
+		}
+	}
+	var all sync.WaitGroup
+	for range 4 {
+		old, changed := pair()
+		all.Go(func() { contend(old, &oldTurns) })
+		all.Go(func() { contend(changed, &newTurns) })
+	}
+	all.Wait()
+	t.Logf("turns: %d old, %d new", oldTurns.Load(), newTurns.Load())
+	if min(oldTurns.Load(), newTurns.Load()) < total/8 {
+		t.Errorf("want at least %d turns for each side", total/8)
+	}
+}
+
+func TestValuesPassBetweenOldAndNewProcesses(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		servers := redistest.Start(t, f, 3)
+		old, changed := oldRedsync(servers), newRedsync(servers)
+		a, b := old.NewMutex("a", oldsync.WithExpiry(time.Hour)), changed.NewMutex("b", redsync.WithExpiry(time.Hour))
+		if err := errors.Join(a.Lock(), b.Lock()); err != nil {
+			t.Fatal(err)
+		}
+		for _, heir := range []anyMutex{changed.NewMutex("a", redsync.WithValue(a.Value())), old.NewMutex("b", oldsync.WithValue(b.Value()))} {
+			if ok, err := heir.Unlock(); !ok {
+				t.Errorf("unlock with the other's value: %v", err)
+			}
+		}
+
+		ctx, client := t.Context(), servers[0].Client()
+		first := must(oldlock.Obtain(ctx, client, "c", time.Hour, &oldlock.Options{Metadata: "old"}))
+		second := must(redislock.Obtain(ctx, client, "c", time.Hour, &redislock.Options{Token: first.Token(), Metadata: "new"}))
+		third := must(oldlock.Obtain(ctx, client, "c", time.Hour, &oldlock.Options{Token: second.Token()}))
+		if err := third.Release(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,149 @@
+package dropin
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redislock"
+	"github.com/distmutex/distmutex/adapters/redsync"
+	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// refusals is a hook of go-redis that signals each try which finds the lock held.
+type refusals chan struct{}
+
+func (refusals) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (refusals) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return next
+}
+
+func (r refusals) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		err := next(ctx, cmd)
+		set, isSet := cmd.(*goredis.BoolCmd)
+		script, isScript := cmd.(*goredis.Cmd)
+		isObtain := isScript && len(cmd.Args()) == 7
+		if isSet && !set.Val() || isObtain && script.Val() == int64(0) {
+			r <- struct{}{}
+		}
+		return err
+	}
+}
+
+// The waiters would poll after an hour, and the holders release with a context that has ended.
+func TestReleaseWakesAWaiter(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		addrs := redistest.Addrs(redistest.Start(t, f, 2))
+		cluster := redistest.Addrs(redistest.StartCluster(t, f, 3, 0).Masters)
+		for kind, client := range map[string]goredis.UniversalClient{
+			"server":  goredis.NewClient(&goredis.Options{Addr: addrs[0]}),
+			"ring":    goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": addrs[0], "b": addrs[1]}}),
+			"cluster": goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: cluster}),
+		} {
+			t.Run(kind, func(t *testing.T) {
+				defer client.Close()
+				refused := make(refusals, 16)
+				client.AddHook(refused)
+				checkWoken(t, refused, func(ctx context.Context) (func(context.Context) error, error) {
+					l, err := redislock.Obtain(ctx, client, "lock-"+kind, time.Hour, &redislock.Options{RetryStrategy: redislock.LinearBackoff(time.Hour)})
+					return l.Release, err
+				})
+				checkWoken(t, refused, hourly(redsync.New(pool.NewPool(client)), "sync-"+kind))
+			})
+		}
+	})
+}
+
+func TestReleaseWakesAWaiterOfAQuorumWithADeadServer(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		servers := redistest.Start(t, f, 2)
+		watched, dead := servers[0].Client(), redistest.NewClient(t, redistest.Unused(t))
+		refused := make(refusals, 16)
+		watched.AddHook(refused)
+		checkWoken(t, refused, hourly(redsync.New(pool.NewPool(dead), pool.NewPool(watched), pool.NewPool(servers[1].Client())), "k"))
+	})
+}
+
+type lockFunc func(context.Context) (release func(context.Context) error, err error)
+
+func hourly(rs *redsync.Redsync, key string) lockFunc {
+	return func(ctx context.Context) (func(context.Context) error, error) {
+		m := rs.NewMutex(key, redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Hour))
+		release := func(ctx context.Context) error {
+			_, err := m.UnlockContext(ctx)
+			return err
+		}
+		return release, m.LockContext(ctx)
+	}
+}
+
+func checkWoken(t *testing.T, refused refusals, lock lockFunc) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	release := must(lock(ctx))
+	got := make(chan error, 1)
+	go func() {
+		_, err := lock(ctx)
+		got <- err
+	}()
+	for range 2 { // the first try, and the one that follows the subscription
+		select {
+		case <-refused:
+		case err := <-got:
+			t.Fatalf("the waiter has returned before the release: %v", err)
+		}
+	}
+	ended, end := context.WithCancel(ctx)
+	end()
+	if err := errors.Join(release(ended), <-got); err != nil {
+		t.Error(err)
+	}
+}
+
+// The client of the frozen server has no time-out, so the original would never return.
+func TestFrozenServerDelaysNoCall(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		servers := redistest.Start(t, f, 3)
+		patient := goredis.NewClient(&goredis.Options{Addr: servers[0].Addr, ReadTimeout: -1})
+		defer patient.Close()
+		servers[0].Freeze()
+		defer servers[0].Thaw()
+		rs := redsync.New(pool.NewPool(patient), pool.NewPool(servers[1].Client()), pool.NewPool(servers[2].Client()))
+		m := rs.NewMutex("k", redsync.WithExpiry(time.Hour))
+		if err := m.TryLock(); err != nil {
+			t.Fatal(err)
+		}
+		if !must(m.Extend()) || !must(m.Unlock()) {
+			t.Error("Extend or Unlock has failed")
+		}
+	})
+}
+
+func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		client := redistest.Start(t, f, 1)[0].Client()
+		must(client.Do(ctx, "acl", "setuser", "default", "resetchannels", "-@pubsub").Result())
+		for name, p := range map[string]process{
+			"redsync":   withMutex(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
+			"redislock": withObtain(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: redislock.LinearBackoff(50 * time.Millisecond)}),
+		} {
+			must(client.Set(ctx, "k", "another", 300*time.Millisecond).Result())
+			worked := false
+			if err := p(ctx, func() { worked = true }); err != nil || !worked {
+				t.Errorf("%s: locked: %v, release: %v", name, worked, err)
+			}
+		}
+	})
+}

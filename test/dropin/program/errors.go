@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+)
+
+var errOwn = errors.New("the program's own")
+
+// describe says all that a program can find out about an error.
+func describe(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	facts := []string{fmt.Sprintf("%T", err)}
+	for _, sentinel := range []error{
+		redsync.ErrFailed, redsync.ErrExtendFailed, redsync.ErrLockAlreadyExpired, redislock.ErrNotObtained, redislock.ErrLockNotHeld,
+		context.Canceled, context.DeadlineExceeded, syscall.ECONNREFUSED, errOwn,
+	} {
+		if err == sentinel {
+			facts = append(facts, "== "+sentinel.Error())
+		} else if errors.Is(err, sentinel) {
+			facts = append(facts, "is "+sentinel.Error())
+		}
+	}
+	facts = append(facts, fmt.Sprint("as ",
+		as[*redsync.ErrTaken](err), as[*redsync.ErrNodeTaken](err), as[*redsync.RedisError](err),
+		as[redsync.ErrTaken](err), as[redsync.ErrNodeTaken](err), as[redsync.RedisError](err)))
+	if len(clients) == 1 { // else the text depends on the order of the answers
+		facts = append(facts, err.Error())
+	}
+	return fmt.Sprintf("%q", facts)
+}
+
+func as[E error](err error) bool {
+	_, ok := errors.AsType[E](err)
+	return ok
+}

@@ -1,0 +1,87 @@
+// Program uses redsync and redislock, and prints what it sees. The tests of the parent folder build it
+// with the originals and with our packages.
+//
+//	program            lists the scenarios
+//	program NAME ADDR… runs one
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
+)
+
+// The second part of a name says where a scenario runs: "calls" on any store, "stored" on Redis, and
+// "outage" on servers of which some are dead.
+var scenarios = map[string]func(){
+	"redsync/calls/cycle":       redsyncCycle,
+	"redsync/calls/tries":       redsyncTries,
+	"redsync/calls/expiry":      redsyncExpiry,
+	"redsync/stored/values":     redsyncValues,
+	"redsync/stored/loss":       redsyncLoss,
+	"redsync/stored/input":      redsyncInput,
+	"redsync/stored/own-pool":   redsyncOwnPool,
+	"redsync/outage/cycle":      redsyncOutage,
+	"redislock/calls/cycle":     redislockCycle,
+	"redislock/calls/tries":     redislockTries,
+	"redislock/calls/expiry":    redislockExpiry,
+	"redislock/stored/values":   redislockValues,
+	"redislock/stored/input":    redislockInput,
+	"redislock/stored/failures": redislockFailures,
+}
+
+var (
+	ctx     = context.Background()
+	clients []*redis.Client
+)
+
+func main() {
+	if len(os.Args) == 1 {
+		for _, name := range slices.Sorted(maps.Keys(scenarios)) {
+			fmt.Println(name)
+		}
+		return
+	}
+	logging.Disable()
+	for _, addr := range os.Args[2:] {
+		clients = append(clients, redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: time.Minute, DialerRetries: 1}))
+	}
+	scenarios[os.Args[1]]()
+}
+
+// say prints a result. It then waits for requests in the background, so that the next result does not
+// depend on the speed of a server.
+func say(what string, results ...any) {
+	fmt.Print(what, ": ", fmt.Sprintln(results...))
+	for request.Match(stacks[:runtime.Stack(stacks, true)]) {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+var (
+	request = regexp.MustCompile(`created by \S*redsync`)
+	stacks  = make([]byte, 1<<20)
+)
+
+// stored says for each server whether key has the value, when it expires, and how many keys there are.
+func stored(key, value string) (all []string) {
+	for _, c := range clients {
+		left := c.PTTL(ctx, key).Val().Round(time.Hour)
+		all = append(all, fmt.Sprint(c.Get(ctx, key).Val() == value, left, c.DBSize(ctx).Val()))
+	}
+	return all
+}
+
+func cancelled() context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	return ctx
+}
