@@ -1,0 +1,63 @@
+// Package migrating runs the code and the tables of doc/migrating.md.
+package migrating
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redsync"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func onASession(client *goredis.Client, use func(*redsync.Redsync) error) error {
+	b, err := redis.New(client, &redis.Options{Unordered: true, CounterLife: time.Minute}) // or any other store
+	if err != nil {
+		return err
+	}
+	locks, err := mutex.NewSession(b, nil)
+	if err != nil {
+		return err
+	}
+	rs := redsync.On(locks) // was: redsync.New(pool)
+	defer b.Close(context.Background())
+	defer locks.Close(context.Background())
+	return use(rs)
+}
+
+func TestOneLineGivesTokens(t *testing.T) {
+	client := redistest.Start(t, redistest.Miniredis, 1)[0].Client()
+	check(t, nil, onASession(client, func(rs *redsync.Redsync) error {
+		m := rs.NewMutex(name)
+		err := m.Lock()
+		if m.FencingToken() == 0 {
+			t.Error("got no token")
+		}
+		return err
+	}))
+}
+
+func request(ctx context.Context, locks *mutex.Session, work func()) error {
+	m := locks.Mutex(name)
+	h, err := m.TryHold(ctx)
+	if err != nil {
+		return err // mutex.ErrHeld if another has the lock
+	}
+	defer h.Unlock(ctx)
+	work()
+	return nil
+}
+
+func TestRefusedRequestLeavesTheHolderAlone(t *testing.T) {
+	ctx, locks := t.Context(), newSession(t, memory.New(nil), nil)
+	check(t, nil, request(ctx, locks, func() {
+		for range 2 {
+			check(t, mutex.ErrHeld, request(ctx, locks, func() {}))
+		}
+	}))
+}
