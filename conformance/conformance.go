@@ -16,7 +16,9 @@
 // If the backend is one of package cas, even below layers, the cases store/… first check its store
 // against the rules of [github.com/distmutex/distmutex/backend/cas.Store].
 //
-// A run ends with a report of the laws that held and of those that were not checked. If the machine
+// [RunLayer] checks a layer in one call.
+//
+// A run ends with a report of the laws that are kept and of those that were not checked. If the machine
 // stalls so that a case can't be judged, the case says so and does not blame the backend.
 package conformance
 

@@ -111,8 +111,8 @@ func TestFirstLinesNameTheFieldToSet(t *testing.T) {
 }
 
 func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
-	out, _ := guestCases(t, "/^harness$", "stranger")
-	if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(out, want) {
+	out, _ := guestCases(t, "/^(harness|exclusion)$/^one-holder$", "stranger")
+	if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportHead(out), want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}
 }

@@ -56,7 +56,12 @@ func (r *report) origin(b *strings.Builder) {
 	if strings.Contains(needs, "Faults.") {
 		needs += " (or name a fault that can't happen in Faults.NotApplicable)"
 	}
+	var advice string
+	if r.Verdict == saysBroken {
+		advice = r.advice
+	}
 	for _, line := range [][2]string{
+		{"advice", advice},
 		{"yet to set", needs},
 		{"not offered", strings.Join(r.Lacks, ", ")},
 		{"backend", strings.TrimSpace(r.Package + " " + r.Version)},

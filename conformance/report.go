@@ -48,7 +48,8 @@ type report struct {
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
-	runs []*outcome // in the order of the table, whichever ends first
+	advice string     // a likely mistake of the harness
+	runs   []*outcome // in the order of the table, whichever ends first
 }
 
 func newReport(t *testing.T, h Harness) *report {

@@ -73,6 +73,7 @@ func (r *runner) checkHarness(t *testing.T) {
 	}
 	if o.seen.advice != "" {
 		t.Log(o.seen.advice)
+		r.report.advice = o.seen.advice
 	}
 }
 
