@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // maxBatch is the most keys that are tried at once. Each has a goroutine, and all of them must run
@@ -37,7 +40,7 @@ type batch struct {
 // inBatch calls try for 0 to n-1 at the same time, as parallel.Each does; n is at most maxBatch. Each
 // makes one request that only tries, with the given route, and waits for nothing before that. The
 // context of that request has to end with the one that try gets.
-func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Context, i int, via route)) {
+func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Context, i int, via acquire.Route)) {
 	if n == 1 || !s.stack.CanBatch() {
 		parallel.Each(ctx, n, func(ctx context.Context, i int) { try(ctx, i, nil) })
 		return
@@ -47,7 +50,7 @@ func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Conte
 	parallel.Alongside(ctx, func(ctx context.Context) {
 		parallel.Each(ctx, n, func(ctx context.Context, i int) {
 			entries[i].batch = b
-			defer entries[i].leave()
+			defer entries[i].Leave()
 			try(ctx, i, &entries[i])
 		})
 	}, func(context.Context) {
@@ -74,7 +77,7 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 	defer cancel()
 	var ended atomic.Int64
 	for _, e := range joined {
-		e.result = &backend.Result{Err: errUnknown} // if the backend panics
+		e.result = &backend.Result{Err: fail.ErrUnknown} // if the backend panics
 		defer context.AfterFunc(e.ctx, func() {
 			if ended.Add(1) == int64(len(joined)) && caller.Err() == nil { // else ctx gets the caller's error
 				cancel()
@@ -95,13 +98,13 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 	}
 }
 
-// acquire makes the first Acquire as a part of the batch, and later ones alone. It waits for the
+// Acquire makes the first Acquire as a part of the batch, and later ones alone. It waits for the
 // batch even if ctx ends, since no other call for want.Owner may overlap it.
-func (e *batchEntry) acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error) {
+func (e *batchEntry) Acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error) {
 	first := !e.used
 	if first {
 		e.ctx, e.want = ctx, want
-		e.leave()
+		e.Leave()
 		<-e.batch.answered
 	}
 	switch {
@@ -119,11 +122,11 @@ func (e *batchEntry) acquire(ctx context.Context, want backend.Lease, onRetry fu
 	if onRetry != nil {
 		onRetry(err)
 	}
-	return got, sleep.For(ctx, max(resendBackOff.pause(want.Owner, 1), time.Millisecond)), err
+	return got, sleep.For(ctx, max(jitter.Of(want.Owner, 1, fail.ResendPause), time.Millisecond)), err
 }
 
-// leave lets the batch go without waiting for this call any longer.
-func (e *batchEntry) leave() {
+// Leave lets the batch go without waiting for this call any longer.
+func (e *batchEntry) Leave() {
 	if !e.used {
 		e.used = true
 		e.batch.expected.Done()

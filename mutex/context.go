@@ -4,10 +4,9 @@ import (
 	"context"
 	"iter"
 	"reflect"
-	"time"
 
 	"github.com/distmutex/distmutex/fencing"
-	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 type scopeKey struct{}
@@ -45,16 +44,16 @@ func HoldsFromContext(ctx context.Context) *Holds {
 func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFunc) {
 	hctx, end := context.WithCancelCause(context.WithValue(fencing.NewContext(ctx, sc.hold.Token()), scopeKey{}, sc))
 	sc.done, sc.parent = hctx.Done(), ctx
-	l := &listener{end}
+	l := &lease.Listener{Ended: end}
 	if sc.holds != nil {
-		l.ended = func(why error) { end(firstLoss(why)) }
+		l.Ended = func(why error) { end(firstLoss(why)) }
 	}
 	for _, h := range sc.parts {
-		h.listen(l)
+		h.section.Listen(l)
 	}
 	return hctx, func() {
 		for _, h := range sc.parts {
-			h.stopListening(l)
+			h.section.StopListening(l)
 		}
 		end(nil)
 	}
@@ -124,24 +123,4 @@ func inherited(ctx context.Context) iter.Seq[*Hold] {
 			ctx = context.WithoutCancel(sc.parent)
 		}
 	}
-}
-
-// unlockTimeout is the time that a release may take although the caller's context has ended.
-const unlockTimeout = time.Second
-
-// withUnlockTimeout returns a context for work that has to be done even if ctx has ended. It has the values
-// of ctx. It ends when ctx has ended and unlockTimeout has passed since begun, or else at the deadline.
-// The caller must cancel it and call stop. One function for both would cost each Unlock an allocation.
-func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (_ *lazy.Context, stop func() bool) {
-	if ctx.Done() == nil {
-		return lazy.WithDeadline(ctx, deadline), func() bool { return true }
-	}
-	c := lazy.WithDeadline(context.WithoutCancel(ctx), deadline)
-	return c, context.AfterFunc(ctx, func() {
-		if left := unlockTimeout - time.Since(begun); left > 0 {
-			time.AfterFunc(left, func() { c.Cancel(nil) })
-		} else {
-			c.Cancel(nil)
-		}
-	})
 }

@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 var (
@@ -46,6 +47,11 @@ type LostError struct {
 	Err    error // the error of the backend's last call, or nil
 }
 
+// newLostError makes the error of every loss. Package lease finds most of them: see lease.Reason.
+func newLostError(key string, why lease.Reason, cause error) error {
+	return &LostError{Key: key, Reason: Reason(why), Err: cause}
+}
+
 func (e *LostError) Error() string {
 	why := string(e.Reason)
 	switch {
@@ -64,80 +70,18 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 func (e *LostError) Unwrap() error        { return e.Err }
 
 var (
-	errLate         = lateError{}
-	errUnknown      = errors.New("no answer: the outcome is unknown")
 	errBehindOutage = errors.New("another goroutine is waiting for the server")
 	errNested       = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
 	errUpgrade      = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
 	errReaderExport = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
 )
 
-// lateError reports a grant without validity.
-type lateError struct{}
-
-func (lateError) Error() string     { return "granted too late: it took longer than the term" }
-func (lateError) ErrorType() string { return "late" }
-
-// withKey wraps an error that does not say which key it is about.
-func withKey(op, key string, err error) error {
-	if err == nil || isInvalid(err) || is[*backend.Error](err) || is[*backend.QuorumError](err) {
-		return err
-	}
-	return &backend.Error{Op: op, Key: key, Err: err}
-}
-
-// unanswered is the error of a call that a context of this package ended. It wraps a context's
-// error only if the caller's ctx has ended too.
-func unanswered(op, key string, ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnknown, ctx.Err())}
-	}
-	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", errUnknown, err)}
-}
-
-func isInvalid(err error) bool { return is[*backend.InvalidError](err) }
-
-func is[T error](err error) bool {
-	var t T
-	return errors.As(err, &t)
-}
-
 // withContextError adds the error of ctx to err, if ctx has ended and err does not say so.
 func withContextError(ctx context.Context, err error) error {
 	if why := ctx.Err(); why != nil && !errors.Is(err, why) {
-		return summarize([]error{why, err})
+		return fail.Summarize([]error{why, err})
 	}
 	return err
-}
-
-// sentAgain reports whether a layer below has sent the call more than once, as retry.Middleware may.
-func sentAgain(err error) bool {
-	var e interface{ SentAgain() bool }
-	return errors.As(err, &e) && e.SentAgain()
-}
-
-// summarize is errors.Join with a text that stays short however many errors there are. It returns
-// a single error as it is.
-func summarize(errs []error) error {
-	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
-	switch len(errs) {
-	case 0:
-		return nil
-	case 1:
-		return errs[0]
-	}
-	return &summary{errs}
-}
-
-type summary struct{ errs []error }
-
-func (s *summary) Unwrap() []error { return s.errs }
-
-func (s *summary) Error() string {
-	if len(s.errs) > 2 {
-		return fmt.Sprintf("%v; and %d more errors", s.errs[0], len(s.errs)-1)
-	}
-	return fmt.Sprintf("%v; %v", s.errs[0], s.errs[1])
 }
 
 // oneLine is errors.Join in one line, for at least one error.

@@ -20,9 +20,3 @@ func (l *Leased) Session() *Session { return l.s }
 
 // Suspended is what the kernel says.
 func Suspended() time.Duration { return clock.New().Now().Suspended }
-
-// StepWallClock makes the session believe that the wall clock was set ahead by d.
-func (s *Session) StepWallClock(d time.Duration) { s.leaps.ahead.Add(int64(-d)) }
-
-// WatchesLeaps says whether the session has a timer for the wall clock.
-func (s *Session) WatchesLeaps() bool { return s.leaps.planned.Load() }

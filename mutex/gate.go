@@ -12,16 +12,12 @@ import (
 
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// bargingWindow is the waiting time after which a lease is passed directly to the first waiter. Until
-// then the gate is open while that waiter wakes, and a goroutine that comes just then may pass first:
-// waking one often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
-// which is less fair.
-const bargingWindow = 200 * time.Microsecond
-
 // gateTable has the gates of one session. A goroutine calls enter, and then leave if it gets no hold.
-// Otherwise its keeper calls register, and at the end of the hold offer or open.
+// Otherwise the keeper of its lease opens the gate again, through the hold's seat (seat.go).
 //
 // mu may be locked after a keeper's mutex, and never before it.
 type gateTable struct {
@@ -33,58 +29,61 @@ type gateTable struct {
 	overdue map[string]struct{} // the gates that are shut for a hold that is over
 }
 
+func newGateTable(clock *clock.Clock, closed func() bool) gateTable {
+	return gateTable{clock: clock, closed: closed, byKey: make(map[string]*gate), overdue: make(map[string]struct{})}
+}
+
 // gate admits the goroutines of one session that want one key, one at a time and nearly first come,
 // first served (see bargingWindow). It stays shut until the holder has unlocked, whatever became of
 // the lease. It exists while somebody needs it.
 //
-// It is not a semaphore, since a holder may leave its lease there for the next one (see offer).
+// It is not a semaphore, since a holder may leave its lease there for the next one (see seat.Offer).
 type gate struct {
 	key     string
-	refs    int       // callers, holds and idle leases that refer to it
-	shut    bool      // a goroutine has passed: it asks the backend, or has the lock
-	waiters list.List // of *gateWaiter, in order
-	holder  *Hold     // the hold for which the gate is shut; nil while the backend is asked
-	locked  *Hold     // the hold that Unlock and Current of a Leased refer to
-	idle    *keeper   // the gate is open, and the next goroutine to pass takes this lease over
-	yield   bool      // the next goroutine to pass lets other processes have the key first
+	refs    int           // callers, holds and idle leases that refer to it
+	shut    bool          // a goroutine has passed: it asks the backend, or has the lock
+	waiters list.List     // of *gateWaiter, in order
+	holder  *Hold         // the hold for which the gate is shut; nil while the backend is asked
+	locked  *Hold         // the hold that Unlock and Current of a Leased refer to
+	idle    *lease.Keeper // the gate is open, and the next goroutine to pass takes this lease over
+	yield   bool          // the next goroutine to pass lets other processes have the key first
 
 	reading       *reading // nil unless goroutines of the session read (rwgate.go)
 	outlook       outlook  // for readers, from the goroutine that has passed
 	behindReaders bool     // it is a writer, and passed while goroutines of the session read
 
-	backendCtx *lazy.Context // of the caller that has passed and has no hold yet; close cancels it
-	outage     outage        // of this key; needs no lock
+	backendCtx *lazy.Context  // of the caller that has passed and has no hold yet; close cancels it
+	outage     acquire.Outage // of this key; needs no lock
 }
 
 // gateWaiter is a goroutine that waits at a gate.
 type gateWaiter struct {
 	opts        *settings
-	since       time.Duration // when it came
-	hasDeadline bool          // its context has one
-	waits       waitFor       // only a reader can be here without waiting for a holder
-	wakeUp      chan struct{} // has an element when the caller has to look at the gate again
+	since       time.Duration   // when it came
+	hasDeadline bool            // its context has one
+	waits       acquire.WaitFor // only a reader can be here without waiting for a holder
+	wakeUp      chan struct{}   // has an element when the caller has to look at the gate again
 	element     *list.Element
 
-	passed bool  // it has passed the gate, and has its inheritance
-	failed error // the wait has ended with this error
-	inheritance
+	passage passage // its gate is nil until the waiter has passed
+	failed  error   // the wait has ended with this error
 }
 
-// inheritance is what the last holder has left for the goroutine that passes the gate.
-type inheritance struct {
-	previous *keeper // an idle lease that it can take over, or nil
-	yield    bool    // it has to let other processes have the key first
-	joined   *Hold   // instead of passing, a reader has got this hold from the reader ahead
-	readers  bool    // it is a writer, and goroutines of the session still read
+// passage is what a goroutine gets when it passes a gate.
+type passage struct {
+	gate          *gate
+	inherited     acquire.Inheritance // from the last holder
+	behindReaders bool                // it is a writer, and goroutines of the session still read
+	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
 }
 
-// enter passes the gate of key, which it returns even after an error. It fails if ctx ends or the
-// session is closed. A caller that only tries fails with ErrHeld, or with the error of an outage that
-// the goroutine ahead is waiting out.
-func (t *gateTable) enter(ctx context.Context, key string, opts *settings, waits waitFor) (*gate, inheritance, error) {
-	g, got, me, err := t.passOrQueue(ctx, key, opts, waits)
+// enter passes the gate of key. It fails if ctx ends or the session is closed. A caller that only tries
+// fails with ErrHeld, or with the error of an outage that the goroutine ahead is waiting out. The passage
+// names the gate even after an error.
+func (t *gateTable) enter(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (passage, error) {
+	p, me, err := t.passOrQueue(ctx, key, opts, waits)
 	if me == nil {
-		return g, got, err
+		return p, err
 	}
 	passed := false
 	for !passed && err == nil {
@@ -92,63 +91,70 @@ func (t *gateTable) enter(ctx context.Context, key string, opts *settings, waits
 		case <-me.wakeUp:
 		case <-ctx.Done():
 		}
-		if err = ctx.Err(); t.closed() {
+		err = ctx.Err()
+		if t.closed() {
 			err = ErrClosed
 		}
-		passed, err = t.recheck(g, me, err)
+		passed, err = t.recheck(p.gate, me, err)
 	}
-	if me.joined != nil {
-		err = nil // the hold came first
+	switch {
+	case !passed:
+		return p, err
+	case err != nil && me.passage.joined == nil: // its turn came just as it gave up, and goes to the next
+		t.leave(ctx, me.passage)
+		return p, err
 	}
-	if passed && err != nil {
-		t.leave(ctx, g, me.previous)
-	}
-	return g, me.inheritance, err
+	return me.passage, nil
 }
 
 // passOrQueue passes the gate if it is open. Otherwise it joins the queue, and returns the waiter.
-func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings, waits waitFor) (g *gate, _ inheritance, me *gateWaiter, err error) {
+func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (passage, *gateWaiter, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if g = t.byKey[key]; g == nil {
+	g := t.byKey[key]
+	if g == nil {
 		g = &gate{key: key}
 		t.byKey[key] = g
 	}
-	switch {
-	case waits != forHolder && g.refusesTry(opts, waits): // TryLock never barges
-		err = ErrHeld
-		if failure := g.outage.failure(); failure != nil {
-			err = fmt.Errorf("%w: %w", errBehindOutage, failure)
-		}
-	case !g.shut && (!opts.reader || g.first() == nil): // nor does a reader
-		g.refs++
-		return g, t.pass(g, opts), nil, nil
-	case t.closed(): // nobody would wake it
-		err = ErrClosed
-	default:
-		g.refs++
-		me = &gateWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, wakeUp: make(chan struct{}, 1)}
-		_, me.hasDeadline = ctx.Deadline()
-		me.element = g.waiters.PushBack(me)
+	if waits != acquire.ForHolder && g.refusesTry(opts, waits) {
+		return passage{gate: g}, nil, g.refusal()
 	}
-	return g, inheritance{}, me, err
+
+	// An open gate has waiters while the first one wakes. Only a writer may pass them, and a try was refused above.
+	mayBarge := !opts.Reader
+	if !g.shut && (mayBarge || g.first() == nil) {
+		g.refs++
+		return t.pass(g, opts), nil, nil
+	}
+	if t.closed() { // nobody would wake it
+		return passage{gate: g}, nil, ErrClosed
+	}
+
+	me := &gateWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, wakeUp: make(chan struct{}, 1)}
+	_, me.hasDeadline = ctx.Deadline()
+	me.element = g.waiters.PushBack(me)
+	g.refs++
+	return passage{gate: g}, me, nil
 }
 
 // recheck passes the gate if it is open, or was kept shut for me. Otherwise the caller stays in the
-// queue, or leaves it if there is an error.
+// queue, or leaves it if there is an error: its own, or one from the goroutine ahead.
 func (t *gateTable) recheck(g *gate, me *gateWaiter, err error) (passed bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch err = cmp.Or(err, me.failed); {
-	case me.passed:
+	err = cmp.Or(err, me.failed)
+	switch {
+	case me.passage.gate != nil:
+		return true, err
 	case !g.shut && me.failed == nil:
-		g.waiters.Remove(me.element)
-		me.passed, me.inheritance = true, t.pass(g, me.opts)
+		// It passes even if it gives up, since nobody else would wake the next waiter.
+		g.letThrough(me, t.pass(g, me.opts))
+		return true, err
 	case err != nil:
 		g.waiters.Remove(me.element)
 		t.unref(g)
 	}
-	return me.passed, err
+	return false, err
 }
 
 // untilClosed returns a context for calls of the backend that ends with parent, and when the session
@@ -171,103 +177,29 @@ func (t *gateTable) failWaiters(g *gate, called time.Duration, err error) {
 	g.fail(err, func(w *gateWaiter) bool { return !w.hasDeadline && w.since <= called })
 }
 
-// leave admits the next caller in place of one that got no hold. If nobody takes over the inherited
-// lease, which may be nil, it is released in the background.
-func (t *gateTable) leave(ctx context.Context, g *gate, inherited *keeper) {
+// leave admits the next caller in place of one that has passed and does not keep the gate shut. If nobody
+// takes over the lease that it has inherited, that is released in the background.
+func (t *gateTable) leave(ctx context.Context, p passage) {
+	idle := p.inherited.Lease
 	t.mu.Lock()
-	admitted := g.admitNext(inherited)
-	t.unref(g)
+	admitted := p.gate.admitNext(idle)
+	t.unref(p.gate)
 	t.mu.Unlock()
-	if inherited != nil && !admitted {
-		inherited.releaseLater(ctx, idle)
+	if idle != nil && !admitted {
+		idle.Discard(ctx)
 	}
-}
-
-// register shuts the gate for h, unless the session was closed meanwhile.
-func (t *gateTable) register(h *Hold, kind holdKind) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed() {
-		return false
-	}
-	if h.k.opts.reader {
-		h.gate = nil // the gate knows its cohort instead
-		return true
-	}
-	h.gate.holder, h.gate.locked, h.gate.backendCtx = h, nil, nil
-	if kind == currentHold {
-		h.gate.locked = h
-	}
-	return true
-}
-
-// offer passes the lease of h, which has just ended, to the first waiter. If nobody waits and linger
-// is set, it leaves the lease at the open gate. Neither happens unless Options.HandOver has time
-// left. It reports whether the gate has taken the lease, and whether somebody waits for it.
-func (t *gateTable) offer(h *Hold, now time.Duration, timeLeft, linger bool) (taken, waiting bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := h.gate
-	first := g.first()
-	switch {
-	case t.closed(), first != nil && (first.opts.reader || !h.k.suits(first.opts)):
-		return false, false
-	case !timeLeft:
-		g.yield = g.yield || first != nil || h.k.opts.Linger > 0 && !h.provisional
-		return false, false
-	case first == nil && (!linger || g.key != h.Key()): // nobody comes to a gate that is not the key's own
-		return false, false
-	case first != nil && now-first.since >= bargingWindow:
-		g.admitNext(h.k)
-	default:
-		g.holder, g.shut, g.idle = nil, false, h.k
-		g.refs++
-		if first != nil {
-			first.wake()
-		}
-	}
-	t.detach(h)
-	return true, first != nil
 }
 
 // endLinger takes the lease of k from its gate, unless somebody has come for it.
-func (t *gateTable) endLinger(k *keeper) bool {
+func (t *gateTable) endLinger(key string, k *lease.Keeper) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	g := t.byKey[k.key]
-	return g != nil && g.idle == k && g.first() == nil && t.takeIdle(g) != nil
-}
-
-// noteOverdue notes that h is over although its holder has not unlocked it.
-func (t *gateTable) noteOverdue(h *Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if h.gate != nil { // readers are counted one by one
-		t.overdue[h.gate.key] = struct{}{}
+	g := t.byKey[key]
+	if g == nil || g.idle != k || g.first() != nil {
+		return false
 	}
-}
-
-// open opens the gate behind h, unless another Unlock of h has done so. If the Unlock can be
-// repeated, the gate remembers h for Leased.Unlock.
-func (t *gateTable) open(h *Hold, repeatable bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if g := h.gate; g != nil && g.holder == h {
-		delete(t.overdue, g.key)
-		g.admitNext(nil)
-	}
-	if h.gate != nil && !repeatable {
-		t.detach(h)
-	}
-}
-
-// forget ends the time in which Leased.Unlock can repeat the Unlock of h.
-func (t *gateTable) forget(h *Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if h.gate != nil && h.gate.holder != h { // otherwise its Unlock is still to come
-		t.detach(h)
-	}
+	t.takeIdle(g)
+	return true
 }
 
 // takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets it.
@@ -319,25 +251,8 @@ func (t *gateTable) overdueKeys() []string {
 	return slices.Collect(maps.Keys(t.overdue))
 }
 
-// holders returns the holds for which gates are shut, and the carriers of cohorts.
-func (t *gateTable) holders() (holds []*Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, g := range t.byKey {
-		if g.holder != nil {
-			holds = append(holds, g.holder)
-		}
-		if g.reading != nil {
-			for _, c := range g.reading.cohorts {
-				holds = append(holds, c.carrier)
-			}
-		}
-	}
-	return holds
-}
-
 // close wakes all waiters, and returns the contexts that untilClosed has made. It drops the idle
-// leases, which Session.Close finds among its keepers.
+// leases, which lease.Pool.Close releases.
 func (t *gateTable) close() (calls []*lazy.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -357,29 +272,20 @@ func (t *gateTable) close() (calls []*lazy.Context) {
 // The methods below expect mu locked.
 
 // pass shuts an open gate behind the caller, which inherits the lease that waits there.
-func (t *gateTable) pass(g *gate, opts *settings) inheritance {
+func (t *gateTable) pass(g *gate, opts *settings) passage {
 	g.shut = true
-	return g.bequeath(t.takeIdle(g), opts)
+	return g.newPassage(t.takeIdle(g), opts)
 }
 
 // takeIdle removes the lease that waits at the gate, if there is one. The caller has to use it or
 // release it.
-func (t *gateTable) takeIdle(g *gate) *keeper {
+func (t *gateTable) takeIdle(g *gate) *lease.Keeper {
 	k := g.idle
 	if k != nil {
 		g.idle = nil
 		t.unref(g)
 	}
 	return k
-}
-
-// detach drops the references between h and its gate.
-func (t *gateTable) detach(h *Hold) {
-	if h.gate.locked == h {
-		h.gate.locked = nil
-	}
-	t.unref(h.gate)
-	h.gate = nil
 }
 
 // unref deletes the gate when nothing refers to it any more.
@@ -401,35 +307,69 @@ func (g *gate) first() *gateWaiter {
 
 // admitNext lets the first waiter pass with the idle lease, which may be nil. If nobody waits, it
 // opens the gate and returns false.
-func (g *gate) admitNext(idle *keeper) bool {
+func (g *gate) admitNext(idle *lease.Keeper) bool {
 	g.holder, g.backendCtx = nil, nil
 	first := g.first()
 	if first == nil {
 		g.shut = false
 		return false
 	}
-	g.waiters.Remove(first.element)
-	first.passed, first.inheritance = true, g.bequeath(idle, first.opts)
+	g.letThrough(first, g.newPassage(idle, first.opts))
 	first.wake()
 	return true
 }
 
-// bequeath returns the inheritance of the goroutine that passes now.
-func (g *gate) bequeath(idle *keeper, opts *settings) (next inheritance) {
-	g.outlook, g.behindReaders = keyTaken, !opts.reader && g.reading != nil
-	if opts.reader {
+// openWith opens the gate, and leaves an idle lease there for the next goroutine that passes.
+func (g *gate) openWith(idle *lease.Keeper) {
+	g.holder = nil
+	g.shut = false
+	g.idle = idle
+	g.refs++ // for the lease, until takeIdle
+}
+
+// newPassage notes what kind of goroutine passes now, and returns what it gets.
+func (g *gate) newPassage(idle *lease.Keeper, opts *settings) passage {
+	g.outlook = keyTaken
+	if opts.Reader {
 		g.outlook = promising
 	}
-	next, g.yield = inheritance{previous: idle, yield: g.yield, readers: g.behindReaders}, false
-	return next
+	g.behindReaders = !opts.Reader && g.reading != nil
+
+	inherited := acquire.Inheritance{Lease: idle, Yield: g.yield}
+	g.yield = false
+	return passage{gate: g, inherited: inherited, behindReaders: g.behindReaders}
+}
+
+// letThrough takes a waiter from the queue, and gives it its passage.
+func (g *gate) letThrough(w *gateWaiter, p passage) {
+	g.waiters.Remove(w.element)
+	w.passage = p
+}
+
+// refusal returns the error of a try that can't pass.
+func (g *gate) refusal() error {
+	if failure := g.outage.Failure(); failure != nil {
+		return fmt.Errorf("%w: %w", errBehindOutage, failure)
+	}
+	return ErrHeld
+}
+
+// inOrder yields the waiters from first to last. The one that it yields may be removed.
+func (g *gate) inOrder(yield func(*gateWaiter) bool) {
+	for e := g.waiters.Front(); e != nil; {
+		next := e.Next()
+		if !yield(e.Value.(*gateWaiter)) {
+			return
+		}
+		e = next
+	}
 }
 
 // fail ends the wait of the chosen waiters.
 func (g *gate) fail(err error, chosen func(*gateWaiter) bool) {
-	for e, next := g.waiters.Front(), (*list.Element)(nil); e != nil; e = next {
-		next = e.Next()
-		if w := e.Value.(*gateWaiter); chosen(w) {
-			g.waiters.Remove(e)
+	for w := range g.inOrder {
+		if chosen(w) {
+			g.waiters.Remove(w.element)
 			w.failed = err
 			w.wake()
 		}

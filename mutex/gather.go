@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // collector gets several locks for one caller. Group and Semaphore each have one.
@@ -42,13 +43,13 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		}
 		if ctx.Err() != nil { // err has the cause of our own interruption, not that of ctx
 			if errors.Is(err, ErrHeld) {
-				return nil, withKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld}))
+				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld}))
 			}
-			return nil, withKey("lock", name, ctx.Err())
+			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
 		for c.blockedBy(s.gates.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheck) {
-				return nil, withKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
+				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
 			}
 		}
 	}
@@ -107,7 +108,7 @@ func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()
-	h.listen(&g.hs.onEnd)
+	h.section.Listen(&g.hs.onEnd)
 	return h, nil
 }
 

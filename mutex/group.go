@@ -9,6 +9,9 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Group is several keys of a Session that are locked together, or not at all. Its methods may be
@@ -78,8 +81,8 @@ func (g *Group) hold(ctx context.Context, try bool) (*Holds, error) {
 		return nil, err
 	}
 	for h := range enclosing(ctx) {
-		if h.k.s == g.s && g.has(h.Key()) {
-			return nil, withKey("lock", h.Key(), errNested)
+		if h.s == g.s && g.has(h.Key()) {
+			return nil, fail.WithKey("lock", h.Key(), errNested)
 		}
 	}
 	return g.s.gather(ctx, g.keys[0], &groupCall{Group: g, try: try})
@@ -142,7 +145,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	}
 	if len(keys) < 2 {
 		var h *Hold
-		if h, c.failure = c.g.lock(ctx, request{key: rest[0], opts: c.opts, waits: forHolder.unless(c.try), unobserved: true}); h != nil {
+		if h, c.failure = c.g.lock(ctx, request{key: rest[0], opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true}); h != nil {
 			c.parts = append(c.parts, h)
 		}
 		return
@@ -152,11 +155,11 @@ func (c *groupCall) lockMore(ctx context.Context) {
 		c.size = 1
 	}
 	switch refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage); {
-	case errors.Is(err, errLate):
+	case errors.Is(err, fail.ErrLate):
 		// A single key may be in time: package fencing, for one, draws a token for each key of a batch.
 		// The late grants are being released, and would refuse a try.
 		c.singly = true
-		sleep.For(ctx, backend.Drift(c.opts.TTL)+lossMargin)
+		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
 		c.failure = err
 	case ctx.Err() != nil:
@@ -186,7 +189,7 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 		parts[i].ctx, parts[i].giveUp = context.WithCancelCause(all)
 		parts[i].inOrder = make(chan struct{})
 	}
-	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, via route) {
+	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, via acquire.Route) {
 		p := &parts[i]
 		defer context.AfterFunc(batchCtx, func() {
 			if ctx.Err() == nil { // a call has panicked
@@ -198,7 +201,7 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 				parts[j].giveUp(errOutOfOrder)
 			}
 		}
-		r := request{key: keys[i], opts: c.opts, waits: forServer.unless(c.try), unobserved: true, via: via, onAttempt: giveUpLater}
+		r := request{key: keys[i], opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, via: via, onAttempt: giveUpLater}
 		if !c.try { // a TryHold keeps the later keys: it would try them again, and their releases would still be under way
 			r.onRetry = giveUpLater
 		}

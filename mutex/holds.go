@@ -10,6 +10,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Holds is several locks that are held as one: when one of them is lost, all are. Its methods may
@@ -20,13 +22,13 @@ type Holds struct {
 
 	lost  context.Context // ends with the first loss, which is its cause
 	end   context.CancelCauseFunc
-	onEnd listener // of each part
+	onEnd lease.Listener // of each part
 }
 
 func newHolds() *Holds {
 	hs := &Holds{}
 	hs.lost, hs.end = context.WithCancelCause(context.Background())
-	hs.onEnd.ended = func(why error) {
+	hs.onEnd.Ended = func(why error) {
 		if errors.Is(why, ErrLost) {
 			hs.end(why)
 		}
@@ -41,7 +43,7 @@ func (hs *Holds) begin(parts []*Hold) bool {
 		return false
 	}
 	for _, h := range hs.parts {
-		h.k.deliver(h)
+		h.section.Deliver()
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true
@@ -103,7 +105,9 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now()
 	errs := make([]error, len(hs.parts))
-	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) { errs[i] = hs.parts[i].k.unlock(ctx, hs.parts[i], begun) })
+	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
+		errs[i] = hs.parts[i].section.Unlock(ctx, begun)
+	})
 	var loss error
 	var unknown []error
 	for _, err := range errs {
@@ -116,7 +120,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 	if loss != nil {
 		hs.end(loss)
 	}
-	return summarize([]error{summarize(unknown), loss})
+	return fail.Summarize([]error{fail.Summarize(unknown), loss})
 }
 
 func (hs *Holds) announce(ctx context.Context) {
@@ -134,7 +138,7 @@ func (hs *Holds) retryInBackground(ctx context.Context) {
 // loseAll ends the other holds when one was lost.
 func (hs *Holds) loseAll() {
 	for _, h := range hs.parts {
-		h.k.loseTogether(h, context.Cause(hs.lost))
+		h.section.Lose(lease.Reason(Together), context.Cause(hs.lost))
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/bypass"
-	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Credential is a hold on its way to another process, from Hold.Export to Session.Import.
@@ -70,43 +70,16 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 		return nil, err
 	}
 	if s.closed() {
-		return nil, withKey("import", from.Key, ErrClosed)
+		return nil, fail.WithKey("import", from.Key, ErrClosed)
 	}
-	r := request{key: from.Key, opts: s.opts, waits: forNothing}
+	r := request{key: from.Key, opts: s.opts, waits: acquire.ForNothing}
 	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
 		// At the gate of the key it would wait for the hold that it takes over. No key has a NUL byte.
+		ownGate := "\x00" + acquire.NewOwner()
 		c := lockCall{request: r, s: s, ctx: ctx}
-		return c.run("\x00"+newOwner(), func() (*Hold, error) { return transfer(&c, from) })
+		return c.run(ownGate, func() (*Hold, error) {
+			err := c.call.Transfer(from, &acquire.Hooks{Context: c.backendContext, Begin: c.begin})
+			return c.hold, err
+		})
 	})
-}
-
-// transfer has the backend make a new owner the holder of the exported lease. While the backend is
-// unavailable, it repeats the call for as long as a grant would be worth holding.
-func transfer(c *lockCall, from backend.Lease) (*Hold, error) {
-	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
-	defer ctx.Cancel(nil)
-	c.want = backend.Lease{Key: c.key, Owner: newOwner(), TTL: c.opts.TTL}
-	c.startTerm()
-	for n := 1; ; n++ {
-		if err := c.cancelled(); err != nil {
-			return nil, err
-		}
-		got, err := c.s.stack.Transfer(bypass.WithReport(ctx, c.s.opts.Report), from, c.want)
-		if err == nil {
-			return c.acceptGrant(ctx, c.termOf(got))
-		}
-		if backend.IsDefinite(err) || errors.Is(err, errors.ErrUnsupported) {
-			return nil, err
-		}
-		if !backend.Unsent(err) {
-			c.state = noAnswer
-		}
-		if !errors.Is(err, backend.ErrUnavailable) || c.opts.Patience < 0 || !c.worthResending() {
-			return nil, err
-		}
-		c.lastFailure = err
-		if !sleep.For(ctx, max(importBackOff.pause(c.want.Owner, n), time.Millisecond)) {
-			return nil, err
-		}
-	}
 }

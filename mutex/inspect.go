@@ -2,13 +2,11 @@ package mutex
 
 import (
 	"context"
-	"os"
-	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Inspect returns who holds a lock and since when, when its term ends, and how many callers wait
@@ -23,11 +21,15 @@ import (
 // only the last token that the session has reserved, and Inspect returns that one.
 func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if s.closed() {
-		return backend.Inspection{}, withKey("inspect", key, ErrClosed)
+		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
 	seen, err := s.stack.Inspect(ctx, key)
-	return seen, withKey("inspect", key, err)
+	return seen, fail.WithKey("inspect", key, err)
 }
+
+// settleFor is the time within which a leader, or the last holder of a lease that was handed over,
+// describes itself.
+const settleFor = 100 * time.Millisecond
 
 // inspectSettled is Inspect, but gives a holder that has not described itself a moment to do so.
 func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspection, error) {
@@ -36,24 +38,10 @@ func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspe
 		return seen, err
 	}
 	if !sleep.For(ctx, settleFor) {
-		return backend.Inspection{}, withKey("inspect", key, ctx.Err())
+		return backend.Inspection{}, fail.WithKey("inspect", key, ctx.Err())
 	}
 	return s.Inspect(ctx, key)
 }
-
-const (
-	describeAfter     = time.Second              // most holds are shorter, and cost no description
-	describeHeirAfter = 20 * time.Millisecond    // the same for the last hold of a lease that was handed over
-	settleFor         = 100 * time.Millisecond   // by then such a hold, or a leader, has described itself
-	describeEvery     = backend.DescribedFor / 2 // so one call may fail
-	describeTimeout   = 5 * time.Second
-)
-
-// process describes this process to the backend.
-var process = sync.OnceValue(func() backend.Holder {
-	host, _ := os.Hostname()
-	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
-})
 
 // List returns the locks whose keys begin with prefix and that are held, parked or revoked, by
 // any process, sorted by key. The prefix is plain text and may be empty. Like [Session.Inspect],
@@ -63,8 +51,8 @@ var process = sync.OnceValue(func() backend.Holder {
 // The error is errors.ErrUnsupported if the backend can't list (backend.Lister).
 func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	if s.closed() {
-		return nil, withKey("list", prefix, ErrClosed)
+		return nil, fail.WithKey("list", prefix, ErrClosed)
 	}
 	all, err := s.stack.List(ctx, prefix)
-	return all, withKey("list", prefix, err)
+	return all, fail.WithKey("list", prefix, err)
 }

@@ -9,7 +9,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
+
+// campaignBackOff paces Lead after a Lock that has failed.
+var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
 
 // Lead makes this process the leader for as long as it lasts. It waits for the lock and calls f.
 // When the lock is lost, it waits for it and calls f again. It returns when ctx ends, or when f
@@ -35,11 +40,11 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 	for failures := 0; ; {
 		h, err := l.s.lock(ctx, r)
 		if err != nil {
-			if ctx.Err() != nil || !mayPass(err) && !errors.Is(err, errLate) {
+			if ctx.Err() != nil || !fail.MayPass(err) && !errors.Is(err, fail.ErrLate) {
 				return withContextError(ctx, err)
 			}
 			outage.Report(err)
-			if failures++; !sleep.For(ctx, campaignBackOff.pause(newOwner(), failures)) {
+			if failures++; !sleep.For(ctx, campaignBackOff.Pause(acquire.NewOwner(), failures)) {
 				return withContextError(ctx, err)
 			}
 			continue
@@ -60,11 +65,6 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 // set, and the session's MinHold does not apply. It is for a library that elects a leader by Hold or TryHold.
 func (l *Leased) ForLeader() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forLeader()} }
 
-// mayPass reports whether work that runs unattended should wait for the end of an error.
-func mayPass(err error) bool {
-	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)
-}
-
 // leadOnce tells the backend who leads, and calls f under h. It reports whether h was lost before f
 // returned.
 func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Context) error) (lost bool, err error) {
@@ -82,12 +82,12 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 		<-reported
 	}()
 	err = runAndUnlock(ctx, h, func(ctx context.Context) error {
-		if !h.k.s.anonymous.Load() {
+		if !h.s.leases.Anonymous() {
 			naming, cancel := context.WithTimeout(ctx, min(time.Second, time.Until(h.Until())/4))
 			defer cancel()
-			h.k.describe(naming, h)
+			h.section.Describe(naming)
 		}
-		h.k.deliver(h)
+		h.section.Deliver()
 		if lost = h.Err() != nil; lost {
 			return nil
 		}
@@ -151,13 +151,13 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 				last = &leader
 				f(leader)
 			}
-		case timedOut || mayPass(err):
+		case timedOut || fail.MayPass(err):
 			outage.Report(mask.Context(err))
 		default:
 			return err
 		}
 		if !sleep.For(open, max(l.opts.TTL/20, 10*time.Millisecond)) {
-			return withKey("follow", l.key, cmp.Or(ctx.Err(), ErrClosed))
+			return fail.WithKey("follow", l.key, cmp.Or(ctx.Err(), ErrClosed))
 		}
 	}
 }

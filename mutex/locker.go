@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/retry"
 )
 
@@ -57,7 +59,7 @@ func (l *locker) Lock() {
 		}
 	}
 	for {
-		err := l.lock(forHolder, tell)
+		err := l.lock(acquire.ForHolder, tell)
 		if err == nil {
 			return
 		}
@@ -69,23 +71,23 @@ func (l *locker) Lock() {
 }
 
 // lock is Lock or TryLock of the Mutex. A *Leased reports at once that its backend is unavailable.
-func (l *locker) lock(waits waitFor, unavailable func(error)) error {
+func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	m, ok := l.m.(*Leased)
 	switch {
-	case !ok && waits == forHolder:
+	case !ok && waits == acquire.ForHolder:
 		return l.m.Lock(l.ctx)
 	case !ok:
 		return l.m.TryLock(l.ctx)
 	}
 	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
 	if err == nil {
-		h.reportLoss()
+		h.section.ReportLoss()
 	}
 	return err
 }
 
 func (l *locker) TryLock() bool {
-	err := l.lock(forNothing, nil)
+	err := l.lock(acquire.ForNothing, nil)
 	if misused(err) {
 		panic(fmt.Errorf("mutex: TryLock of a Locker: %w", err))
 	}
@@ -97,7 +99,7 @@ func (l *locker) Unlock() {
 	switch {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
-		h.reportLoss()
+		h.section.ReportLoss()
 	case errors.Is(err, ErrNotLocked) || misused(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:
@@ -112,12 +114,12 @@ func (l *locker) unlock() (*Hold, error) {
 		return nil, l.m.Unlock(l.ctx)
 	}
 	take := m.s.gates.takeCurrent
-	if m.opts.reader {
+	if m.opts.Reader {
 		take = m.s.gates.takeCurrentReader
 	}
 	h := take(m.key)
 	if h == nil {
-		return nil, withKey("unlock", m.key, ErrNotLocked)
+		return nil, fail.WithKey("unlock", m.key, ErrNotLocked)
 	}
 	defer h.retryInBackground(l.ctx)
 	return h, h.Unlock(l.ctx)
@@ -132,4 +134,4 @@ func (l *locker) report(err error) {
 }
 
 // misused reports whether repeating the call would always give the same error.
-func misused(err error) bool { return errors.Is(err, ErrClosed) || isInvalid(err) }
+func misused(err error) bool { return errors.Is(err, ErrClosed) || fail.IsInvalid(err) }

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Mutex is the interface of a lock. Use it as the type of a parameter, so that
@@ -98,7 +100,7 @@ func (l *Leased) Lock(ctx context.Context) error {
 // has the lock. They then try again, up to four times and after random pauses of a few
 // round trips, until one of them has it.
 func (l *Leased) TryLock(ctx context.Context) error {
-	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forNothing, kind: currentHold})
+	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing, kind: currentHold})
 	return err
 }
 
@@ -110,12 +112,12 @@ func (l *Leased) TryLock(ctx context.Context) error {
 // that failed, or repeated after another goroutine has locked the key, it ends that
 // goroutine's hold. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
-	if l.opts.reader {
+	if l.opts.Reader {
 		return l.unlockReader(ctx)
 	}
 	h := l.s.gates.takeCurrent(l.key)
 	if h == nil {
-		return withKey("unlock", l.key, ErrNotLocked)
+		return fail.WithKey("unlock", l.key, ErrNotLocked)
 	}
 	err := h.Unlock(ctx)
 	if err != nil {
@@ -132,7 +134,7 @@ func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
 
 // TryHold is TryLock that returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
-	return l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forNothing})
+	return l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing})
 }
 
 // Current returns the hold that Lock or TryLock began, for its token and its
@@ -164,15 +166,15 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 // only once: a host that stalls for longer than its lease goes on after another has begun, unless it
 // watches its context.
 func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) error {
-	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: forServer})
+	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForServer})
 	if err != nil {
 		return err
 	}
 	return runAndUnlock(ctx, h, f)
 }
 
-// section is a Hold or a Holds.
-type section interface {
+// handle is a Hold or a Holds.
+type handle interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Unlock(context.Context) error
 	retryInBackground(context.Context)
@@ -180,7 +182,7 @@ type section interface {
 }
 
 // runAndUnlock calls f within the hold, and unlocks.
-func runAndUnlock(ctx context.Context, h section, f func(ctx context.Context) error) (err error) {
+func runAndUnlock(ctx context.Context, h handle, f func(ctx context.Context) error) (err error) {
 	hctx, cancel := h.Context(ctx)
 	defer func() {
 		cancel()

@@ -1,10 +1,13 @@
 package mutex
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Observer is told which locks are waited for, held and lost. NewSession finds it with
@@ -88,7 +91,7 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 
 // observeLock calls get as one OpLock, and tells the observer of the holds that come of it. If the
 // observer panics, they are unlocked, since the caller never gets them.
-func observeLock[S section](ctx context.Context, s *Session, e Event, get func(context.Context) (S, error)) (locks S, err error) {
+func observeLock[S handle](ctx context.Context, s *Session, e Event, get func(context.Context) (S, error)) (locks S, err error) {
 	ctx, end := s.observe(ctx, e)
 	got, announced, ended := false, false, false
 	defer func() {
@@ -100,7 +103,7 @@ func observeLock[S section](ctx context.Context, s *Session, e Event, get func(c
 		end(err)
 		ended = true
 	}()
-	err = errUnknown // if the backend panics
+	err = fail.ErrUnknown // if the backend panics
 	if locks, err = get(ctx); err == nil {
 		got = true
 		locks.announce(ctx)
@@ -109,10 +112,16 @@ func observeLock[S section](ctx context.Context, s *Session, e Event, get func(c
 	return locks, err
 }
 
-// happened tells the observer of a moment.
-func (s *Session) happened(ctx context.Context, e Event, err error) {
-	_, end := s.observe(ctx, e)
-	end(err)
+// observeSection passes an event of package lease on to the observer.
+func (s *Session) observeSection(ctx context.Context, e lease.Event) (context.Context, func(error)) {
+	public := Event{
+		Op: Op(e.Op), Key: e.Key, Token: e.Token, Reader: e.Reader, Link: e.Link,
+		Held: e.Held, Left: e.Left, Term: e.Term,
+	}
+	if public.Op == OpEnded {
+		public.Why = cmp.Or(Reason(e.Why), Unlocked)
+	}
+	return s.observe(ctx, public)
 }
 
 func ignore(error) {}

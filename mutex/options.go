@@ -1,12 +1,9 @@
 package mutex
 
 import (
-	"cmp"
-	"fmt"
 	"math"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/retry"
 )
 
@@ -110,8 +107,6 @@ type Options struct {
 	Report func(key string, err error)
 }
 
-var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
-
 // LockOptions sets options for one lock, group or semaphore: see Leased.With. The fields mean what
 // those of Options do, and are checked in the same way. Zero in a field keeps the present value.
 type LockOptions struct {
@@ -124,110 +119,8 @@ type LockOptions struct {
 // Unlimited is a MaxHold that never ends a hold.
 const Unlimited time.Duration = math.MaxInt64
 
-// unbounded is Unlimited with room to add times to it.
-const unbounded = Unlimited / 2
-
 // The limits of one call. They are far above real use, and keep a mistake from exhausting memory.
 const (
 	MaxLocks      = 100_000 // keys of Session.All, and the weight of Semaphore.Acquire
 	MaxCredential = 8 << 10 // bytes that Session.Import takes
 )
-
-// settings are the options of a session or of one lock. They never change.
-type settings struct {
-	Options                  // with defaults
-	given      Options       // as the user set them
-	maxTTL     time.Duration // the backend's largest term
-	reader     bool          // of the readers of an RWMutex
-	err        error         // an *InvalidError if the options are not valid
-	ownMinHold bool          // MinHold was set for this lock, and not for the session
-}
-
-func newSettings(given Options, maxTTL time.Duration) *settings {
-	o := &settings{Options: given, given: given, maxTTL: maxTTL}
-	o.TTL = cmp.Or(o.TTL, min(10*time.Second, maxTTL))
-	o.MaxHold = min(cmp.Or(o.MaxHold, max(time.Hour, o.TTL)), unbounded)
-	o.MinHold = min(o.MinHold, unbounded)
-	o.HandOver = cmp.Or(o.HandOver, 20*time.Millisecond)
-	o.Patience = cmp.Or(o.Patience, 45*time.Second)
-	if o.Wait == nil {
-		o.Wait = defaultWait
-	}
-	if o.Report == nil {
-		o.Report = logReport
-	}
-	o.err = cmp.Or(backend.ValidateTTL(o.TTL), o.check())
-	return o
-}
-
-// with returns the settings with the fields that are set in own.
-func (o *settings) with(own LockOptions) *settings {
-	given := o.given
-	given.TTL = cmp.Or(own.TTL, given.TTL)
-	given.MinHold = cmp.Or(own.MinHold, given.MinHold)
-	given.MaxHold = cmp.Or(own.MaxHold, given.MaxHold)
-	given.Label = cmp.Or(own.Label, given.Label)
-	if given.MinHold > 0 {
-		given.Linger = 0
-	}
-	next := newSettings(given, o.maxTTL)
-	next.ownMinHold = o.ownMinHold || own.MinHold != 0
-	return next
-}
-
-// withDefaults is with, but what the user has set comes first.
-func (o *settings) withDefaults(defaults LockOptions) *settings {
-	if o.given.MinHold != 0 {
-		defaults.MinHold = 0
-	}
-	return o.with(defaults).with(LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label})
-}
-
-// forLeader returns the settings of Lead. A session's MinHold is meant for its jobs: it would keep
-// everybody from leading after an orderly shutdown.
-func (o *settings) forLeader() *settings {
-	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
-	if !leader.ownMinHold {
-		leader.MinHold, leader.given.MinHold = 0, 0
-	}
-	return leader
-}
-
-// auxiliary returns the settings for a lock that a semaphore takes for itself.
-func (o *settings) auxiliary(label string) *settings {
-	aux := *o
-	aux.MinHold, aux.Label = 0, label
-	return &aux
-}
-
-func (o *settings) check() error {
-	validity := validityOf(o.TTL)
-	switch {
-	case o.TTL > o.maxTTL:
-		return invalid("TTL", "is %v, more than the %v that the backend allows. "+
-			"A lock is renewed, so a long job needs no long term", o.TTL, o.maxTTL)
-	case o.MaxHold < o.TTL:
-		return invalid("MaxHold", "is %v, less than TTL, %v", o.MaxHold, o.TTL)
-	case o.MinHold < 0:
-		return invalid("MinHold", "is %v, and must not be negative", o.MinHold)
-	case o.MinHold > o.TTL && o.RenewEvery < 0:
-		return invalid("MinHold", "is %v, more than TTL, %v, but RenewEvery forbids renewals", o.MinHold, o.TTL)
-	case o.Linger < 0:
-		return invalid("Linger", "is %v, and must not be negative", o.Linger)
-	case o.Linger > max(o.HandOver, 0):
-		return invalid("Linger", "is %v, more than HandOver, %v", o.Linger, o.HandOver)
-	case o.Linger > 0 && o.MinHold > 0:
-		return invalid("Linger", "is %v, but a lease with MinHold is never passed on", o.Linger)
-	case len(o.Label) > 256:
-		return invalid("Label", "has %d bytes, more than 256", len(o.Label))
-	case o.RenewEvery > 0 && o.RenewEvery < time.Millisecond:
-		return invalid("RenewEvery", "is %v, less than %v", o.RenewEvery, time.Millisecond)
-	case o.RenewEvery >= validity:
-		return invalid("RenewEvery", "is %v, not less than the validity of a term, %v", o.RenewEvery, validity)
-	}
-	return nil
-}
-
-func invalid(field, format string, args ...any) error {
-	return &backend.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
-}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 const (
@@ -87,7 +88,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 		}
 	}
 	if len(free) == 0 { // otherwise an Acquire follows, which also shows whether the server takes writes
-		p.s.outage.end()
+		p.s.acquirer.EndOutage()
 	}
 	p.size.crowded.Store(2*len(free) < len(slots))
 	return free, stamps[len(slots)] != 0, true
@@ -98,7 +99,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 // prevents that, so a waiter that has seen it happen queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
 func (p *prober) suffices(waited time.Duration) bool {
-	return p.state == probeAnswered && p.s.waiter != nil && (!p.overtaken || waited < lookAgainAfter)
+	return p.state == probeAnswered && p.s.hasWaiter && (!p.overtaken || waited < lookAgainAfter)
 }
 
 // pause returns the time until the next probe. It is a small part of the wait so far.
@@ -113,7 +114,7 @@ func (p *prober) longestPause() time.Duration {
 // hasUnused reports whether the session has a lease of key that no hold uses. Its next Lock takes
 // that lease over or completes its release, so the key is as good as free.
 func (s *Session) hasUnused(key string) bool {
-	return s.gates.state(key).lingers || s.async.find(key) != nil
+	return s.gates.state(key).lingers || s.leases.Releasing(key)
 }
 
 // probe calls the backend's Probe. The result is only a hint, so it does not wait long for it.
@@ -125,7 +126,7 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		return nil, ErrClosed
 	}
 	defer s.work.End()
-	timeout := slowCall
+	timeout := fail.SlowCall
 	if _, bounded := ctx.Deadline(); !bounded && s.opts.Patience > 0 {
 		timeout = min(timeout, s.opts.Patience)
 	}

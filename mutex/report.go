@@ -2,10 +2,10 @@ package mutex
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
-	"time"
+
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Reporter tells Options.Report about work that has no caller to return an error to, such as a job
@@ -15,8 +15,8 @@ type Reporter struct {
 	key    string
 	report func(key string, err error)
 
-	mu    sync.Mutex
-	fault fault
+	mu       sync.Mutex
+	failures fail.Series
 }
 
 // Reporter returns a new Reporter for the key of l. Keep it for as long as the work goes on.
@@ -27,28 +27,9 @@ func (l *Leased) Reporter() *Reporter { return &Reporter{key: l.key, report: l.s
 func (r *Reporter) Report(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if news := r.fault.note(err); news != nil {
+	if news := r.failures.Note(err, ErrRecovered); news != nil {
 		r.report(r.key, news)
 	}
-}
-
-// fault is a series of failures, of which only the beginning and the end are reported.
-type fault struct {
-	first error // nil if there is no fault
-	since time.Time
-}
-
-// note takes the outcome of one try, and returns what has to be reported, or nil.
-func (f *fault) note(err error) error {
-	switch first := f.first; {
-	case err != nil && first == nil:
-		f.first, f.since = err, time.Now()
-		return err
-	case err == nil && first != nil:
-		f.first = nil
-		return fmt.Errorf("%w after %v from: %v", ErrRecovered, time.Since(f.since).Round(time.Millisecond), first)
-	}
-	return nil
 }
 
 // unreturnable is the message with which slog gets an error that no call can return.

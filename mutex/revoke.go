@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Revoke takes a lock from a holder that hangs, or ends a park. Deleting the key by hand would admit
@@ -28,7 +29,7 @@ import (
 // can't revoke (backend.Revoker).
 func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (err error) {
 	if s.closed() {
-		return withKey("revoke", key, ErrClosed)
+		return fail.WithKey("revoke", key, ErrClosed)
 	}
 	ctx, end := s.observe(ctx, Event{Op: OpRevoke, Key: key, Token: token})
 	defer func() { end(err) }()
@@ -41,7 +42,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		case again && errors.Is(err, ErrLost):
 			return nil
 		case err != nil:
-			return withKey("revoke", key, err)
+			return fail.WithKey("revoke", key, err)
 		}
 		// Check again afterwards. A replica that has replaced the server, or a node to which the
 		// holder was restoring the key, may still know the old holder.

@@ -7,7 +7,10 @@ import (
 	"sort"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // reading is the part of a gate that exists while goroutines of the session read.
@@ -15,9 +18,9 @@ import (
 // Readers do not keep the gate shut. So a writer passes it, and waits at the backend, where it stops
 // the new readers of all processes. Those of its own session wait behind it at the gate.
 type reading struct {
-	cohorts []*cohort          // whose readers have not all unlocked, oldest first
-	current []currentReader    // the holds that RUnlock ends, by their limits
-	overdue map[*Hold]struct{} // readers that have ended, and not unlocked
+	cohorts []*cohort                   // whose readers have not all unlocked, oldest first
+	current []currentReader             // the holds that RUnlock ends, by their limits
+	overdue map[*lease.Section]struct{} // readers that have ended, and not unlocked
 }
 
 // currentReader is the hold of an RLock.
@@ -26,20 +29,86 @@ type currentReader struct {
 	limit time.Duration // the hold ends by then, however well its renewals go
 }
 
-// addCohort notes that c reads. The caller has passed the gate.
-func (t *gateTable) addCohort(c *cohort) {
+// cohort is the goroutines of a session that read under one lease. It is their lease.Room.
+type cohort struct {
+	members lease.Cohort
+	carrier *Hold // the hold on the lease itself, which no caller gets
+	gate    *gate
+	ttl     time.Duration // that its readers asked for
+	shared  bool          // the backend lets other readers have the key too
+	gone    chan struct{} // closed when all readers have unlocked, and the last has tried the release
+}
+
+// newReader returns a reader's hold that has not begun, and the request with which a cohort begins it.
+func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
+	h := &Hold{s: s, reader: true}
+	return h, lease.Reader{Section: &h.section, Policy: &opts.Policy}
+}
+
+// admit adds the caller, which has passed the gate, and the readers behind it. It returns nil if the
+// lease is not good enough for new readers.
+func (c *cohort) admit(opts *settings) *Hold {
+	h, reader := newReader(c.carrier.s, opts)
+	if !c.members.Admit(reader) {
+		return nil
+	}
+	return h
+}
+
+// confirmedBy reports whether a new shared lease with this token shows that the cohort's own is still good.
+// With an equal token the key has had no writer in between, and was not lost.
+func (c *cohort) confirmedBy(token backend.Token) bool {
+	return c.shared && token != 0 && token == c.carrier.Token()
+}
+
+func (c *cohort) table() *gateTable { return &c.carrier.s.gates }
+
+// AdmitWaiters gives a hold to each reader that waits before the first writer, and has the cohort's TTL.
+func (c *cohort) AdmitWaiters(add func(lease.Reader)) {
+	t := c.table()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := c.gate
-	if g.reading == nil {
-		g.reading = &reading{overdue: make(map[*Hold]struct{})}
-		g.refs++
+	g.outlook = promising
+	for w := range g.inOrder {
+		if !w.opts.Reader {
+			break
+		}
+		if w.opts.TTL != c.ttl {
+			continue
+		}
+		h, reader := newReader(c.carrier.s, w.opts)
+		add(reader)
+		g.letThrough(w, passage{gate: g, joined: h})
+		t.unref(g) // for the waiter, which will not call leave
+		w.wake()
 	}
-	g.reading.cohorts = append(g.reading.cohorts, c)
 }
 
-// removeCohort notes that all readers of c have unlocked.
-func (t *gateTable) removeCohort(c *cohort) {
+// Overdue notes that a reader has ended without an Unlock.
+func (c *cohort) Overdue(reader *lease.Section) {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.gate.reading.overdue[reader] = struct{}{}
+	t.overdue[c.gate.key] = struct{}{}
+}
+
+// Returned notes that such a reader has unlocked at last.
+func (c *cohort) Returned(reader *lease.Section) {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	overdue := c.gate.reading.overdue
+	delete(overdue, reader)
+	if len(overdue) == 0 {
+		delete(t.overdue, c.gate.key)
+	}
+}
+
+// Emptied undoes addCohort, when all readers have unlocked.
+func (c *cohort) Emptied() {
+	t := c.table()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := c.gate
@@ -48,6 +117,21 @@ func (t *gateTable) removeCohort(c *cohort) {
 		g.reading = nil
 		t.unref(g)
 	}
+}
+
+// Gone wakes the goroutine that waits for the cohort's end.
+func (c *cohort) Gone() { close(c.gone) }
+
+// addCohort notes that c reads. The caller has passed the gate.
+func (t *gateTable) addCohort(c *cohort) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g := c.gate
+	if g.reading == nil {
+		g.reading = &reading{overdue: make(map[*lease.Section]struct{})}
+		g.refs++
+	}
+	g.reading.cohorts = append(g.reading.cohorts, c)
 }
 
 const anyTTL time.Duration = 0
@@ -66,27 +150,6 @@ func (t *gateTable) newestCohort(g *gate, ttl time.Duration) *cohort {
 	return nil
 }
 
-// admitReaders adds to c the readers that wait before the first writer and have its TTL. The mutex
-// of its keeper is locked.
-func (t *gateTable) admitReaders(c *cohort) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := c.gate
-	g.outlook = promising
-	for e := g.waiters.Front(); e != nil; {
-		w := e.Value.(*gateWaiter)
-		if !w.opts.reader {
-			return
-		}
-		if e = e.Next(); w.opts.TTL == c.ttl {
-			g.waiters.Remove(w.element)
-			t.unref(g)
-			w.passed, w.joined = true, c.add(w.opts)
-			w.wake()
-		}
-	}
-}
-
 // outlook is what a reader at a shut gate can expect, going by the goroutine that has passed.
 type outlook uint8
 
@@ -97,8 +160,8 @@ const (
 )
 
 // deters reports whether a reader gives up that waits only for this.
-func (o outlook) deters(waits waitFor) bool {
-	return o == keyTaken && waits != forHolder || o == noServer && waits == forNothing
+func (o outlook) deters(waits acquire.WaitFor) bool {
+	return o == keyTaken && waits != acquire.ForHolder || o == noServer && waits == acquire.ForNothing
 }
 
 // failTries ends the wait of the readers that would give up after the error of the attempt ahead.
@@ -116,29 +179,11 @@ func (t *gateTable) failTries(g *gate, err error) {
 	}
 }
 
-// addOverdueReader notes that a reader has ended without an Unlock.
-func (t *gateTable) addOverdueReader(h *Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := h.cohort.gate
-	g.reading.overdue[h], t.overdue[g.key] = struct{}{}, struct{}{}
-}
-
-// removeOverdueReader notes that such a reader has unlocked at last.
-func (t *gateTable) removeOverdueReader(h *Hold) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := h.cohort.gate
-	if delete(g.reading.overdue, h); len(g.reading.overdue) == 0 {
-		delete(t.overdue, g.key)
-	}
-}
-
 // putCurrentReader leaves h for an RUnlock.
 func (t *gateTable) putCurrentReader(h *Hold, limit time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r := h.cohort.gate.reading
+	r := t.byKey[h.Key()].reading
 	i := sort.Search(len(r.current), func(i int) bool { return r.current[i].limit > limit })
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
@@ -154,7 +199,7 @@ func (t *gateTable) takeCurrentReader(key string) *Hold {
 	}
 	r, i := g.reading, 0
 	if len(r.overdue) > 0 {
-		i = max(i, slices.IndexFunc(r.current, func(c currentReader) bool { _, lost := r.overdue[c.hold]; return lost }))
+		i = max(i, slices.IndexFunc(r.current, func(c currentReader) bool { _, lost := r.overdue[&c.hold.section]; return lost }))
 	}
 	h := r.current[i].hold
 	copy(r.current[1:], r.current[:i])
@@ -167,8 +212,8 @@ func (t *gateTable) takeCurrentReader(key string) *Hold {
 
 // refusesTry reports whether a caller that only tries fails at the gate. Readers are no obstacle to
 // a reader, so it waits for the answer to the one that has passed.
-func (g *gate) refusesTry(opts *settings, waits waitFor) bool {
-	if !opts.reader {
+func (g *gate) refusesTry(opts *settings, waits acquire.WaitFor) bool {
+	if !opts.Reader {
 		return g.inUse()
 	}
 	if !g.shut {
@@ -176,10 +221,10 @@ func (g *gate) refusesTry(opts *settings, waits waitFor) bool {
 	}
 	for e := g.waiters.Back(); e != nil; e = e.Prev() {
 		w := e.Value.(*gateWaiter)
-		if !w.opts.reader {
+		if !w.opts.Reader {
 			return true
 		}
-		if w.waits != forHolder { // a try has no writer before it
+		if w.waits != acquire.ForHolder { // a try has no writer before it
 			break
 		}
 	}
@@ -192,7 +237,7 @@ func (g *gate) writers() (n int) {
 		n++
 	}
 	for e := g.waiters.Front(); e != nil; e = e.Next() {
-		if !e.Value.(*gateWaiter).opts.reader {
+		if !e.Value.(*gateWaiter).opts.Reader {
 			n++
 		}
 	}

@@ -2,23 +2,26 @@ package mutex
 
 import (
 	"context"
+	"errors"
 	"math/bits"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // read gets a reader's hold. A reader passes the gate as a writer does, and then gets a place in a
-// cohort (rwcohort.go), for itself and for the readers that wait right behind it.
+// cohort (rwgate.go), for itself and for the readers that wait right behind it.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 	for {
 		h, err := s.readOnce(ctx, r)
 		if err != nil {
 			return nil, err
 		}
-		if h.Err() == nil {
+		if status := h.section.Status(); !status.Over {
 			if r.kind == currentHold {
-				s.gates.putCurrentReader(h, h.cohort.limit(h))
+				s.gates.putCurrentReader(h, status.Limit)
 			}
 			return h, nil
 		}
@@ -29,8 +32,9 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	// The enclosing reader keeps writers out anyway, and would deadlock with one that waits.
 	for outer := range inherited(ctx) {
-		if outer.cohort != nil && outer.k.s == s && outer.Key() == r.key {
-			if h := outer.cohort.join(outer, r.opts); h != nil {
+		if outer.reader && outer.s == s && outer.Key() == r.key {
+			h, nested := newReader(s, r.opts)
+			if outer.section.Nest(nested) {
 				return h, nil
 			}
 		}
@@ -55,7 +59,7 @@ func (c *readCall) obtain() (*Hold, error) {
 	if err := c.passTurnstile(); err != nil {
 		return nil, err
 	}
-	older := c.s.gates.newestCohort(c.gate, c.opts.TTL)
+	older := c.s.gates.newestCohort(c.passage.gate, c.opts.TTL)
 	if older != nil && !older.shared && older.carrier.Err() == nil { // the backend would refuse a second lease
 		if h, err := c.joinExclusive(older); h != nil || err != nil {
 			return h, err
@@ -65,22 +69,82 @@ func (c *readCall) obtain() (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.shared {
-		c.s.runs.granted(c.key, carrier.token, c.s.clock.Elapsed())
+	shared := c.call.Findings().Shared
+	if shared {
+		c.s.runs.granted(c.key, carrier.Token(), c.s.clock.Elapsed())
 	}
-	// An equal token shows that the key has had no writer since the older grant, and was not lost.
-	if older != nil && older.shared && c.shared && carrier.token != 0 && carrier.token == older.carrier.token && c.opts.RenewEvery >= 0 {
+
+	// If the readers can move under the older lease, the process takes only one entry in the store. A lease
+	// that is never renewed would give them less time than their own.
+	renewed := c.opts.RenewEvery >= 0
+	if shared && renewed && older != nil && older.confirmedBy(carrier.Token()) {
 		if h := older.admit(c.opts); h != nil {
 			c.spare = carrier
 			return h, nil
 		}
 	}
-	return beginCohort(&c.lockCall, carrier), nil
+	return c.beginCohort(carrier, shared), nil
+}
+
+// beginCohort makes a cohort of the caller, whose hold it returns, and the readers behind it.
+func (c *readCall) beginCohort(carrier *Hold, shared bool) *Hold {
+	readers := &cohort{carrier: carrier, gate: c.passage.gate, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
+	c.s.gates.addCohort(readers)
+	h, first := newReader(c.s, c.opts)
+	readers.members.Begin(c.ctx, &carrier.section, readers, first)
+	return h
+}
+
+// holdBack notes that the caller has to make way for writers. It returns ErrHeld if the caller only tries.
+func (c *readCall) holdBack() error {
+	c.setback(ErrHeld)
+	c.heldBack = true
+	if c.try() {
+		return ErrHeld
+	}
+	return nil
+}
+
+// passTurnstile waits while a writer has the turnstile, if it is time to look.
+func (c *readCall) passTurnstile() error {
+	if !c.s.runs.due(c.key, c.s.clock.Elapsed()) {
+		return nil
+	}
+	ctx := c.backendContext()
+	defer ctx.Cancel(nil)
+	for c.turnstileIsShut(ctx) {
+		if err := c.holdBack(); err != nil {
+			return err
+		}
+		if err := c.call.Pause(ctx); err != nil {
+			return err
+		}
+	}
+	if err := c.cancelled(); err != nil {
+		return err // it has seen nothing
+	}
+	c.s.runs.looked(c.key, c.s.clock.Elapsed())
+	return nil
+}
+
+// turnstileIsShut inspects the turnstile, or reads under it if a layer hides Inspect.
+func (c *readCall) turnstileIsShut(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, fail.SlowCall)
+	defer cancel()
+	look := lockCall{request: atTurnstile(&c.request), s: c.s, ctx: ctx}
+	if seen, err := c.s.stack.Inspect(ctx, look.key); !errors.Is(err, errors.ErrUnsupported) {
+		return err == nil && seen.Held && seen.Readers == 0
+	}
+	h, err := look.run(look.key, look.obtain)
+	if err == nil {
+		_ = h.Unlock(ctx)
+	}
+	return errors.Is(err, ErrHeld)
 }
 
 // giveBackSpare waits for the release, so that the key is free when the last reader has unlocked.
 func (c *readCall) giveBackSpare(h *Hold) {
-	ctx, cancel := context.WithTimeout(c.ctx, unlockTimeout)
+	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)
 	defer cancel()
 	returned := false
 	defer func() {
@@ -116,15 +180,15 @@ func drainLeft(age time.Duration) time.Duration {
 // joinExclusive joins a cohort whose lease is not shared. It returns nil and nil if the caller has to
 // ask the backend.
 func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
-	left := drainLeft(c.s.clock.Elapsed() - older.since)
+	age := c.s.clock.Elapsed() - older.carrier.section.Status().Since
+	left := drainLeft(age)
 	if left == 0 {
 		return older.admit(c.opts), nil
 	}
-	c.setback(ErrHeld)
-	if c.contended = true; c.try() {
-		return nil, ErrHeld
+	if err := c.holdBack(); err != nil {
+		return nil, err
 	}
-	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
+	ctx := c.backendContext()
 	defer ctx.Cancel(nil)
 	timer := time.NewTimer(left)
 	defer timer.Stop()
@@ -139,36 +203,11 @@ func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
 	return nil, c.cancelled()
 }
 
-// setback tells the readers that only try, and wait for this reader's attempt, that it has failed.
-func (c *lockCall) setback(err error) {
-	if c.opts.reader && c.cancelled() == nil && !isInvalid(err) {
-		c.s.gates.failTries(c.gate, err)
-	}
-}
-
-// outwaitReaders follows a grant that a writer can't use, since readers of its session have lost
-// their lease and not unlocked. They may hang, so other processes get the key meanwhile.
-func (c *lockCall) outwaitReaders(ctx context.Context) error {
-	c.unused.releaseLater(c.ctx, idle)
-	c.unused, c.want.Owner, c.overtook, c.contended = nil, "", false, true
-	for {
-		readers := c.s.gates.newestCohort(c.gate, anyTTL)
-		if readers == nil {
-			return nil
-		}
-		select {
-		case <-readers.gone:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
 // unlockReader is RUnlock.
 func (l *Leased) unlockReader(ctx context.Context) error {
 	h := l.s.gates.takeCurrentReader(l.key)
 	if h == nil {
-		return withKey("unlock", l.key, ErrNotLocked)
+		return fail.WithKey("unlock", l.key, ErrNotLocked)
 	}
 	defer h.retryInBackground(ctx)
 	return h.Unlock(ctx)

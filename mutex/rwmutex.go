@@ -34,7 +34,7 @@ func (s *Session) RWMutex(key string) *RWMutex { return newRWMutex(s.Mutex(key))
 
 func newRWMutex(writer *Leased) *RWMutex {
 	opts := *writer.opts
-	opts.reader, opts.MinHold, opts.Linger, opts.HandOver = true, 0, 0, -1
+	opts.Reader, opts.MinHold, opts.Linger, opts.HandOver = true, 0, 0, -1
 	return &RWMutex{writer, &Leased{s: writer.s, key: writer.key, opts: &opts}}
 }
 

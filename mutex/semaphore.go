@@ -13,6 +13,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Semaphore allows at most n holders at once, over all processes. Its methods may be called
@@ -142,7 +144,7 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	case weight > MaxLocks:
 		return nil, invalid("weight", "is %d, more than the %d slots that one call may take", weight, MaxLocks)
 	case m.ownSlots(ctx) > m.n-weight:
-		return nil, withKey("lock", m.key, errNested)
+		return nil, fail.WithKey("lock", m.key, errNested)
 	}
 	return observeLock(ctx, m.s, Event{Op: OpLock, Key: m.key, Try: try}, func(ctx context.Context) (*Holds, error) {
 		return m.take(ctx, weight, try)
@@ -161,7 +163,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	if hs, err = m.s.gather(ctx, m.key, c); err != nil {
 		return nil, m.named(c.callerError(ctx, err))
 	}
-	hs.parts[0].listen(&listener{func(error) { size.leave() }})
+	hs.parts[0].section.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())
 		hs.slots = append(hs.slots, i)
@@ -174,7 +176,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 func (m *Semaphore) ownSlots(ctx context.Context) int {
 	own := make(map[*Hold]struct{}) // a hold can be behind several contexts
 	for h := range enclosing(ctx) {
-		if _, ok := m.slotNumber(h.Key()); ok && h.k.s == m.s {
+		if _, ok := m.slotNumber(h.Key()); ok && h.s == m.s {
 			own[h] = struct{}{}
 		}
 	}
@@ -189,7 +191,7 @@ func (m *Semaphore) named(err error) error {
 		return &own
 	}
 	if errors.Is(err, ErrHeld) {
-		return withKey("acquire", m.key, err)
+		return fail.WithKey("acquire", m.key, err)
 	}
 	return err
 }

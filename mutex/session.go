@@ -1,62 +1,37 @@
 package mutex
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"maps"
-	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/inflight"
-	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
 // Session manages all locks of a process on one backend. Its methods may be called concurrently.
 type Session struct {
-	backend  backend.Backend
-	stack    *backend.Stack // for the optional calls
-	waiter   backend.Waiter // nil if the backend has none
-	observer Observer       // nil if the backend has none
-	opts     *settings
-	clock    *clock.Clock
+	backend   backend.Backend
+	stack     *backend.Stack // for the optional calls
+	hasWaiter bool           // the backend has a Wait
+	observer  Observer       // nil if the backend has none
+	opts      *settings
+	clock     *clock.Clock
 
-	// ownerFor draws the owner of an attempt. The simulation replaces it, so that attempts which begin
-	// in the same instant get the same owners in every run.
-	ownerFor func(key string) string
+	// A Lock passes these three in order.
+	gates    gateTable
+	acquirer *acquire.Client
+	leases   *lease.Pool
 
-	gates      gateTable
-	outage     outage
-	contention contention
-	runs       readRuns
-	async      asyncReleases
-	leaps      leapWatch
-	sizes      sizeWatches
-	anonymous  atomic.Bool // the backend takes no descriptions of holders
-	unparked   atomic.Bool // Report knows that a MinHold depends on renewals
+	runs  readRuns    // for readers (turnstile.go)
+	sizes sizeWatches // for semaphores (size.go)
 
-	renewals, releases, descriptions parallel.Queue
-	repairs                          parallel.Queue // repeats parks, so that no number of them delays a renewal
-
-	work           inflight.Counter // attempts and releases in progress, for which Close waits
-	open           context.Context  // ends when Close begins
-	beginClosing   context.CancelFunc
-	background     context.Context // ends when Close can wait no longer
-	stopBackground context.CancelFunc
-
-	keepersMu  sync.Mutex
-	keepers    map[*keeper]struct{} // of the leases that have not ended
-	longestTTL time.Duration        // of all leases so far
+	work         inflight.Counter // attempts and releases in progress, for which Close waits
+	open         context.Context  // ends when Close begins
+	beginClosing context.CancelFunc
 }
-
-// maxRepairs bounds the parks that are repeated at a time. It leaves most of a backend's capacity to
-// other calls.
-const maxRepairs = 32
 
 // NewSession makes a session on b. Bad options are a *backend.InvalidError.
 func NewSession(b backend.Backend, o *Options) (*Session, error) {
@@ -71,31 +46,78 @@ func NewSession(b backend.Backend, o *Options) (*Session, error) {
 	if opts.err != nil {
 		return nil, opts.err
 	}
-	s := &Session{backend: b, opts: opts, clock: clock.New(), keepers: make(map[*keeper]struct{}), longestTTL: opts.TTL}
-	s.gates = gateTable{clock: s.clock, closed: s.closed, byKey: make(map[string]*gate), overdue: make(map[string]struct{})}
-	s.leaps = leapWatch{gates: &s.gates, every: max(leapCheck, opts.TTL/40)}
-	s.repairs.Max = maxRepairs
-	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
-	s.runs.byKey = make(map[string]readRun)
-	s.ownerFor = func(string) string { return newOwner() }
-	if opts.AsyncUnlock {
-		s.async.byKey = make(map[string]*keeper)
-		s.backend = backend.NewLayer(backend.Hooks{Around: s.async.around})(b)
+
+	s := &Session{backend: b, opts: opts, clock: clock.New()}
+	if given.AsyncUnlock {
+		// With a layer no kind of lock has to know of the option, and a session without it pays nothing.
+		s.backend = backend.NewLayer(backend.Hooks{Around: s.finishReleases})(b)
 	}
 	s.stack = backend.Resolve(s.backend)
-	s.waiter, s.contention.enabled = s.stack.Waiter(), s.stack.MayWaitFirst()
+	s.hasWaiter = s.stack.Waiter() != nil
 	s.observer, _ = backend.As[Observer](b)
 	s.open, s.beginClosing = context.WithCancel(context.Background())
-	s.background, s.stopBackground = context.WithCancel(context.Background())
+
+	s.gates = newGateTable(s.clock, s.closed)
+	s.leases = lease.NewPool(s.leaseConfig())
+	s.acquirer = acquire.NewClient(s.acquireConfig())
+	s.runs.byKey = make(map[string]readRun)
+	s.sizes.byID = make(map[semaphoreID]*sizeWatch)
 	return s, nil
+}
+
+func (s *Session) leaseConfig() lease.Config {
+	cfg := lease.Config{
+		Backend:     s.backend,
+		Stack:       s.stack,
+		Clock:       s.clock,
+		Work:        &s.work,
+		UsualTTL:    s.opts.TTL,
+		MaxTTL:      s.opts.maxTTL,
+		AsyncUnlock: s.opts.given.AsyncUnlock,
+		Resend:      s.opts.Patience >= 0,
+		Errors:      lease.Errors{Closed: ErrClosed, NotLocked: ErrNotLocked, Recovered: ErrRecovered, Lost: newLostError},
+		Report:      s.opts.Report,
+		EndLinger:   s.gates.endLinger,
+
+		// The acquirer does not exist yet, since it needs the pool.
+		Renewed:  func() { s.acquirer.EndOutage() },
+		Released: func(key string) { s.acquirer.Released(key) },
+	}
+	if s.observer != nil {
+		cfg.Observe = s.observeSection
+	}
+	return cfg
+}
+
+func (s *Session) acquireConfig() acquire.Config {
+	return acquire.Config{
+		Backend:  s.backend,
+		Stack:    s.stack,
+		Clock:    s.clock,
+		Pool:     s.leases,
+		Patience: s.opts.Patience,
+		Wait:     s.opts.Wait,
+		Closed:   s.checkOpen,
+		Report:   s.opts.Report,
+	}
+}
+
+// finishReleases is the hook of the layer for Options.AsyncUnlock. It finishes the release of a key before
+// any call that the old lease could refuse. If that release fails, the call fails with its error.
+func (s *Session) finishReleases(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	if c.Op == backend.OpAcquire || c.Op == backend.OpProbe {
+		for _, key := range c.Keys() {
+			if err := s.leases.FinishRelease(ctx, key); err != nil {
+				return backend.Reply{}, err
+			}
+		}
+	}
+	return c.Next(ctx)
 }
 
 // Mutex returns the mutex of key. It is cheap, and all mutexes of one key in one session are the
 // same mutex. If the key is not valid, Lock returns a *backend.InvalidError.
 func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key, opts: s.opts} }
-
-// closePatience is the longest time for which Close waits for the end of a MinHold.
-const closePatience = 10 * time.Second
 
 // Close ends the session. Callers that wait for a lock get ErrClosed. Every hold is lost, with the
 // reason Closed, and released. Close waits for that, and for the releases that earlier calls have
@@ -108,54 +130,21 @@ const closePatience = 10 * time.Second
 // within ten seconds and before ctx, Close waits for it and releases the key. Otherwise the key stays
 // locked for the rest of that term. Close can be called again.
 func (s *Session) Close(ctx context.Context) error {
-	defer s.stopBackground()
-	begun := time.Now()
-	s.work.Close()
+	s.work.Close() // first, so that every caller that wakes finds the session closed
 	calls := s.gates.close()
-	s.keepersMu.Lock()
-	keepers, longestTTL := slices.Collect(maps.Keys(s.keepers)), s.longestTTL
-	s.keepersMu.Unlock()
 	s.beginClosing()
 	for _, c := range calls {
 		c.Cancel(ErrClosed)
 	}
-
-	bound, stop := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+unlockTimeout))
-	defer bound.Cancel(nil)
-	defer stop()
-	err := closeAll(ctx, bound, keepers, min(closePatience, longestTTL))
-	if n := s.work.Wait(bound); n > 0 {
-		err = summarize([]error{err, fmt.Errorf("close session: %d calls under way: %w", n, cmp.Or(ctx.Err(), errUnknown))})
-	}
-	return err
-}
-
-// closeAll closes the keepers. Those that wait for the end of MinHold are closed again then, apart
-// from the rest, so that neither kind holds up the other.
-func closeAll(ctx, bound context.Context, keepers []*keeper, mayWait time.Duration) error {
-	if deadline, ok := ctx.Deadline(); ok {
-		mayWait = min(mayWait, time.Until(deadline))
-	}
-	var waiting sync.WaitGroup
-	var due parallel.Queue
-	errs := make([]error, len(keepers))
-	parallel.Each(bound, len(keepers), func(first context.Context, i int) {
-		var again time.Time
-		if again, errs[i] = keepers[i].close(ctx, first, mayWait); again.IsZero() {
-			return
-		}
-		waiting.Add(1)
-		wait, cancel := context.WithDeadline(ctx, again)
-		context.AfterFunc(wait, func() {
-			cancel()
-			due.Start(func() {
-				defer waiting.Done()
-				_, errs[i] = keepers[i].close(ctx, bound, 0)
-			})
-		})
-	})
-	waiting.Wait()
-	return summarize(errs)
+	return s.leases.Close(ctx)
 }
 
 func (s *Session) closed() bool { return s.work.Closed() }
+
+// checkOpen returns ErrClosed once Close has begun.
+func (s *Session) checkOpen() error {
+	if s.closed() {
+		return ErrClosed
+	}
+	return nil
+}

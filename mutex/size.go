@@ -6,10 +6,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
 )
 
 // sizeCheck is the interval at which a session compares a semaphore's n with that of others.
 const sizeCheck = time.Second
+
+// sizeTimeout limits the requests of one such comparison.
+const sizeTimeout = 5 * time.Second
 
 // sizeLabel is the label with which a session announces the n of a semaphore.
 const sizeLabel = "semaphore of %d"
@@ -112,7 +117,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		return 0, false
 	}
 	defer s.work.End()
-	ctx, cancel := context.WithTimeout(s.open, describeTimeout)
+	ctx, cancel := context.WithTimeout(s.open, sizeTimeout)
 	defer cancel()
 	if !needed || w.notice != nil && w.notice.Err() != nil {
 		w.withdraw(ctx)
@@ -135,7 +140,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		case err != nil:
 			return 0, false // the callers of the semaphore see an outage themselves
 		case !seen.Held:
-			if sustained && !announced && !s.anonymous.Load() {
+			if sustained && !announced && !s.leases.Anonymous() {
 				w.withdraw(ctx)
 				w.post(ctx, board)
 			}
@@ -154,10 +159,10 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 
 func (w *sizeWatch) post(ctx context.Context, board string) {
 	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabel, w.m.n))
-	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, waits: forNothing, kind: provisionalHold, unobserved: true})
+	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
 	if err == nil {
 		w.notice = h
-		h.k.describe(ctx, h)
+		h.section.Describe(ctx)
 	}
 }
 

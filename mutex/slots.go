@@ -12,6 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 const (
@@ -54,7 +56,7 @@ type slotCall struct {
 func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
 	c.g, c.got, c.probes = g, make(map[int]*Hold), newProber(c.Semaphore, c.size)
 	if c.weight <= c.n/2 { // callers that exclude each other all begin at slot 0, where one of them wins
-		c.next = int(jitter.Of(newOwner(), 0, time.Duration(c.n)))
+		c.next = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
 	}
 	var err error
 	if c.try {
@@ -99,7 +101,7 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 		}
 		c.next = first
 		c.giveBack(ctx)
-		if !sleep.For(ctx, splitBackOff(time.Since(begun)).pause(newOwner(), n)) {
+		if !sleep.For(ctx, fail.SplitBackOff(time.Since(begun)).Pause(acquire.NewOwner(), n)) {
 			return ctx.Err()
 		}
 	}
@@ -127,7 +129,7 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 			case c.n-len(c.got) <= fewSlots || !c.probes.suffices(waited):
 				err = c.await(ctx)
 			case !sleep.For(ctx, c.probes.pause(waited)):
-				err = withKey("lock", c.key, ctx.Err())
+				err = fail.WithKey("lock", c.key, ctx.Err())
 			}
 		}
 	}, c.lookForLarger)
@@ -152,7 +154,7 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 		if queued && slices.Index(slots, i) >= fewTries {
 			break
 		}
-		if err := c.lockAll(ctx, free[j:j+1], request{waits: forServer}); err != nil || c.missing() <= 0 {
+		if err := c.lockAll(ctx, free[j:j+1], request{waits: acquire.ForServer}); err != nil || c.missing() <= 0 {
 			return err
 		}
 	}
@@ -219,7 +221,7 @@ func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) er
 			slots = c.nextSlots(batch)
 		}
 		before := len(c.got)
-		if err := c.lockAll(ctx, slots, request{waits: forServer.unless(c.try)}); err != nil {
+		if err := c.lockAll(ctx, slots, request{waits: unlessTry(c.try, acquire.ForServer)}); err != nil {
 			return err
 		}
 		refused := len(slots) - (len(c.got) - before)
@@ -277,7 +279,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	r.opts, r.unobserved = c.opts, true
-	lock := func(ctx context.Context, i int, via route) {
+	lock := func(ctx context.Context, i int, via acquire.Route) {
 		r := r
 		r.key, r.via = c.slot(slots[i]), via
 		h, err := c.g.lock(ctx, r)
@@ -288,7 +290,7 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure
 		case err == nil:
 			c.got[slots[i]] = h
 		case r.try() && errors.Is(err, ErrHeld) && ctx.Err() == nil:
-		case r.waits == forServer && errors.Is(err, errBehindOutage) && ctx.Err() == nil: // the caller queues later
+		case r.waits == acquire.ForServer && errors.Is(err, errBehindOutage) && ctx.Err() == nil: // the caller queues later
 		case failure == nil, errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
 			failure = err
 		}
@@ -321,7 +323,7 @@ func (c *slotCall) lookForLarger(ctx context.Context) {
 	if !sleep.For(ctx, lookAgainAfter) {
 		return
 	}
-	h, err := c.g.lock(ctx, request{key: c.slot(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: forNothing, unobserved: true})
+	h, err := c.g.lock(ctx, request{key: c.slot(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: acquire.ForNothing, unobserved: true})
 	switch {
 	case err == nil:
 		c.g.giveBack(ctx, h)

@@ -2,11 +2,11 @@ package mutex
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
 )
 
 // A writer whose backend has no Wait, or one that keeps no place for it, lets new readers pass.
@@ -29,11 +29,11 @@ const (
 
 func turnstileOf(key string) string { return auxiliaryKey(key, "#turnstile") }
 
-// turnstileRequest is one attempt at the turnstile, as a reader or a writer like the caller.
-func (c *lockCall) turnstileRequest() request {
-	opts := c.opts.auxiliary(c.opts.Label)
+// atTurnstile returns one attempt at the turnstile of r's key, as a reader or a writer like r.
+func atTurnstile(r *request) request {
+	opts := r.opts.auxiliary(r.opts.Label)
 	opts.RenewEvery = max(opts.RenewEvery, 0) // readers would slip through at the end of each term
-	return request{key: turnstileOf(c.key), opts: opts, waits: forNothing, kind: provisionalHold, unobserved: true}
+	return request{key: turnstileOf(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
 }
 
 // turnstile is a writer's part.
@@ -42,17 +42,20 @@ type turnstile struct {
 	due  time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
 }
 
-// shut follows each attempt of c that readers have refused.
-func (t *turnstile) shut(ctx context.Context, c *lockCall) {
-	now := c.s.clock.Elapsed()
+// shut follows each attempt of the writer that readers have refused.
+func (t *turnstile) shut(ctx context.Context, s *Session, writer *request) {
+	now := s.clock.Elapsed()
 	if t.due == 0 {
-		t.due = now + turnstileEvery
+		t.due = now + turnstileEvery // most readers leave sooner by themselves
 	}
-	if now < t.due || t.hold != nil && t.hold.Err() == nil {
+	if now < t.due {
 		return
 	}
-	t.open(ctx)
-	t.hold, _ = c.s.lock(ctx, c.turnstileRequest())
+	if t.hold != nil && t.hold.Err() == nil {
+		return // it is shut
+	}
+	t.open(ctx) // a hold that was lost still has to be unlocked
+	t.hold, _ = s.lock(ctx, atTurnstile(writer))
 	t.due = now + turnstileEvery
 }
 
@@ -64,44 +67,6 @@ func (t *turnstile) open(ctx context.Context) {
 		_ = t.hold.Unlock(ended)
 		t.hold = nil
 	}
-}
-
-// passTurnstile waits while a writer has the turnstile, if it is time to look.
-func (c *readCall) passTurnstile() error {
-	if !c.s.runs.due(c.key, c.s.clock.Elapsed()) {
-		return nil
-	}
-	ctx := c.s.gates.untilClosed(c.ctx, c.gate)
-	defer ctx.Cancel(nil)
-	for c.turnstileIsShut(ctx) {
-		c.setback(ErrHeld)
-		if c.contended = true; c.try() {
-			return ErrHeld
-		}
-		if err := c.pause(ctx); err != nil {
-			return err
-		}
-	}
-	if err := c.cancelled(); err != nil {
-		return err // it has seen nothing
-	}
-	c.s.runs.looked(c.key, c.s.clock.Elapsed())
-	return nil
-}
-
-// turnstileIsShut inspects the turnstile, or reads under it if a layer hides Inspect.
-func (c *readCall) turnstileIsShut(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, slowCall)
-	defer cancel()
-	look := lockCall{request: c.turnstileRequest(), s: c.s, ctx: ctx}
-	if seen, err := c.s.stack.Inspect(ctx, look.key); !errors.Is(err, errors.ErrUnsupported) {
-		return err == nil && seen.Held && seen.Readers == 0
-	}
-	h, err := look.run(look.key, look.obtain)
-	if err == nil {
-		_ = h.Unlock(ctx)
-	}
-	return errors.Is(err, ErrHeld)
 }
 
 // readRuns remembers which keys are read without a break. Only those can starve a writer, so the

@@ -37,7 +37,7 @@ var layers = map[string]layer{
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/bypass", "internal/mask", "internal/repair"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
@@ -63,6 +63,11 @@ var layers = map[string]layer{
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
 	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
+
+	// The parts of mutex, from the top down.
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep"}},
+	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.
 	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
@@ -131,7 +136,7 @@ func below(path string) (string, bool) {
 func TestViolationsAreFound(t *testing.T) {
 	std := listed{ImportPath: "context", Standard: true}
 	for want, p := range map[string]listed{
-		"": {ImportPath: root + "/mutex", Imports: []string{root + "/backend", "context", "github.com/cenkalti/backoff/v4"}},
+		"": {ImportPath: root + "/retry", Imports: []string{root + "/backend", "context", "github.com/cenkalti/backoff/v4"}},
 		"backend may not import " + root + "/retry":                  {ImportPath: root + "/backend", Imports: []string{root + "/retry"}},
 		"mutex may not import " + root + "/backend/redis":            {ImportPath: root + "/mutex", Imports: []string{root + "/backend/redis"}},
 		"mutex may not import " + root + "/internal/redistest":       {ImportPath: root + "/mutex", Imports: []string{root + "/internal/redistest"}},

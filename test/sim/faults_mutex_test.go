@@ -12,7 +12,7 @@ var mutexPkg = scope{dir: "mutex"}
 var faultsInMutex = slices.Concat(holds, turns, lingers, asleep, several, jobs, attempts, moves, cohorts)
 
 // acceptLateGrant takes out the check that a lease is valid when a hold begins.
-var acceptLateGrant = edit{mutexPkg, "case min(k.term.validUntil(now), h.maxHoldEnd)-now.At <= lossMargin:", "case false:"}
+var acceptLateGrant = edit{mutexPkg, "case tooLate:", "case tooLate && false:"}
 
 // slowTimer keeps the timer from spinning when a planted fault leaves something due for ever.
 var slowTimer = edit{mutexPkg, "sleep.Later(at - now.At)", "max(at-now.At, time.Millisecond)"}
@@ -23,27 +23,27 @@ var revokeOnce = edit{mutexPkg, "again && errors.Is(err, ErrLost)", "again && (e
 // holds are faults in how long a hold lasts.
 var holds = []fault{
 	{"validity counts from the answer", sim.Validity, 300, []edit{
-		{mutexPkg, "if got.Start.After(c.want.Start) {\ngot.Start = c.want.Start\n}", "got.Start = time.Now()"},
+		{mutexPkg.in("acquired"), "return", "got.Start = time.Now()\nreturn"},
 	}},
 	{"a renewed term counts from the answer", sim.Validity, 300, []edit{
-		{mutexPkg, "if e.renewed &&", "if t.start.At = now.At; e.renewed &&"},
+		{mutexPkg.in("record"), "if r.renewed", "r.term.Start.At = now.At\nif r.renewed"},
 	}},
 	{"no allowance for drift", sim.Validity, 300, []edit{
 		{backendPkg, "return ttl/100 + 2*time.Millisecond", "return 0"},
 	}},
 	{"a grant is not looked at again when it comes", sim.Truth, 2000, []edit{acceptLateGrant}},
 	{"a hold does not end with its validity", sim.Told, 300, []edit{
-		{mutexPkg, "now.At < end-lossMargin", "now.At < end+time.Second"},
+		{mutexPkg.in("endIfDue"), "end-LossMargin", "end+time.Second"},
 		slowTimer,
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
-		{mutexPkg, "return min(k.term.validUntil(now), k.hold.maxHoldEnd)", "return k.term.validUntil(now)"},
+		{mutexPkg.in("validUntil"), "s.maxHoldEnd", "Unbounded"},
 	}},
 	{"renewals go on after Unlock", sim.Protocol, 300, []edit{
-		{mutexPkg, "k.afterHold(h, now)", "l := k.term.lease\ntime.AfterFunc(max(k.renewAt-now.At, 1), func() { _ = k.s.backend.Renew(k.s.open, l) })\nk.afterHold(h, now)"},
+		{mutexPkg, "k.afterSection(", "l := k.term.Lease\ntime.AfterFunc(max(k.renewAt-now.At, 1), func() { _ = k.pool.cfg.Backend.Renew(k.pool.background, l) })\nk.afterSection("},
 	}},
 	{"the least time is not kept", sim.Exclusion, 1500, []edit{
-		{mutexPkg, "case now.At < h.minHoldEnd:", "case false:"},
+		{mutexPkg.in("afterSection"), "now.At < s.minHoldEnd", "false"},
 	}},
 }
 
@@ -53,33 +53,33 @@ var turns = []fault{
 		{mutexPkg, "k.nextToken++", ""},
 	}},
 	{"a lease is handed on past its validity", sim.Truth, 3000, []edit{
-		{mutexPkg, "case !k.opts.worthHolding(k.term, now):", "case false:"},
+		{mutexPkg.in("mayHandOver"), "k.policy.WorthHolding(", "true || k.policy.WorthHolding("},
 		acceptLateGrant,
 	}},
 	{"a turn takes tokens that were never got", sim.Truth, 500, []edit{
-		{mutexPkg, "case k.nextToken > k.term.lease.Token:", "case false:"},
+		{mutexPkg, "return ErrNoToken", ""},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
-		{mutexPkg, "k.raises++", "k.raises++\nk.term.start.At = k.s.clock.Now().At"},
+		{mutexPkg, "k.raises++", "k.raises++\nk.term.Start.At = k.elapsed()"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
-		{mutexPkg, "g.admitNext(h.k)", "g.admitNext(h.k)\ns, l := h.k.s, h.k.term.lease\ns.work.Join()\ngo func() { defer s.work.End(); _ = s.backend.Release(s.background, l) }()"},
+		{mutexPkg, "k.enter(idle)", "k.enter(idle)\nif p, l := k.pool, k.term.Lease; answer == Awaited && p.cfg.Work.Join() {\ngo func() { defer p.cfg.Work.End(); _ = p.cfg.Backend.Release(p.background, l) }()\n}"},
 	}},
 }
 
 // lingers are faults in how a lease waits for the session's next goroutine.
 var lingers = []fault{
 	{"what lingered is released from whoever took it", sim.Validity, 500, []edit{
-		{mutexPkg, "k.lingerEnd = now.At + linger", "l := k.term.lease\ntime.AfterFunc(linger, func() { _ = k.s.backend.Release(k.s.open, l) })\nk.lingerEnd = now.At + linger"},
+		{mutexPkg.in("handOver"), "k.lingerEnd =", "l := k.term.Lease\ntime.AfterFunc(linger, func() { _ = k.pool.cfg.Backend.Release(k.pool.background, l) })\nk.lingerEnd ="},
 	}},
 	{"what lingers is taken with the last holder's token", sim.Tokens, 500, []edit{
-		{mutexPkg, "k.lingerEnd = now.At + linger", "k.lingerEnd, k.nextToken = now.At+linger, h.token"},
+		{mutexPkg.in("handOver"), "k.lingerEnd =", "k.nextToken = s.token\nk.lingerEnd ="},
 	}},
 	{"what lingers is never released", sim.Quiet, 500, []edit{
-		{mutexPkg, "k.discard(context.Background())", "k.enter(done)"},
+		{mutexPkg.in("runOut"), "k.discard(", "k.enter(done)\n_ = ("},
 	}},
 	{"Close leaves what lingers", sim.Quiet, 500, []edit{
-		{mutexPkg, "case k.state == idle, k.state == minHolding && !keep:", "case k.state == minHolding && !keep:"},
+		{mutexPkg.in("loseByClose"), "k.state == idle", "false"},
 	}},
 }
 
@@ -89,7 +89,7 @@ var asleep = []fault{
 		{clockPkg, "slept >= minSuspension {", "slept < 0 {"},
 	}},
 	{"a grant does not know of a sleep on its way", sim.Told, 3000, []edit{
-		{mutexPkg, "t := term{lease: c.want, start: c.start}", "t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}"},
+		{mutexPkg.in("granted"), "t := p.want", "t := p.want\nt.Start.Suspended = p.client.cfg.Clock.Now().Suspended"},
 	}},
 }
 
@@ -117,7 +117,7 @@ var several = []fault{
 // jobs are faults in how one of many hosts does a job, or leads.
 var jobs = []fault{
 	{"what MinHold keeps is not renewed", sim.Exclusion, 300, []edit{
-		{mutexPkg, "if park > 0 { parkErr =", "if state == minHolding {\ne.parked = true\nreturn nil\n}\nif park > 0 { parkErr ="},
+		{mutexPkg.in("extend"), "return k.pool.sendPark(", "if before.state == minHolding {\nr.parked = true\nreturn nil\n}\nreturn k.pool.sendPark("},
 	}},
 	{"who lost the lock does not lead again", sim.Truth, 300, []edit{
 		{mutexPkg, "if !lost {", "if lost = false; !lost {"},
@@ -130,21 +130,21 @@ var jobs = []fault{
 // attempts are faults in how an attempt is cleaned up.
 var attempts = []fault{
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
-		{mutexPkg, "c.state != fresh || c.inQueue {", "false {"},
+		{mutexPkg.in("Run"), "c.place.abandon()", ""},
 	}},
 	{"an owner is used again after its release", sim.Protocol, 300, []edit{
-		{mutexPkg, "c.want.Owner = c.s.ownerFor(c.key)\nif c.s.waiter", "if c.s.waiter"},
+		{mutexPkg.in("wait"), "c.place.drawOwner()", ""},
 	}},
 }
 
 // moves are faults in how a hold is exported, imported or revoked.
 var moves = []fault{
 	{"an import keeps the giver's owner", sim.Tokens, 300, []edit{
-		{mutexPkg, "Owner: newOwner()", "Owner: from.Owner"},
-		{mutexPkg, "c.s.stack.Transfer(bypass.WithReport(ctx, c.s.opts.Report), from, c.want)", "c.s.backend.Acquire(bypass.WithReport(ctx, c.s.opts.Report), c.want)"},
+		{mutexPkg.in("sendTransfer"), "NewOwner()", "exported.Owner"},
+		{mutexPkg.in("sendTransfer"), "Transfer(bypass.WithReport(ctx, cfg.Report), exported,", "Acquire(bypass.WithReport(ctx, cfg.Report),"},
 	}},
 	{"an exported hold is released by Unlock", sim.Truth, 300, []edit{
-		{mutexPkg, "k.enter(done)\nreturn k.term.lease, until, nil", "k.enter(releasePending)\nreturn k.term.lease, until, nil"},
+		{mutexPkg.in("Export"), "k.enter(done)", "k.enter(releasePending)"},
 	}},
 	{"a revocation does not wait for the end of the term", sim.Exclusion, 300, []edit{
 		{mutexPkg, "sleep.For(ctx, left+backend.Drift(left))", "sleep.For(ctx, 1)"},
@@ -155,69 +155,69 @@ var moves = []fault{
 // cohorts are faults in how the readers of a session share a lease.
 var cohorts = []fault{
 	{"the first reader to unlock releases the lease", sim.Apart, 300, []edit{
-		{mutexPkg, "if c.last == h {\nk.withoutLock(", "if c.carrier.listeners = nil; true {\nk.withoutLock("},
-		{mutexPkg, "return c.k.lasts(c.carrier, now)", "return c.k.lasts(c.carrier, now) || !h.over"},
+		{mutexPkg.in("unlock"), "if c.last != s", "if c.carrier.listeners = nil; false"},
+		{mutexPkg.in("unlock"), "defer c.room.Gone()", "if c.last == s {\ndefer c.room.Gone()\n}"},
 	}},
 	{"a writer does not wait for local readers that lost their lease", sim.Apart, 300, []edit{
-		{mutexPkg, "c.overtook = c.readers &&", "c.overtook = false &&"},
+		{mutexPkg.in("accept"), "hooks.Obstacle() != nil", "false"},
 	}},
 }
 
 // namedInMutex continues named.
 var namedInMutex = []schedule{
 	{"a floor that was handed out", "mutex", "TestRaiseAfterALossGivesNoTokens", "there in between", []edit{
-		{mutexPkg, "cmp.Or(got.First, got.Token)", "0"},
+		{mutexPkg, "max(k.nextToken, lowestSafe)", "min(k.nextToken, lowestSafe)"},
 		acceptLateGrant,
 	}},
 	{"validity from the answer, after a raise", here, "TestPlans/pause_before_the_raise", "told:", fromAnswer},
 	{"a renewed term from the answer", "mutex", "TestRenewedValidityCountsFromBeforeTheRequest", "want", []edit{
-		{mutexPkg, "if e.renewed &&", "if t.start.At = now.At; e.renewed &&"},
+		{mutexPkg.in("record"), "if r.renewed", "r.term.Start.At = now.At\nif r.renewed"},
 	}},
 	{"one owner for all attempts", "mutex", "TestOwnersAreRandomAndForOneAttempt", "an owner was used twice", []edit{
-		{mutexPkg, "c.want.Owner = c.s.ownerFor(c.key)\nif c.s.waiter", "if c.s.waiter"},
+		{mutexPkg.in("wait"), "c.place.drawOwner()", ""},
 	}},
 	{"boot time is ignored", here, "TestPlans/sleep_of_a_holder", "exclusion:", unslept},
 	{"boot time is ignored in a hold", "mutex", "TestHoldEndsEarlierIfTheMachineSlept", "Until is", unslept},
 	{"a sleep on the way of a grant", "mutex", "TestGrantIsRefusedIfTheMachineSleptTooLong", "locked; want an error", []edit{
-		{mutexPkg, "t := term{lease: c.want, start: c.start}", "t := term{lease: c.want, start: clock.Moment{At: c.start.At, Suspended: c.s.clock.Now().Suspended}}"},
+		{mutexPkg.in("granted"), "t := p.want", "t := p.want\nt.Start.Suspended = p.client.cfg.Clock.Now().Suspended"},
 	}},
 	{"a sleep on the way of a renewal", "mutex", "TestRenewalDoesNotCoverASleepOnItsWay", "Until is", []edit{
-		{mutexPkg, "if e.renewed &&", "if t.start.Suspended = now.Suspended; e.renewed &&"},
+		{mutexPkg.in("record"), "if r.renewed", "r.term.Start.Suspended = now.Suspended\nif r.renewed"},
 	}},
 	{"a sleep on the way of a grant that is to be kept", "mutex", "TestMinHoldRenewsATermOfWhichTheMachineSleptAway", "0 renewals", []edit{
-		{mutexPkg, "t.start.After(t.lease.TTL, now)", "t.start.At + t.lease.TTL"},
+		{mutexPkg, "t.Start.After(t.Lease.TTL, now)", "t.Start.At + t.Lease.TTL"},
 	}},
 	{"a sleep before a lease is passed on", "mutex", "TestLeaseIsPassedOnWithItsSleeps", "Until is", []edit{
-		{mutexPkg, "k.enter(held)", "if k.enter(held); from == nil {\nk.term.start.Suspended = now.Suspended\n}"},
+		{mutexPkg, "k.enter(held)", "k.enter(held)\nif k.handedOver {\nk.term.Start.Suspended = now.Suspended\n}"},
 	}},
 }
 
 // slips are mistakes in package mutex that no simulated schedule shows.
 var slips = []schedule{
 	{"parks are repeated among the renewals", "test/interrupt", "TestParksDelayNoRenewal/quorum", "beside 2000 parks", []edit{
-		{mutexPkg, "k.s.repairs.Start(", "k.s.renewals.Start("},
+		{mutexPkg, "repairs.Start(", "renewals.Start("},
 	}},
 	{"a renewal without an answer is taken not to have arrived", "mutex", "TestRenewalWithoutAnswerDoesNotOutlastMinHold", "not free", []edit{
-		{mutexPkg, "if !backend.Unsent(err) {\ne.longest", "if err == nil {\ne.longest"},
+		{mutexPkg.in("sendRenew"), "!backend.Unsent(err)", "err == nil"},
 	}},
 	{"an attempt overtakes the release of AsyncUnlock", "mutex", "TestAsyncUnlockRefusesNoCallOfItsSession/mutex", "try 2", []edit{
-		{mutexPkg, "k := a.find(key); k != nil", "k := a.find(key); false"},
+		{mutexPkg.in("FinishRelease"), "k == nil", "true"},
 	}},
 	{"an import counts validity from the reply", "mutex", "TestImportCountsValidityFromItsRequest", "valid for", []edit{
-		{mutexPkg.in("transfer"), "return c.acceptGrant(", "got.Start = time.Now()\nreturn c.acceptGrant("},
+		{mutexPkg.in("Transfer"), "c.place.keep(", "got.Start = time.Now()\nc.place.keep("},
 	}},
 	{"Export does not wait for a renewal", "mutex", "TestExportAndRenewalsDoNotOverlap", "park overlaps", []edit{
-		{mutexPkg, "if err := k.awaitTurn(ctx); err != nil {\nreturn unanswered(\"export\"", "if err := ctx.Err(); err != nil {\nreturn unanswered(\"export\""},
+		{mutexPkg.in("Export"), "k.awaitTurn(ctx)", "ctx.Err()"},
 	}},
 	{"a renewal starts during Export", "mutex", "TestExportAndRenewalsDoNotOverlap", "renew overlaps", []edit{
 		{mutexPkg, "_ = k.awaitTurn(context.Background())", ""},
 	}},
 	{"ErrHeld does not end an outage", "mutex", "TestAnswerEndsAnOutage/ErrHeld", "unavailable", []edit{
-		{mutexPkg.in("noteFailure"), "c.endOutage()", ""},
+		{mutexPkg, "c.patience.answered()", "if err == nil {\nc.patience.answered()\n}"},
 	}},
 }
 
 var (
-	fromAnswer = []edit{{mutexPkg, "if got.Start.After(c.want.Start) {\ngot.Start = c.want.Start\n}", "got.Start = time.Now()"}}
+	fromAnswer = []edit{{mutexPkg.in("acquired"), "return", "got.Start = time.Now()\nreturn"}}
 	unslept    = []edit{{clockPkg, "slept >= minSuspension {", "slept < 0 {"}}
 )

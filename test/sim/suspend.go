@@ -51,7 +51,8 @@ func (c *client) replaceClock(s *mutex.Session) {
 // replaceOwners makes the session draw its owners from a stream for each key. With one stream, the
 // scheduler would decide which of a semaphore's slots gets which owner, and so which random pauses.
 func (c *client) replaceOwners(s *mutex.Session) {
-	*(*func(string) string)(field(reflect.ValueOf(s), "ownerFor").Addr().UnsafePointer()) = func(key string) string {
+	acquirer := field(reflect.ValueOf(s), "acquirer")
+	*(*func(string) string)(field(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		k := keyOf(key)

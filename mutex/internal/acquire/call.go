@@ -1,0 +1,348 @@
+package acquire
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+const (
+	// yieldFor is the time for which a call that has to yield does not ask for the key. Another process that
+	// was notified of the release needs a round trip to get it.
+	yieldFor = time.Millisecond
+
+	// A Waiter that never waits must not cause a busy loop. So after more than maxShortWaits in a row that
+	// returned within shortWait, a call pauses before each.
+	shortWait     = 10 * time.Millisecond
+	maxShortWaits = 2
+)
+
+// A step of a call returns nil when the caller has its lease, or else one of these, or a failure.
+var (
+	errAgain    = errors.New("it is time for another attempt")
+	errObstacle = errors.New("the caller can't use the grant yet")
+)
+
+// Call gets one lease for one caller, by one Run or Transfer.
+type Call struct {
+	place    place
+	patience patience
+
+	route      Route       // may be nil
+	onRetry    func(error) // may be nil
+	shortWaits int         // Waits in a row that returned nearly at once
+}
+
+// NewCall returns a call that has sent nothing yet. ctx is the caller's.
+func (c *Client) NewCall(ctx context.Context, r Request) Call {
+	return Call{
+		place:    place{client: c, key: r.Key, policy: r.Policy},
+		patience: patience{client: c, ctx: ctx, key: r.Key, waits: r.Waits, keyOutage: r.Outage, onAttempt: r.OnAttempt},
+		route:    r.Route,
+		onRetry:  r.OnRetry,
+	}
+}
+
+// Run returns nil when Hooks.Begin has taken a lease. After an error, the inherited lease and whatever the
+// backend may have granted are released in the background.
+func (c *Call) Run(from Inheritance, hooks *Hooks) error {
+	defer c.place.discardUnused(c.patience.ctx) // also if the backend panics
+	if from.Lease != nil {
+		if c.takeOver(from.Lease, hooks) {
+			return nil
+		}
+		if err := c.patience.cancelled(); err != nil {
+			return err
+		}
+	}
+	err := c.askBackend(from.Yield, hooks)
+	if err != nil {
+		c.place.abandon()
+	}
+	return err
+}
+
+// Pause sleeps as the call does between two attempts for a held key. It is for a caller that has to poll
+// something else before Run. The error is ErrHeld if Config.Wait says stop, or else that of ctx.
+func (c *Call) Pause(ctx context.Context) error { return c.patience.pauseForHolder(ctx) }
+
+// Findings returns what the call has learned so far.
+func (c *Call) Findings() Findings {
+	return Findings{
+		Shared:      c.place.shared,
+		Contended:   c.place.contended,
+		Unavailable: c.patience.unavailable,
+		GaveUp:      c.patience.gaveUp,
+		LastCall:    c.patience.calledAt,
+	}
+}
+
+// takeOver offers the caller the lease that the last holder has left, and reports whether it was good enough.
+func (c *Call) takeOver(k *lease.Keeper, hooks *Hooks) bool {
+	if c.route != nil {
+		c.route.Leave()
+	}
+	c.place.unused = k
+	err := c.offer(c.patience.ctx, hooks)
+	if err == lease.ErrNoToken && c.reserveTokens(k, hooks) {
+		err = c.offer(c.patience.ctx, hooks)
+	}
+	return err == nil
+}
+
+// reserveTokens asks for more tokens with the same patience as for a grant.
+func (c *Call) reserveTokens(k *lease.Keeper, hooks *Hooks) bool {
+	ctx := hooks.Context()
+	defer ctx.Cancel(nil)
+	if timer := c.patience.watchCall(ctx); timer != nil {
+		defer timer.Stop()
+	}
+	return k.ReserveTokens(ctx)
+}
+
+// askBackend decides when and how the attempts begin, and makes them.
+func (c *Call) askBackend(yield bool, hooks *Hooks) error {
+	ctx := hooks.Context()
+	defer ctx.Cancel(nil)
+	client, key := c.place.client, c.place.key
+
+	// The streak is taken before the pause, which outlasts releaseGap.
+	var streak uint
+	var waitFirst bool
+	countsStreak := client.contention.enabled && c.patience.waits == ForHolder && !c.place.policy.Reader
+	if countsStreak {
+		streak, waitFirst = client.contention.take(key)
+	}
+	if yield {
+		// The pause counts from the release. If that fails, so will the Acquire.
+		_ = client.cfg.Pool.FinishRelease(ctx, key)
+		if !sleep.For(ctx, yieldFor) {
+			return ctx.Err()
+		}
+	}
+
+	// Only acquire releases an unused lease first, and only it ends an outage.
+	needsAcquire := c.place.unused != nil || client.outage.Failure() != nil
+	err := c.attempts(ctx, waitFirst && !needsAcquire, hooks)
+	if err == nil && countsStreak && c.place.queued {
+		client.contention.put(key, streak+1)
+	}
+	return err
+}
+
+// attempts asks the backend until the caller has a lease, or there is a reason to give up.
+func (c *Call) attempts(ctx *lazy.Context, waitFirst bool, hooks *Hooks) error {
+	c.place.startOver()
+	err := errAgain
+	if waitFirst {
+		err = c.wait(ctx, hooks)
+	}
+	for err != nil {
+		if final := c.overcome(ctx, err, hooks); final != nil {
+			return final
+		}
+		err = c.attempt(ctx, hooks)
+	}
+	return nil
+}
+
+// overcome follows a step that has ended with err. It returns nil when it is time for another attempt, or
+// else the error of the call.
+func (c *Call) overcome(ctx context.Context, err error, hooks *Hooks) error {
+	switch {
+	case err == errAgain:
+		return nil
+	case err == errObstacle:
+		return c.waitForObstacle(ctx, hooks)
+	case errors.Is(err, backend.ErrHeld): // the caller does not wait for the holder, or not any longer
+		return err
+	}
+	return c.patience.waitOut(ctx, err, c.place.owner())
+}
+
+// attempt is an Acquire, and the wait that follows its refusal.
+func (c *Call) attempt(ctx *lazy.Context, hooks *Hooks) error {
+	err := c.acquire(ctx, hooks)
+	if err == nil || err == errAgain || err == errObstacle {
+		return err
+	}
+	refused := errors.Is(err, backend.ErrHeld)
+	onlyTries := c.patience.waits != ForHolder
+	if refused && onlyTries && c.retrySplitVote(ctx, err) {
+		return errAgain
+	}
+	hooks.Failed(err)
+	if !refused || onlyTries {
+		return err
+	}
+
+	c.place.contended = true
+	if c.place.starves() {
+		hooks.Starving(ctx)
+	}
+	return c.wait(ctx, hooks)
+}
+
+// acquire sends one Acquire, and offers the caller its grant.
+func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
+	if err := c.patience.cancelled(); err != nil {
+		return err
+	}
+	if timer := c.patience.watchCall(ctx); timer != nil {
+		defer timer.Stop()
+	}
+	if err := c.place.prepare(ctx); err != nil {
+		return err
+	}
+	isResent := c.place.doubt == resent
+	if !isResent {
+		c.patience.calledAt = c.place.want.Start.At // prepare may have waited for a release
+	}
+
+	got, again, err := c.send(ctx)
+	if err == nil || errors.Is(err, backend.ErrHeld) {
+		c.patience.answered()
+	}
+	if err != nil {
+		c.place.acquireFailed(got, err)
+		if again {
+			return errAgain
+		}
+		return fail.WithKey("acquire", c.place.key, err)
+	}
+
+	err = c.accept(ctx, c.place.acquired(got), hooks)
+	// A request that was sent again keeps its old Start, so its late grant says nothing against the TTL.
+	if errors.Is(err, fail.ErrLate) && (isResent || c.patience.allowLateGrant()) {
+		temporary := fmt.Errorf("%w: %w", backend.ErrUnavailable, fail.ErrLate) // so waitOut tries again
+		return fail.WithKey("acquire", c.place.key, temporary)
+	}
+	return err
+}
+
+// send sends the Acquire that the place has prepared. Its results are those of Route.Acquire.
+func (c *Call) send(ctx context.Context) (got backend.Lease, again bool, err error) {
+	want := c.place.want.Lease
+	if c.route != nil {
+		return c.route.Acquire(ctx, want, c.onRetry)
+	}
+	got, err = c.place.client.cfg.Backend.Acquire(ctx, want)
+	return got, false, err
+}
+
+// retrySplitVote reports whether a caller that only tries makes another attempt after the refusal err. When
+// clients that try at the same moment split the nodes of a quorum, nobody has the lock. So that one of
+// them gets it, each pauses first, for a random time that grows.
+func (c *Call) retrySplitVote(ctx context.Context, err error) bool {
+	if !errors.Is(err, backend.ErrSplit) || !c.patience.allowSplit() {
+		return false
+	}
+	if c.onRetry != nil {
+		c.onRetry(err)
+	}
+	pause := fail.SplitBackOff(c.place.age()).Pause(c.place.owner(), c.patience.splits)
+	if !sleep.For(ctx, pause) {
+		return false
+	}
+	c.place.drawOwner()
+	c.place.contended = true
+	return true
+}
+
+// wait takes a new owner, and waits for the key's holder. If the backend passes the key on with enough of
+// its term left, it offers the caller that grant.
+func (c *Call) wait(ctx context.Context, hooks *Hooks) error {
+	if c.shortWaits > maxShortWaits {
+		if err := c.Pause(ctx); err != nil {
+			return err
+		}
+	}
+	c.place.drawOwner()
+	client := c.place.client
+	if client.waiter == nil {
+		return c.poll(ctx)
+	}
+
+	t, granted, err := c.place.wait(ctx)
+	c.patience.calledAt = c.place.want.Start.At
+	if err != nil {
+		return c.waitFailed(ctx, err)
+	}
+	if c.place.age() > shortWait {
+		c.shortWaits = 0
+	} else {
+		c.shortWaits++
+	}
+	if !granted {
+		return errAgain
+	}
+
+	now := client.cfg.Clock.Now()
+	policy := c.place.policy
+	if !policy.WorthHolding(t, now) || !policy.CoversMinHold(t, now) {
+		return errAgain // an Acquire confirms the grant, and starts its term anew
+	}
+	return c.accept(ctx, t, hooks)
+}
+
+// waitFailed follows a Wait that has failed. Progress never depends on Wait, so the call goes on without it.
+func (c *Call) waitFailed(ctx context.Context, err error) error {
+	switch {
+	case ctx.Err() != nil, fail.IsInvalid(err):
+		return err
+	case !c.place.contended:
+		return errAgain // no Acquire came before, so the key may be free
+	}
+	return c.poll(ctx)
+}
+
+// poll pauses, and asks for another attempt.
+func (c *Call) poll(ctx context.Context) error {
+	if err := c.Pause(ctx); err != nil {
+		return err
+	}
+	return errAgain
+}
+
+// accept gives a grant to a keeper, and offers it to the caller.
+func (c *Call) accept(ctx context.Context, t lease.Term, hooks *Hooks) error {
+	c.place.keep(t)
+	if hooks.Obstacle() != nil {
+		return errObstacle
+	}
+	return fail.WithKey("acquire", c.place.key, c.offer(ctx, hooks))
+}
+
+// offer has the caller begin a section on the unused lease. If that fails, the lease stays with the place.
+func (c *Call) offer(ctx context.Context, hooks *Hooks) error {
+	err := hooks.Begin(ctx, c.place.unused)
+	if err == nil {
+		c.place.unused = nil
+	}
+	return err
+}
+
+// waitForObstacle gives back a grant that the caller can't use, and waits until it could use another.
+func (c *Call) waitForObstacle(ctx context.Context, hooks *Hooks) error {
+	c.place.discardUnused(c.patience.ctx)
+	c.place.startOver()
+	c.place.contended = true
+	for {
+		gone := hooks.Obstacle()
+		if gone == nil {
+			return nil
+		}
+		select {
+		case <-gone:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package acquire
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+	"github.com/distmutex/distmutex/retry"
+)
+
+// Config is all that a Client knows of its surroundings. Nothing in it may be nil.
+type Config struct {
+	Backend backend.Backend
+	Stack   *backend.Stack // of Backend, for the optional calls
+	Clock   *clock.Clock   // the pool's; all points in time in this package are durations since its start
+	Pool    *lease.Pool    // takes the leases
+
+	// Patience limits the wait for an unavailable server, for callers without a deadline. If it is
+	// negative, no caller waits for a server, and no call is sent again.
+	Patience time.Duration
+
+	// Wait paces the attempts for a held key, where the backend has no Wait or that fails.
+	Wait retry.Policy
+
+	// Closed returns nil until no more requests may be sent, and then the error for callers.
+	Closed func() error
+
+	// Report learns that a call has bypassed a layer, with a wrong result (package bypass).
+	Report func(key string, err error)
+}
+
+// Client has what the calls on one backend share. Its methods may be called concurrently.
+type Client struct {
+	cfg        Config
+	waiter     backend.Waiter // nil if the backend has none
+	outage     Outage         // of all keys
+	contention contention
+
+	// ownerFor draws the owner of an attempt. The simulation replaces it, so that attempts which begin
+	// in the same instant get the same owners in every run.
+	ownerFor func(key string) string
+}
+
+// NewClient returns a Client. It starts nothing, and needs no Close.
+func NewClient(cfg Config) *Client {
+	return &Client{
+		cfg:        cfg,
+		waiter:     cfg.Stack.Waiter(),
+		contention: contention{enabled: cfg.Stack.MayWaitFirst()},
+		ownerFor:   func(string) string { return NewOwner() },
+	}
+}
+
+// EndOutage says that the server has answered another request, such as a renewal. A release proves
+// nothing, since a backend may answer it without a server.
+func (c *Client) EndOutage() { c.outage.end() }
+
+// Released says that the backend has just confirmed a release of key.
+func (c *Client) Released(key string) { c.contention.released(key) }
+
+// NewOwner draws the owner of one attempt: 20 random bytes, so it can't be guessed or repeat.
+//
+// None is drawn in advance. Two virtual machines that are restored from one snapshot would share it,
+// and each would take the other's lease for its own.
+func NewOwner() string {
+	var random [20]byte
+	var text [27]byte
+	rand.Read(random[:]) // never fails: it ends the process instead
+	base64.RawURLEncoding.Encode(text[:], random[:])
+	return string(text[:])
+}

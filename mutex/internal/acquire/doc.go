@@ -1,0 +1,42 @@
+// Package acquire gets one lease from a backend. It makes attempts, waits while another owner holds the
+// key, and waits out a server that is unavailable. It gives the grant to a lease.Keeper, which renews
+// and releases it from then on.
+//
+// A [Client] has what all calls on one backend share. A [Call] gets one lease for one caller. The user of
+// this package lets one Call at a time run for a key, and queues its other goroutines itself.
+//
+// # The steps of a call
+//
+//	Call.Run       call.go
+//	  takeOver     reuses a lease that the last holder of this process has left; or else
+//	  attempts     repeats these three steps:
+//	    acquire    calls Backend.Acquire
+//	    wait       after ErrHeld, calls the backend's Wait, or pauses if there is none
+//	    waitOut    after any other error, pauses or gives up
+//	  accept       gives a grant to a keeper, and offers it to the caller through Hooks.Begin
+//
+// If the caller gets no lease, whatever the backend may have granted is released in the background. While
+// a key stays contended, most calls skip the first Acquire (contention.go).
+//
+// # Place and patience
+//
+// A Call has two parts, which know nothing of each other.
+//
+// Its place (place.go) is what the store may know of it: the owner of its attempt, its ticket in the
+// store's queue, and a lease that may have been granted. A place refers to no caller and keeps no context.
+//
+// Its patience (patience.go) is the caller's own: the deadline, the failures so far, and the decision to
+// give up. It sends nothing.
+//
+// # Lost replies
+//
+// An Acquire that got no answer may have been granted. So the same request is repeated, with the same owner
+// and Start, as long as enough of its term is left. After that the old owner is released, and only then
+// does a new one ask, since it could otherwise find the key held by the old one.
+//
+// # Outages
+//
+// A call waits only after errors that the backend marks as temporary, or every bug of a backend would make
+// it hang. It waits until its deadline, or else for Config.Patience. That counts from the beginning of the
+// [Outage]: if it counted for each call, a hundred callers would wait for the same outage one after the other.
+package acquire

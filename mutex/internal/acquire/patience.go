@@ -1,0 +1,220 @@
+package acquire
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// lastCallTimeout limits one call when all of Config.Patience is over.
+const lastCallTimeout = 5 * time.Second
+
+var (
+	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // calls are refused
+	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // calls time out
+)
+
+// errPatience ends a call of the backend when Config.Patience is over.
+var errPatience = errors.New("the lock server did not answer in time")
+
+// patience decides how long one caller goes on, and how long it pauses between its attempts.
+type patience struct {
+	client    *Client
+	ctx       context.Context // the caller's
+	key       string
+	waits     WaitFor
+	keyOutage *Outage
+	onAttempt func(error) // may be nil
+
+	calledAt    time.Duration // the beginning of the last call of the backend
+	failures    int           // calls that got neither a grant nor a refusal
+	unavailable error         // see Findings
+	gaveUp      error         // likewise
+
+	splits     int             // split votes that were retried
+	lateGrants int             // grants that came after their term
+	pace       backoff.BackOff // from Config.Wait; made by the first pause
+}
+
+// cancelled returns an error if nothing more may be sent for the caller.
+func (p *patience) cancelled() error {
+	if err := p.client.cfg.Closed(); err != nil {
+		return err
+	}
+	return p.ctx.Err()
+}
+
+// limit returns Config.Patience.
+func (p *patience) limit() time.Duration { return p.client.cfg.Patience }
+
+func (p *patience) hasDeadline() bool {
+	_, ok := p.ctx.Deadline()
+	return ok
+}
+
+// outages returns the two outages that concern the caller.
+func (p *patience) outages() [2]*Outage { return [2]*Outage{&p.client.outage, p.keyOutage} }
+
+// left returns how much longer the caller may wait for a backend that is unavailable now.
+func (p *patience) left(now time.Duration) time.Duration {
+	if deadline, ok := p.ctx.Deadline(); ok {
+		return time.Until(deadline)
+	}
+	began := now
+	for _, o := range p.outages() {
+		began = min(began, o.startedAt(now, p.limit()))
+	}
+	return began + p.limit() - now
+}
+
+// watchCall notes that a call of the backend begins. It returns a timer that cancels ctx when
+// Config.Patience is over, or nil if that does not apply.
+func (p *patience) watchCall(ctx *lazy.Context) *time.Timer {
+	p.calledAt = p.client.cfg.Clock.Elapsed()
+	if p.hasDeadline() || p.limit() < 0 {
+		return nil
+	}
+	atLeast := min(lastCallTimeout, p.limit()) // or no call could find that a long outage is over
+	return time.AfterFunc(max(p.left(p.calledAt), atLeast), func() { ctx.Cancel(errPatience) })
+}
+
+// answered notes that the backend has granted or refused an Acquire.
+func (p *patience) answered() {
+	for _, o := range p.outages() {
+		o.end()
+	}
+	p.unavailable = nil
+	if p.onAttempt != nil {
+		p.onAttempt(nil)
+	}
+}
+
+// waitOut follows a call that has failed with err, which is no refusal. If the backend may come back in
+// time, it pauses and returns nil. Otherwise it returns the error with which the caller gives up. The
+// pauses are drawn from seed.
+func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
+	if p.cancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
+		return err
+	}
+	timedOut := context.Cause(ctx) == errPatience
+	if timedOut {
+		err = p.timeOutError(err)
+	}
+	p.failures++
+	temporary := errors.Is(err, backend.ErrUnavailable)
+	if temporary {
+		p.unavailable = err
+	}
+
+	now := p.client.cfg.Clock.Elapsed()
+	if p.waits == ForNothing {
+		if fail.PauseBeforeResend(ctx, err, p.failures, seed, now-p.calledAt) {
+			return nil
+		}
+		return err
+	}
+
+	for _, o := range p.outages() {
+		o.failed(err, p.calledAt, now, p.limit())
+	}
+	if temporary && p.onAttempt != nil {
+		p.onAttempt(err)
+	}
+
+	left := p.left(now)
+	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
+	if !temporary || outOfTime {
+		// A deadline is the caller's own, but Config.Patience ends for the callers behind it too.
+		if !p.hasDeadline() && (temporary || left <= 0) {
+			p.gaveUp = err
+		}
+		return err
+	}
+	if !p.pauseForServer(ctx, seed, now, left) {
+		return err
+	}
+	return nil
+}
+
+// timeOutError returns the error of a call that the timer of watchCall has ended with err. It names the
+// server's last error if there is one, and does not look like the end of the caller's context.
+func (p *patience) timeOutError(err error) error {
+	cause := mask.Context(cmp.Or(p.unavailable, err))
+	err = fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
+	return &backend.Error{Op: "acquire", Key: p.key, Err: err}
+}
+
+// pauseForServer sleeps until the next attempt in an outage. It reports false if ctx ends first.
+func (p *patience) pauseForServer(ctx context.Context, seed string, now, left time.Duration) bool {
+	longest := pauseLimit(p.failures, now-p.calledAt, left)
+	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
+	if !p.hasDeadline() {
+		pause = min(pause, left) // for a last attempt
+	}
+	for _, o := range p.outages() {
+		o.watchedUntil(now + min(pause, left))
+	}
+	return sleep.For(ctx, pause)
+}
+
+// pauseLimit bounds the random pause after the nth failure, of a call that took so long. A refusal
+// is quick and cheap. A time-out may come from overload, which lasts for as long as all clients
+// keep connecting anew, so its pauses grow longer. They leave time for further attempts.
+func pauseLimit(n int, took, left time.Duration) time.Duration {
+	limit := outageBackOff.Limit(n)
+	if took < fail.SlowCall || n == 1 { // the first may have met a dead connection
+		return limit
+	}
+	overloaded := overloadBackOff.Limit(2*n - 1) // four times as long each time
+	return max(limit, min(overloaded, left/2))
+}
+
+// pauseForHolder sleeps as Config.Wait says. If that says stop, the error is ErrHeld.
+func (p *patience) pauseForHolder(ctx context.Context) error {
+	if p.pace == nil {
+		p.pace = p.client.cfg.Wait()
+	}
+	pause := p.pace.NextBackOff()
+	if pause == backoff.Stop {
+		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.ErrHeld}
+	}
+	if !sleep.For(ctx, max(pause, time.Millisecond)) {
+		return ctx.Err()
+	}
+	return nil
+}
+
+// allowLateGrant counts a grant that came after its term, and reports whether it is worth another attempt.
+// The first one is: the process or the server may have stalled. A second one means that the term is too short.
+func (p *patience) allowLateGrant() bool {
+	p.lateGrants++
+	waitsForServer := p.limit() >= 0 && p.waits != ForNothing
+	return p.lateGrants == 1 && waitsForServer
+}
+
+// maxSplits limits the retries after a split vote. A caller that waits for the server makes twice as many.
+const maxSplits = 4
+
+// allowSplit counts a split vote, and reports whether it is worth another attempt.
+func (p *patience) allowSplit() bool {
+	most := maxSplits
+	if p.waits == ForServer {
+		most *= 2
+	}
+	if p.splits == most {
+		return false
+	}
+	p.splits++
+	return true
+}

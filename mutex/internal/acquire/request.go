@@ -1,0 +1,84 @@
+package acquire
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+// Request says which lease a caller wants, and how.
+type Request struct {
+	Key    string
+	Policy *lease.Policy
+	Waits  WaitFor
+	Outage *Outage // of this key; the calls that follow each other for it share one
+
+	// The rest may be nil.
+	Route     Route       // without one, Acquire goes straight to the backend
+	OnAttempt func(error) // gets the error when the backend is unavailable, and nil when it answers
+	OnRetry   func(error) // gets the error of any other attempt that is repeated after a pause
+}
+
+// WaitFor says what a call waits for.
+type WaitFor uint8
+
+const (
+	ForHolder  WaitFor = iota // the key's holder, and a server that is unavailable
+	ForServer                 // only the server
+	ForNothing                // it makes one attempt
+)
+
+// Route takes the Acquires of one call to the backend in another way than directly, as a batch does.
+type Route interface {
+	// Acquire is Backend.Acquire. If again is set, the route asks for another attempt. It has then told
+	// onRetry, unless that is nil, and has paused.
+	Acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error)
+
+	// Leave tells the route not to wait for an Acquire of this call.
+	Leave()
+}
+
+// Inheritance is what the last goroutine of this process that had the key has left for the next call.
+type Inheritance struct {
+	Lease *lease.Keeper // an idle lease, which the call takes over or releases; or nil
+	Yield bool          // the process has had its turn, and has to let others have the key first
+}
+
+// Hooks are the caller's part in a call, and run on its goroutine. None may be nil.
+//
+// They are passed down as an argument and never stored, so that they and the Call need no allocation.
+type Hooks struct {
+	// Context returns a new context for calls of the backend. It has to end with the caller's, and when
+	// Config.Closed begins to fail. The call cancels it.
+	Context func() *lazy.Context
+
+	// Begin begins a section on an idle lease, and returns the error of Keeper.Begin. After nil the lease
+	// is the caller's, and the call is over.
+	Begin func(ctx context.Context, k *lease.Keeper) error
+
+	// Obstacle returns nil if the caller can use a new grant now. Otherwise the call gives the grant back,
+	// so that other processes can have the key, and asks again when the channel is closed.
+	Obstacle func() <-chan struct{}
+
+	// Failed gets the error of each attempt that the backend has refused or not answered.
+	Failed func(error)
+
+	// Starving says that readers have refused a writer for which the backend keeps no place. New readers
+	// could pass it for ever, unless the caller stops them in another way.
+	Starving func(ctx context.Context)
+}
+
+// Findings are what a call has learned, besides its result.
+type Findings struct {
+	Shared      bool  // the lease that the caller got is shared with other readers
+	Contended   bool  // another owner was seen to hold the key
+	Unavailable error // why the backend is unavailable; nil once it has answered
+
+	// GaveUp is the last error if Config.Patience is over. Callers without a deadline that were waiting
+	// before LastCall, the beginning of the last call of the backend, need not wait as long again.
+	GaveUp   error
+	LastCall time.Duration
+}

@@ -1,0 +1,57 @@
+package fail
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// BackOff is the curve of all pauses after failures: it doubles from First up to Longest.
+//
+// It does what retry.FullJitter does, but has no state and draws from the owner of the attempt
+// (package jitter), so that a simulation can replay a run.
+type BackOff struct{ First, Longest time.Duration }
+
+// Limit returns the longest pause after the nth failure, counted from 1.
+func (b BackOff) Limit(n int) time.Duration {
+	doublings := min(n-1, 10) // more could overflow
+	return min(b.First<<doublings, b.Longest)
+}
+
+// Pause returns a random pause after the nth failure.
+func (b BackOff) Pause(owner string, n int) time.Duration { return jitter.Of(owner, n, b.Limit(n)) }
+
+// SplitBackOff is for callers that got in each other's way, after an attempt that took so long. An
+// attempt of more than 50 ms has waited for a silent node, and says nothing about the others.
+func SplitBackOff(took time.Duration) BackOff {
+	took = min(took, 50*time.Millisecond)
+	return BackOff{First: 2 * took, Longest: 16 * took}
+}
+
+const (
+	// SlowCall is the duration from which a call that failed is taken to have timed out.
+	SlowCall = time.Second
+
+	// ResendPause is the longest pause before a call is sent again.
+	ResendPause = 20 * time.Millisecond
+
+	// maxResends limits how often a call is sent again.
+	maxResends = 2
+)
+
+// PauseBeforeResend is for callers that do not wait for a server, such as TryLock and Unlock. They still
+// send a call again, since only its connection may have been dead. It reports whether a call that has
+// failed for the nth time, and took so long, may be sent again. If so, it pauses for a moment first.
+func PauseBeforeResend(ctx context.Context, err error, n int, owner string, took time.Duration) bool {
+	gotNoAnswer := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, ErrUnknown)
+	knownToLast := backend.UnavailableFor(err) > 0
+	resendTimedOut := n > 1 && took > SlowCall
+	if !gotNoAnswer || knownToLast || resendTimedOut || n > maxResends {
+		return false
+	}
+	return sleep.For(ctx, jitter.Of(owner, n, ResendPause))
+}

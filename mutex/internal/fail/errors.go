@@ -1,0 +1,81 @@
+// Package fail has what all parts of package mutex need when a call of the backend fails: the errors
+// that they make of it, and the pauses before they try again.
+package fail
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var (
+	// ErrUnknown says that a call got no answer, so it may or may not have taken effect.
+	ErrUnknown = errors.New("no answer: the outcome is unknown")
+
+	// ErrLate says that a grant had no validity left when it arrived.
+	ErrLate error = lateError{}
+)
+
+// lateError is a type of its own so that telemetry can ask for its ErrorType.
+type lateError struct{}
+
+func (lateError) Error() string     { return "granted too late: it took longer than the term" }
+func (lateError) ErrorType() string { return "late" }
+
+// WithKey wraps an error that does not say which key it is about. It returns nil for nil.
+func WithKey(op, key string, err error) error {
+	if err == nil || IsInvalid(err) || is[*backend.Error](err) || is[*backend.QuorumError](err) {
+		return err
+	}
+	return &backend.Error{Op: op, Key: key, Err: err}
+}
+
+// IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can help.
+func IsInvalid(err error) bool { return is[*backend.InvalidError](err) }
+
+// MayPass reports whether work that runs unattended should wait for the end of an error.
+func MayPass(err error) bool {
+	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)
+}
+
+func is[T error](err error) bool {
+	_, ok := errors.AsType[T](err)
+	return ok
+}
+
+// Unanswered returns the error of a call that one of our own time-outs has ended with err. It wraps a
+// context's error only if ctx, which is the caller's, has ended too.
+func Unanswered(ctx context.Context, op, key string, err error) error {
+	if ctx.Err() != nil {
+		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())}
+	}
+	return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w (%v)", ErrUnknown, err)}
+}
+
+// Summarize is errors.Join with a text that stays short however many errors there are. It returns
+// a single error as it is. It takes over the slice.
+func Summarize(errs []error) error {
+	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+	switch len(errs) {
+	case 0:
+		return nil
+	case 1:
+		return errs[0]
+	}
+	return &summary{errs}
+}
+
+// summary is two or more errors.
+type summary struct{ errs []error }
+
+func (s *summary) Unwrap() []error { return s.errs }
+
+func (s *summary) Error() string {
+	if len(s.errs) > 2 {
+		return fmt.Sprintf("%v; and %d more errors", s.errs[0], len(s.errs)-1)
+	}
+	return fmt.Sprintf("%v; %v", s.errs[0], s.errs[1])
+}

@@ -1,0 +1,30 @@
+package fail
+
+import (
+	"fmt"
+	"time"
+)
+
+// Series is a series of failures, of which only the beginning and the end are reported. The zero value
+// has seen no failure.
+type Series struct {
+	first error // nil if the last try has succeeded
+	since time.Time
+}
+
+// Note takes the outcome of one try, and returns what has to be reported, or nil. The end of a series
+// is reported by an error that wraps recovered.
+func (s *Series) Note(err, recovered error) error {
+	first := s.first
+	switch {
+	case err != nil && first == nil:
+		s.first = err
+		s.since = time.Now()
+		return err
+	case err == nil && first != nil:
+		s.first = nil
+		lasted := time.Since(s.since).Round(time.Millisecond)
+		return fmt.Errorf("%w after %v from: %v", recovered, lasted, first)
+	}
+	return nil
+}

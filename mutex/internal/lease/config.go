@@ -1,0 +1,56 @@
+package lease
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/inflight"
+)
+
+// Config is all that a Pool knows of its surroundings. Only Observe may be nil.
+type Config struct {
+	Backend backend.Backend
+	Stack   *backend.Stack // of Backend, for the optional calls
+	Clock   *clock.Clock
+
+	// Work counts what Pool.Close waits for. The user counts its own calls there, from before Pool.Keep
+	// until the lease has a section or is discarded.
+	Work *inflight.Counter
+
+	UsualTTL    time.Duration // the term of most leases
+	MaxTTL      time.Duration // the backend's largest term
+	AsyncUnlock bool          // Unlock need not wait for the release
+	Resend      bool          // Unlock, Export and Close may send a call again that got no answer
+
+	Errors Errors
+
+	// Report gets the errors that no call can return.
+	Report func(key string, err error)
+
+	// Observe is called when e begins. It returns the context for the backend, and a function that
+	// gets the outcome.
+	Observe func(ctx context.Context, e Event) (context.Context, func(error))
+
+	// The rest is called with a keeper's mutex locked.
+
+	// Renewed is told that the server has confirmed a renewal.
+	Renewed func()
+
+	// Released is told that the backend has confirmed a release for which Unlock or Close has waited.
+	Released func(key string)
+
+	// EndLinger takes a lease that lingers back from the gate. It reports false if a goroutine has come for it.
+	EndLinger func(key string, k *Keeper) bool
+}
+
+// Errors are the errors that programs test for. The public package declares them, and this one returns them.
+type Errors struct {
+	Closed    error // no section can begin, since the pool is closed
+	NotLocked error // the section was unlocked before
+	Recovered error // for Report: a fault is over
+
+	// Lost makes the error of a loss, which has to be backend.ErrLost. The cause may be nil.
+	Lost func(key string, why Reason, cause error) error
+}

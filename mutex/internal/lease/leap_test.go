@@ -1,0 +1,58 @@
+package lease
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// stepWallClock makes the pool believe that the wall clock was set ahead by d.
+func (r *rig) stepWallClock(d time.Duration) { r.pool.leaps.ahead.Add(int64(-d)) }
+
+// A virtual machine was paused, and one of its two locks has ended meanwhile.
+func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Policy{})
+		r.begin()
+		gone := r.section
+		r.wantErr(r.server.Inner.Release(t.Context(), r.keeper.term.Lease), nil)
+		r.keeper = r.grant("kept")
+		r.begin()
+
+		for _, harmless := range []time.Duration{-time.Hour, 50 * ms} {
+			r.stepWallClock(harmless)
+			time.Sleep(300 * ms)
+		}
+		r.wantVerbs()
+
+		r.stepWallClock(time.Minute)
+		time.Sleep(300 * ms)
+		r.wantErr(gone.Status().Loss, lostError{taken})
+		r.wantErr(r.section.Status().Loss, nil)
+		time.Sleep(time.Second)
+		r.wantVerbs("renew", "renew")
+
+		r.wantErr(r.unlock(), nil)
+		time.Sleep(300 * ms)
+		if r.pool.leaps.planned.Load() {
+			t.Error("a timer goes on though nothing is held")
+		}
+	})
+}
+
+// The holder watches only its channel, and the timer of its lease has slept with the machine.
+func TestLossIsToldSoonAfterTheMachineWakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, Policy{RenewEvery: -1})
+		r.begin()
+		lost := r.section.Lost()
+		woke := time.Now()
+		slept := r.pool.cfg.Clock.Now().Suspended + time.Hour
+		r.pool.cfg.Clock.Simulate(func() time.Duration { return slept })
+		r.stepWallClock(time.Hour)
+		<-lost
+		if got := time.Since(woke); got != 250*ms {
+			t.Errorf("told after %v, want 250ms", got)
+		}
+	})
+}

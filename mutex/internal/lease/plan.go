@@ -1,0 +1,198 @@
+package lease
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// This file decides when a lease is renewed. It reads no clock, locks nothing and sends nothing.
+
+// standing is what a keeper knows of its lease on the server, and its plan for the next renewal.
+type standing struct {
+	term    Term         // the confirmed term that ends last
+	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
+
+	// lastEnd is the latest end of any term or park that was asked for, with or without an answer.
+	// Only a release is certain to free the key before then.
+	lastEnd time.Duration
+
+	renewAt  time.Duration // zero if no renewal is planned, or the planned one has started
+	failures int           // renewals that failed in a row
+	renewErr error         // the last of those failures
+	draws    int           // random times drawn so far
+}
+
+// need says what a lease is kept for.
+type need struct {
+	state                  state // idle, held or minHolding
+	policy                 *Policy
+	minHoldEnd, maxHoldEnd time.Duration // of the section; zero while the lease is idle
+}
+
+// renewal is one attempt to keep the key locked, by a Park or a Renew or both, and its outcome.
+type renewal struct {
+	term Term          // for Renew; a park counts from its Start too
+	park time.Duration // for Park; zero in an ordinary renewal
+
+	err     error
+	parked  bool          // Park has succeeded
+	renewed bool          // Renew has; err is still set if a Park failed before it
+	longest time.Duration // of the requests that may have arrived
+
+	// The backend can ask for more care of a park (package repair).
+	repeatAfter   time.Duration // zero if the park need not be repeated
+	releaseOnTime bool          // the park may end late
+}
+
+// gained returns the time for which a successful attempt keeps the key locked.
+func (r *renewal) gained() time.Duration {
+	if r.parked {
+		return r.park
+	}
+	return r.term.Lease.TTL
+}
+
+// verdict is what a keeper has to do after a renewal.
+type verdict uint8
+
+const (
+	leaveTimer  verdict = iota // nothing new is due
+	setTimer                   // the next renewal, or the end of the state, has moved
+	loseSection                // the key is not ours any more, and the holder has to be told
+	letGo                      // the lease needs no further call
+)
+
+// afterRenewal returns the standing of a lease after the attempt r, and what follows from it.
+func afterRenewal(s standing, n need, r renewal, now clock.Moment) (standing, verdict) {
+	lost := errors.Is(r.err, backend.ErrLost)
+	isExport := n.state == held && r.park > 0
+	switch {
+	case lost && n.state == held:
+		return s, loseSection
+	case lost && n.state == minHolding:
+		return s, letGo
+	case r.err != nil && isExport:
+		return s, leaveTimer // its failure must not put off the section's own renewals
+	}
+
+	s.record(r, now)
+	switch {
+	case n.state == idle:
+		return s, leaveTimer // Begin plans the first renewal
+	case r.err != nil:
+		s.planRetry(n, now)
+	case n.state == held:
+		s.planRenewal(n, now)
+
+	// In the other cases the lease is kept for MinHold.
+	case r.parked && r.repeatAfter > 0:
+		s.renewAt = r.term.Start.At + min(r.repeatAfter, backend.MaxPark/3)
+	case s.lockedUntil(now) < n.minHoldEnd: // the backend grants only a part at a time
+		every := validityOf(r.gained()) / 3
+		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
+	case r.parked && !s.outlastsMinHold(n) && !r.releaseOnTime:
+		return s, letGo // the park ends by itself, and on time
+	default:
+		s.renewAt = 0 // only the release at the end of MinHold remains
+	}
+	return s, setTimer
+}
+
+// record counts a failure, and takes over what the server has confirmed.
+func (s *standing) record(r renewal, now clock.Moment) {
+	s.renewErr = r.err
+	if r.err != nil {
+		s.failures++
+	} else {
+		s.failures = 0
+	}
+	if r.parked {
+		s.parkEnd = r.term.Start
+		s.parkEnd.At += r.park
+	}
+	if r.renewed && r.term.validUntil(now) > s.term.validUntil(now) {
+		s.term = r.term
+	}
+}
+
+// recordSent notes how long the requests of r may keep the key locked, whatever their outcome was.
+func (s *standing) recordSent(r renewal, now time.Duration) {
+	// The server counts from a request's arrival, which may be as late as now. A delay within the drift of
+	// its clock makes no difference.
+	ifPrompt := r.term.Start.At + r.longest
+	ifLate := now + validityOf(r.longest)
+	s.lastEnd = max(s.lastEnd, ifPrompt, ifLate)
+}
+
+// planRenewal sets the time of a section's next renewal.
+func (s *standing) planRenewal(n need, now clock.Moment) {
+	every := n.policy.RenewEvery
+	reachesMaxHold := s.term.validUntil(now) >= n.maxHoldEnd
+	if every < 0 || reachesMaxHold {
+		s.renewAt = 0
+		return
+	}
+	validity := validityOf(s.term.Lease.TTL)
+	if every == 0 || every >= validity { // the server may have granted a shorter term than the policy's
+		every = validity / 3
+	}
+
+	// It comes up to a tenth early, so that processes that began together do not stay together. It also lies
+	// on a grid that the leases of a pool share, so that a backend can send several renewals as one.
+	grid := every / 128
+	early := s.jitter(every/10 - grid)
+	at := (s.term.Start.At + every - early).Truncate(grid)
+	s.renewAt = cmp.Or(at, 1) // zero would mean never
+}
+
+// planRetry sets the time of the next try after a renewal has failed: soon, then less often, and
+// always before half of the remaining time has passed.
+func (s *standing) planRetry(n need, now clock.Moment) {
+	validity := validityOf(n.policy.TTL)
+	curve := fail.BackOff{First: validity / 64, Longest: validity / 8}
+	wait := min(curve.Limit(s.failures), s.timeLeft(n, now)/2)
+	wait -= s.jitter(wait / 2)
+	s.renewAt = now.At + max(wait, time.Millisecond)
+}
+
+// timeLeft returns the time that remains to renew the lease.
+func (s *standing) timeLeft(n need, now clock.Moment) time.Duration {
+	switch n.state {
+	case held:
+		return min(s.term.validUntil(now), n.maxHoldEnd) - now.At
+	case minHolding:
+		return s.lockedUntil(now) - now.At
+	}
+	return n.policy.TTL // nobody relies on an idle lease yet
+}
+
+// lockedUntil returns the earliest time at which the server may free the key.
+func (s *standing) lockedUntil(now clock.Moment) time.Duration {
+	if !s.wasParked() {
+		return s.term.ends(now)
+	}
+	return max(s.term.ends(now), s.parkedUntil(now))
+}
+
+func (s *standing) wasParked() bool { return s.parkEnd.At != 0 }
+
+// parkedUntil returns parkEnd, less the time for which the machine was suspended since the park.
+func (s *standing) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
+
+// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
+// never shortens a term or an earlier park, since a late copy of it could cut a live one.
+func (s *standing) outlastsMinHold(n need) bool {
+	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
+}
+
+// jitter returns the next random time below most. The owner is random, so its first bytes are seed enough.
+func (s *standing) jitter(most time.Duration) time.Duration {
+	s.draws++
+	return jitter.Of(s.term.Lease.Owner[:8], s.draws, most)
+}

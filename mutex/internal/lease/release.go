@@ -1,0 +1,214 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// A lease is released while a caller waits (releaseAndWait), or in the background (discard). Both ways end
+// in release.
+
+// releaseBackOff paces the attempts in the background.
+var releaseBackOff = fail.BackOff{First: 5 * time.Millisecond, Longest: 320 * time.Millisecond}
+
+// Release makes one attempt to release a lease that has no section. It returns nil if the lease is gone,
+// in whichever way. After an error the caller still has it.
+func (k *Keeper) Release(ctx context.Context) error {
+	k.mu.Lock()
+	defer k.unlockAndReport(nil)
+	err := k.releaseOnce(ctx)
+	if answered(err) {
+		return nil
+	}
+	return err
+}
+
+// Discard has the idle lease released in the background. Only the values of ctx are used.
+func (k *Keeper) Discard(ctx context.Context) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.state == idle {
+		k.discard(ctx)
+	}
+}
+
+// RetryRelease says that the caller will not repeat its Unlock. If the release got no answer, it goes on in
+// the background. Only the values of ctx are used.
+func (s *Section) RetryRelease(ctx context.Context) {
+	k := s.keeper
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.state == unconfirmed {
+		k.discard(ctx)
+	}
+}
+
+// releaseAndWait releases the lease for Unlock or Close, which wait for the answer.
+func (k *Keeper) releaseAndWait(ctx, bound context.Context) error {
+	k.enter(releasePending)
+	defer func() { // also if the backend panics
+		gotNoAnswer := k.state == releasePending
+		unlockedInTime := k.section != nil && k.section.loss == nil
+		if gotNoAnswer && unlockedInTime {
+			k.enter(unconfirmed)
+			k.schedule(k.now())
+		}
+	}()
+	return k.release(ctx, bound, k.section, k.pool.cfg.Resend)
+}
+
+// endUnconfirmed acts when validity has ended, and no caller has repeated a release that got no answer.
+func (k *Keeper) endUnconfirmed(now clock.Moment) {
+	mayBeParked := k.lastEnd > now.At+k.policy.TTL // by an Export that failed
+	if mayBeParked {
+		k.discard(k.section.background())
+		return
+	}
+	// The key is free by now, or about to be. The state stays, since the section can still be unlocked again.
+	k.pool.forget(k)
+	k.section.seat.Forget()
+}
+
+// giveBack releases the lease of a provisional section. Nobody will repeat that, so it goes on in the
+// background if it is not confirmed when ctx ends.
+func (k *Keeper) giveBack(ctx context.Context, now clock.Moment) {
+	if k.state == releasePending && ctx.Err() == nil {
+		bound, cancel := context.WithTimeout(ctx, k.term.validFor(now))
+		defer cancel()
+		_ = k.releaseAndWait(ctx, bound)
+	}
+	if k.state.awaitsRelease() {
+		k.discard(ctx)
+	}
+}
+
+// releaseAsync leaves the release to the pool if Config.AsyncUnlock applies, and reports whether it did so.
+func (k *Keeper) releaseAsync(ctx context.Context) bool {
+	if k.policy.MinHold > 0 {
+		return false
+	}
+	// add refuses without AsyncUnlock, and when it has no room. Unlock then waits as usual.
+	k.unawaited = k.pool.async.add(k)
+	if k.unawaited {
+		k.discard(ctx)
+	}
+	return k.state == discarded
+}
+
+// discard has the pool release the lease in the background, and try until the lease would have
+// ended anyway. Once Close has begun, it leaves a lease that Close knows as it is.
+func (k *Keeper) discard(ctx context.Context) {
+	p := k.pool
+	counted := p.cfg.Work.Begin()
+	if !counted && k.afterClose {
+		counted = p.cfg.Work.Join()
+	}
+	if !counted {
+		return
+	}
+	if k.state == unconfirmed {
+		k.section.seat.Forget()
+	}
+	k.enter(discarded)
+	p.async.add(k)
+
+	mayStayLocked := max(k.term.Lease.TTL, k.lastEnd-k.elapsed())
+	deadline := time.Now().Add(mayStayLocked)
+	p.releases.Start(func() {
+		defer p.cfg.Work.End()
+		ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+		defer cancel()
+		stop := context.AfterFunc(p.background, cancel)
+		defer stop()
+		k.releaseUntilAnswered(ctx)
+	})
+}
+
+// releaseUntilAnswered repeats the release of a discarded lease until it is answered or ctx ends.
+func (k *Keeper) releaseUntilAnswered(ctx context.Context) {
+	k.mu.Lock()
+	defer k.unlockAndReport(nil)
+	defer k.enter(done)
+	err := fail.ErrUnknown
+	for n := 1; ctx.Err() == nil && !fail.IsInvalid(err); n++ {
+		err = k.releaseOnce(ctx)
+		if k.state == done {
+			return
+		}
+		limit := releaseBackOff.Limit(n)
+		pause := limit/2 + k.jitter(limit)
+		k.withoutLock(func() { sleep.For(ctx, pause) })
+	}
+	k.reportUnawaited(err)
+}
+
+// reportUnawaited tells Config.Report why a release has failed, if its Unlock has not waited for it.
+func (k *Keeper) reportUnawaited(err error) {
+	if k.unawaited && k.state == discarded && err != nil {
+		k.report(fmt.Errorf("the release after Unlock has failed: %w", err))
+	}
+}
+
+// releaseOnce is a release of one request, which the observer does not see.
+func (k *Keeper) releaseOnce(ctx context.Context) error { return k.release(ctx, ctx, nil, false) }
+
+// release gives the lease up, after any call in progress. The observer sees it as the release of s,
+// which may be nil. If resend is set, a request that met a dead connection is sent again.
+func (k *Keeper) release(ctx, bound context.Context, s *Section, resend bool) error {
+	if err := k.awaitTurn(bound); err != nil {
+		return fail.Unanswered(ctx, "unlock", k.key, err)
+	}
+	if k.state == done {
+		return nil // the call that was in progress has released it
+	}
+	t := k.term
+	err := k.call(ctx, bound, opUnlock, s, func(ctx context.Context) error {
+		for n := 1; ; n++ {
+			sent := time.Now()
+			err := k.sendRelease(ctx, t)
+			if answered(err) || !resend {
+				return err
+			}
+			if !fail.PauseBeforeResend(ctx, err, n, t.Lease.Owner, time.Since(sent)) {
+				return err
+			}
+		}
+	})
+	if err == nil && s != nil {
+		k.pool.cfg.Released(k.key)
+	}
+	if answered(err) {
+		k.reportUnawaited(err)
+		k.enter(done)
+	}
+	return err
+}
+
+// sendRelease calls Release once. It is a part of the call in progress, so mu is not locked.
+func (k *Keeper) sendRelease(ctx context.Context, t Term) error {
+	err := k.pool.cfg.Backend.Release(ctx, t.Lease)
+	switch {
+	case errors.Is(err, backend.ErrLost):
+		// If the lease would still be valid, only our earlier Release can have freed the key.
+		isRepetition := k.releaseSent || sentAgain(err)
+		if isRepetition && t.validFor(k.now()) > 0 {
+			return nil
+		}
+	case err != nil && !backend.Unsent(err):
+		k.releaseSent = true
+	}
+	return err
+}
+
+// sentAgain reports whether a layer below has sent the call more than once, as retry.Middleware may.
+func sentAgain(err error) bool {
+	var e interface{ SentAgain() bool }
+	return errors.As(err, &e) && e.SentAgain()
+}

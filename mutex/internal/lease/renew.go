@@ -1,0 +1,153 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/repair"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// noPark makes extend an ordinary renewal.
+const noPark time.Duration = 0
+
+// startRenewal has the renewal that is due made in the background.
+func (k *Keeper) startRenewal(now clock.Moment) {
+	k.renewAt = 0
+	repeatsPark := k.state == minHolding && k.parkedUntil(now) >= k.section.minHoldEnd
+	if repeatsPark {
+		k.pool.repairs.Start(k.renew)
+	} else {
+		k.pool.renewals.Start(k.renew)
+	}
+}
+
+// renew makes the renewal that the timer has asked for, if it is still needed.
+func (k *Keeper) renew() {
+	k.mu.Lock()
+	_ = k.awaitTurn(context.Background())
+	s := k.section
+	defer k.unlockAndReport(s)
+	if k.renewAt != 0 {
+		return // Export or Unlock has extended the lease meanwhile, and planned the next renewal
+	}
+	now := k.now()
+	switch {
+	case k.state == held && s.lasts(now):
+		_, _ = k.extend(context.Background(), s.background(), noPark) // it acts on a failure itself
+	case k.state == minHolding:
+		k.renewMinHold(now)
+	}
+}
+
+// extend makes one attempt to keep the key locked, and plans the next one. It is the only way to renew or
+// park a lease, and no call may be in progress.
+//
+// With noPark it renews the lease for the policy's TTL. Otherwise it parks the lease for that long, or
+// renews it for as much of that time as the backend allows. After a success, the key is certain to stay
+// locked before until.
+func (k *Keeper) extend(ctx, bound context.Context, park time.Duration) (until time.Time, err error) {
+	before := k.need()
+	r := k.newRenewal(park)
+	start := r.term.Start
+
+	send := func(ctx context.Context) error { return k.pool.sendRenew(ctx, &r) }
+	if park > 0 {
+		by := k.description()
+		// MinHold needs no park while the process lives, so an ordinary term can bridge the time to the
+		// next try. A renewal for all of MinHold would make a Revoke wait for as long.
+		termWouldHelp := k.lockedUntil(start) < min(before.minHoldEnd, start.At+k.policy.TTL)
+		bridge := k.state == minHolding && termWouldHelp
+		send = func(ctx context.Context) error { return k.pool.sendPark(ctx, &r, by, bridge) }
+	}
+
+	// Half of the time is left for further attempts.
+	timeout := min(k.timeLeft(before, start)/2, k.policy.TTL)
+	bound, cancel := context.WithTimeout(bound, max(timeout, 1))
+	defer cancel()
+	k.cancelRenewal = cancel
+
+	defer func() { // also if the backend panics
+		k.cancelRenewal = nil
+		k.recordSent(r, k.elapsed())
+		// If the state has changed meanwhile, as by Unlock, nobody relies on this renewal any more. Its
+		// outcome is dropped, even ErrLost: the release or the park that follows gets its own answer.
+		if k.state == before.state {
+			k.applyRenewal(r)
+		}
+	}()
+	r.err = k.call(ctx, bound, opRenew, k.section, send)
+	return r.term.Lease.Start.Add(validityOf(r.gained())), r.err
+}
+
+// newRenewal returns an attempt that counts from now, before anything is sent.
+func (k *Keeper) newRenewal(park time.Duration) renewal {
+	r := renewal{term: k.term, err: fail.ErrUnknown}
+	r.term.Lease.TTL = k.policy.TTL
+	r.term.Lease.Start = time.Now()
+	r.term.Start = k.pool.cfg.Clock.Moment(r.term.Lease.Start)
+	if park > 0 {
+		park = min(max(park, backend.MinTTL), backend.MaxPark)
+		r.park = (park + time.Millisecond - 1).Truncate(time.Millisecond) // rounded up
+	}
+	return r
+}
+
+// applyRenewal does what afterRenewal decides.
+func (k *Keeper) applyRenewal(r renewal) {
+	now := k.now()
+	if k.state == held && !k.section.lasts(now) {
+		return // the answer came after validity had ended, and a lost section stays lost
+	}
+	if r.err == nil {
+		k.pool.cfg.Renewed()
+		k.warnIfUnparked(r)
+	}
+
+	var next verdict
+	k.standing, next = afterRenewal(k.standing, k.need(), r, now)
+	switch next {
+	case setTimer:
+		k.schedule(now)
+	case loseSection:
+		k.lose(now.At, taken, r.err)
+	case letGo:
+		k.enter(done)
+	}
+}
+
+// sendRenew calls Renew, and notes the outcome in r. The keeper's mutex is not locked.
+func (p *Pool) sendRenew(ctx context.Context, r *renewal) error {
+	err := p.cfg.Backend.Renew(ctx, r.term.Lease)
+	r.renewed = err == nil
+	if !backend.Unsent(err) {
+		r.longest = max(r.longest, r.term.Lease.TTL)
+	}
+	return err
+}
+
+// sendPark is sendRenew for Park. It falls back on Renew if the backend can't park, or if the park fails
+// and bridge is set.
+func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, bridge bool) error {
+	var asked repair.Request
+	parkCtx := asked.Context(bypass.WithReport(ctx, p.cfg.Report))
+	err := p.cfg.Stack.Park(parkCtx, r.term.Lease, r.park, by)
+	if errors.Is(err, errors.ErrUnsupported) {
+		r.term.Lease.TTL = min(r.park, p.cfg.MaxTTL)
+		return p.sendRenew(ctx, r)
+	}
+	r.parked = err == nil
+	r.repeatAfter = asked.After()
+	r.releaseOnTime = asked.Release()
+	if !backend.Unsent(err) {
+		r.longest = r.park
+	}
+	if bridge && !answered(err) && ctx.Err() == nil {
+		_ = p.sendRenew(ctx, r) // the attempt has failed either way, so the park is tried again
+	}
+	return err
+}

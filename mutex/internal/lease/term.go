@@ -1,0 +1,34 @@
+package lease
+
+import (
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+)
+
+// LossMargin ends a section shortly before its validity, so that its listeners learn of the loss in time.
+const LossMargin = time.Millisecond
+
+// Term is a lease that was granted or renewed, and the moment from which it counts.
+//
+// Like all points in time in this package, its ends are durations since the start of Config.Clock.
+type Term struct {
+	Lease backend.Lease
+	Start clock.Moment // Lease.Start, with a lower bound of the machine's suspended time until then
+}
+
+// validUntil returns the end of validity: Start + TTL, less the drift, less the time for which the
+// machine was suspended since Start.
+func (t *Term) validUntil(now clock.Moment) time.Duration {
+	return t.Start.After(validityOf(t.Lease.TTL), now)
+}
+
+// validFor returns the validity that is left. It is negative after the end.
+func (t *Term) validFor(now clock.Moment) time.Duration { return t.validUntil(now) - now.At }
+
+// ends returns the end of the term itself, which a suspension brings forward too.
+func (t *Term) ends(now clock.Moment) time.Duration { return t.Start.After(t.Lease.TTL, now) }
+
+// validityOf returns the part of a term that is safe even if the server's clock runs fast.
+func validityOf(ttl time.Duration) time.Duration { return ttl - backend.Drift(ttl) }

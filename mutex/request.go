@@ -1,0 +1,37 @@
+package mutex
+
+import "github.com/distmutex/distmutex/mutex/internal/acquire"
+
+// request says which lock a caller wants, and how.
+type request struct {
+	key        string
+	opts       *settings
+	waits      acquire.WaitFor
+	kind       holdKind
+	unobserved bool          // don't tell the observer
+	oneOfMany  bool          // of a Group or a Semaphore, which may do without a slot that the caller holds
+	via        acquire.Route // nil: Acquire goes straight to the backend
+
+	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers
+	onRetry   func(error) // if set, gets the error of any other attempt that is repeated after a pause
+}
+
+// try reports whether the caller gives up if the key is held.
+func (r *request) try() bool { return r.waits != acquire.ForHolder }
+
+// unlessTry returns waits, or that a try waits for nothing.
+func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
+	if try {
+		return acquire.ForNothing
+	}
+	return waits
+}
+
+// holdKind says who gets a hold.
+type holdKind uint8
+
+const (
+	handleHold      holdKind = iota // the caller
+	currentHold                     // the gate, where Leased.Unlock finds it
+	provisionalHold                 // nobody yet: see lease.Claim
+)
