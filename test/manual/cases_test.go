@@ -62,7 +62,7 @@ func TestLawsAreThoseOfTheSuite(t *testing.T) {
 		t.Fatal(err)
 	}
 	var suite []string
-	for _, m := range regexp.MustCompile(`(?m)^\t\{"([a-z ]+)", "`).FindAllStringSubmatch(string(source), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^\t\{name: "([a-z ]+)", `).FindAllStringSubmatch(string(source), -1) {
 		suite = append(suite, m[1])
 	}
 	if laws := designLaws(t); len(laws) != 16 || !slices.Equal(laws, suite) {
