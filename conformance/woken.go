@@ -6,7 +6,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
 )
+
+const wakeUpsFeature = "wake-ups"
 
 // polls describes a Waiter that no Release wakes.
 const polls = "a Waiter that only polls: a Release wakes nobody, and the waiter has the key %v later. " +
@@ -43,7 +47,7 @@ func waitWoken(t *trial) {
 	if t.h.Wakes {
 		t.Fatalf("%s", why)
 	}
-	t.end(finding{Result: notApplicable, Why: why, Lacks: "wake-ups"})
+	t.end(finding{Result: notApplicable, Why: why, Lacks: wakeUpsFeature})
 }
 
 // notByPolling gives no credit for quick hand-overs that frequent polls may explain. Their times
@@ -51,8 +55,11 @@ func waitWoken(t *trial) {
 func notByPolling(t *trial, handOver time.Duration) {
 	t.Helper()
 	countable := t.h.Faults.missing(cutting, t.h.Peer != nil) == finding{}
+	store := storeOf(raw(t.b))
 	switch {
 	case handOver < instant:
+	case store != nil && !has[cas.Watcher](store) && !t.h.Wakes:
+		t.end(notOffered(wakeUpsFeature))
 	case countable:
 		if window := min(50*handOver, soon); asksOften(t, window) {
 			t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", fewPolls, window.Round(time.Millisecond)))
