@@ -31,6 +31,7 @@ type batchEntry struct {
 	result *backend.Result // nil if the call has to send its own Acquire
 }
 
+// batch is one such request. It is sent when each call has joined or left.
 type batch struct {
 	s        *Session
 	expected sync.WaitGroup // the calls that have neither joined nor left
@@ -45,19 +46,23 @@ func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Conte
 		parallel.Each(ctx, n, func(ctx context.Context, i int) { try(ctx, i, nil) })
 		return
 	}
-	b, entries := &batch{s: s, answered: make(chan struct{})}, make([]batchEntry, n)
+	b := &batch{s: s, answered: make(chan struct{})}
 	b.expected.Add(n)
-	parallel.Alongside(ctx, func(ctx context.Context) {
+	entries := make([]batchEntry, n)
+
+	tryAll := func(ctx context.Context) {
 		parallel.Each(ctx, n, func(ctx context.Context, i int) {
 			entries[i].batch = b
-			defer entries[i].Leave()
+			defer entries[i].Leave() // the call may end without an Acquire
 			try(ctx, i, &entries[i])
 		})
-	}, func(context.Context) {
+	}
+	sendWhenReady := func(context.Context) {
 		defer close(b.answered)
 		b.expected.Wait()
 		b.send(ctx, entries)
-	})
+	}
+	parallel.Alongside(ctx, tryAll, sendWhenReady)
 }
 
 // send asks for the leases of the calls that have joined, and stores the results in their
@@ -67,23 +72,30 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 	var wants []backend.Lease
 	for i := range entries {
 		if e := &entries[i]; e.ctx != nil && e.ctx.Err() == nil {
-			joined, wants = append(joined, e), append(wants, e.want)
+			joined = append(joined, e)
+			wants = append(wants, e.want)
 		}
 	}
 	if len(joined) < 2 {
-		return
+		return // a single call sends its own Acquire
 	}
+
 	ctx, cancel := context.WithCancel(caller)
 	defer cancel()
-	var ended atomic.Int64
+	var waiting atomic.Int64
+	waiting.Store(int64(len(joined)))
+	giveUp := func() {
+		wasLast := waiting.Add(-1) == 0
+		if wasLast && caller.Err() == nil { // otherwise ctx gets the caller's error
+			cancel()
+		}
+	}
 	for _, e := range joined {
 		e.result = &backend.Result{Err: fail.ErrUnknown} // if the backend panics
-		defer context.AfterFunc(e.ctx, func() {
-			if ended.Add(1) == int64(len(joined)) && caller.Err() == nil { // else ctx gets the caller's error
-				cancel()
-			}
-		})()
+		stop := context.AfterFunc(e.ctx, giveUp)
+		defer stop()
 	}
+
 	results, err := b.s.stack.AcquireBatch(ctx, wants)
 	for i, e := range joined {
 		if caller.Err() != nil {
@@ -98,31 +110,42 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 	}
 }
 
-// Acquire makes the first Acquire as a part of the batch, and later ones alone. It waits for the
-// batch even if ctx ends, since no other call for want.Owner may overlap it.
+// Acquire makes the first Acquire as a part of the batch, and later ones alone.
 func (e *batchEntry) Acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error) {
-	first := !e.used
-	if first {
-		e.ctx, e.want = ctx, want
-		e.Leave()
-		<-e.batch.answered
-	}
-	switch {
-	case first && e.result != nil:
-		got, err = e.result.Lease, e.result.Err
-	case first && ctx.Err() != nil:
-		err = &backend.Error{Op: "acquire", Key: want.Key, Err: ctx.Err(), Unsent: true}
-	default:
+	if e.used {
 		got, err = e.batch.s.backend.Acquire(ctx, want)
-	}
-	if !first || !errors.Is(err, backend.ErrPostponed) || backend.IsDefinite(err) { // a quorum's refusal can wrap it
 		return got, false, err
 	}
+	got, err = e.join(ctx, want)
+	postponed := errors.Is(err, backend.ErrPostponed) && !backend.IsDefinite(err) // a quorum's refusal can wrap it
+	if !postponed {
+		return got, false, err
+	}
+
 	// The call retries on behalf of a layer, so Options.Patience does not apply.
 	if onRetry != nil {
 		onRetry(err)
 	}
-	return got, sleep.For(ctx, max(jitter.Of(want.Owner, 1, fail.ResendPause), time.Millisecond)), err
+	pause := max(jitter.Of(want.Owner, 1, fail.ResendPause), time.Millisecond)
+	again = sleep.For(ctx, pause)
+	return got, again, err
+}
+
+// join adds want to the batch, and returns its result. It waits for the batch even if ctx ends, since no
+// other call for want.Owner may overlap it.
+func (e *batchEntry) join(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	e.ctx = ctx
+	e.want = want
+	e.Leave()
+	<-e.batch.answered
+
+	switch {
+	case e.result != nil:
+		return e.result.Lease, e.result.Err
+	case ctx.Err() != nil:
+		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: ctx.Err(), Unsent: true}
+	}
+	return e.batch.s.backend.Acquire(ctx, want)
 }
 
 // Leave lets the batch go without waiting for this call any longer.

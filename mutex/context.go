@@ -42,8 +42,12 @@ func HoldsFromContext(ctx context.Context) *Holds {
 // context returns a copy of ctx that carries sc, and ends when the first of its parts does. It hides
 // the token of an outer lock.
 func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFunc) {
-	hctx, end := context.WithCancelCause(context.WithValue(fencing.NewContext(ctx, sc.hold.Token()), scopeKey{}, sc))
-	sc.done, sc.parent = hctx.Done(), ctx
+	withToken := fencing.NewContext(ctx, sc.hold.Token())
+	withScope := context.WithValue(withToken, scopeKey{}, sc)
+	hctx, end := context.WithCancelCause(withScope)
+	sc.done = hctx.Done()
+	sc.parent = ctx
+
 	l := &lease.Listener{Ended: end}
 	if sc.holds != nil {
 		l.Ended = func(why error) { end(firstLoss(why)) }
@@ -87,7 +91,11 @@ func endsWith(ctx context.Context, done <-chan struct{}) bool {
 	for ctx.Done() != done {
 		v := reflect.Indirect(reflect.ValueOf(ctx))
 		parent := embeddedContext(v)
-		if parent == nil || ctx.Done() == nil || v.Type().PkgPath() != "context" && parent.Done() != ctx.Done() {
+		if parent == nil || ctx.Done() == nil {
+			return false // a root, or one that was detached
+		}
+		foreign := v.Type().PkgPath() != "context"
+		if foreign && parent.Done() != ctx.Done() {
 			return false
 		}
 		ctx = parent
@@ -112,15 +120,18 @@ func embeddedContext(v reflect.Value) context.Context {
 	return parent
 }
 
-// inherited yields the single holds from whose contexts ctx was derived in any way. They may have ended.
-func inherited(ctx context.Context) iter.Seq[*Hold] {
+// ancestors yields the single holds from whose contexts ctx was derived in any way. They may have ended.
+func ancestors(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ctx.Err() == nil; {
 			sc, ok := ctx.Value(scopeKey{}).(*scope)
-			if !ok || sc.hold != nil && !yield(sc.hold) {
+			if !ok {
 				return
 			}
-			ctx = context.WithoutCancel(sc.parent)
+			if sc.hold != nil && !yield(sc.hold) {
+				return
+			}
+			ctx = context.WithoutCancel(sc.parent) // only the caller's own context has to be live
 		}
 	}
 }

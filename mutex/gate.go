@@ -163,7 +163,8 @@ func (t *gateTable) untilClosed(parent context.Context, g *gate) *lazy.Context {
 	ctx := lazy.WithCancel(parent)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if g.backendCtx = ctx; t.closed() {
+	g.backendCtx = ctx
+	if t.closed() {
 		ctx.Cancel(ErrClosed)
 	}
 	return ctx
@@ -207,7 +208,8 @@ func (t *gateTable) takeCurrent(key string) (h *Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if g := t.byKey[key]; g != nil {
-		h, g.locked = g.locked, nil
+		h = g.locked
+		g.locked = nil
 	}
 	return h
 }
@@ -230,16 +232,20 @@ type gateState struct {
 	lingers bool  // an idle lease waits for the next caller
 }
 
-func (t *gateTable) state(key string) (s gateState) {
+// state returns a snapshot of the gate of key, which need not exist.
+func (t *gateTable) state(key string) gateState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if g := t.byKey[key]; g != nil {
-		if s = (gateState{nil, g.waiters.Len(), g.inUse(), g.idle != nil}); g.holder != nil {
-			s.current = g.locked
-		}
-		if g.reading != nil {
-			s.waiters = g.writers()
-		}
+	g := t.byKey[key]
+	if g == nil {
+		return gateState{}
+	}
+	s := gateState{waiters: g.waiters.Len(), inUse: g.inUse(), lingers: g.idle != nil}
+	if g.holder != nil { // otherwise locked is kept only for a repeated Unlock
+		s.current = g.locked
+	}
+	if g.reading != nil {
+		s.waiters = g.writers()
 	}
 	return s
 }
@@ -257,9 +263,9 @@ func (t *gateTable) close() (calls []*lazy.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.byKey {
-		for first := g.first(); first != nil; first = g.first() {
-			g.waiters.Remove(first.element)
-			first.wake()
+		for w := range g.inOrder {
+			g.waiters.Remove(w.element)
+			w.wake()
 		}
 		if g.backendCtx != nil {
 			calls = append(calls, g.backendCtx)
@@ -290,7 +296,8 @@ func (t *gateTable) takeIdle(g *gate) *lease.Keeper {
 
 // unref deletes the gate when nothing refers to it any more.
 func (t *gateTable) unref(g *gate) {
-	if g.refs--; g.refs == 0 {
+	g.refs--
+	if g.refs == 0 {
 		delete(t.byKey, g.key)
 	}
 }
@@ -308,7 +315,8 @@ func (g *gate) first() *gateWaiter {
 // admitNext lets the first waiter pass with the idle lease, which may be nil. If nobody waits, it
 // opens the gate and returns false.
 func (g *gate) admitNext(idle *lease.Keeper) bool {
-	g.holder, g.backendCtx = nil, nil
+	g.holder = nil
+	g.backendCtx = nil
 	first := g.first()
 	if first == nil {
 		g.shut = false

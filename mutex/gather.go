@@ -47,6 +47,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 			}
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
+		// Wait with empty hands until the overdue holders have unlocked.
 		for c.blockedBy(s.gates.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheck) {
 				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
@@ -63,19 +64,22 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 	hs := newHolds()
 	g := &gathering{s: s, hs: hs, holds: make(map[*Hold]struct{})}
 	defer g.giveBackAll(ctx)
-	defer context.AfterFunc(hs.lost, func() { interrupt(errInterrupted) })()
+
+	stop := context.AfterFunc(hs.lost, func() { interrupt(errInterrupted) })
+	defer stop()
 	go s.watchOverdue(whole, c, interrupt)
 
 	parts, err := c.collect(whole, g)
 	if err != nil {
-		return nil, errors.Is(context.Cause(whole), errInterrupted), err
+		interrupted := errors.Is(context.Cause(whole), errInterrupted)
+		return nil, interrupted, err
 	}
 	// Locks that were needed only for collecting go first, so that a panic there gives back all.
 	g.giveBack(ctx, g.except(parts)...)
 	if !hs.begin(parts) {
 		return nil, true, nil
 	}
-	clear(g.holds)
+	clear(g.holds) // they are the caller's now
 	return hs, false, nil
 }
 
@@ -100,7 +104,8 @@ type gathering struct {
 
 // lock gets one more lock. It is provisional until the caller has all, and its loss is that of all.
 func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
-	r.kind, r.oneOfMany = provisionalHold, true
+	r.kind = provisionalHold
+	r.oneOfMany = true
 	h, err := g.s.lock(ctx, r)
 	if err != nil {
 		return nil, err

@@ -41,10 +41,12 @@ func (s *Session) All(keys ...string) *Group {
 	}
 	distinct := make(map[string]struct{}, min(len(keys), MaxLocks))
 	for _, key := range keys {
-		if g.err = backend.ValidateKey(key); g.err != nil {
+		if err := backend.ValidateKey(key); err != nil {
+			g.err = err
 			return g
 		}
-		if distinct[key] = struct{}{}; len(distinct) > MaxLocks {
+		distinct[key] = struct{}{}
+		if len(distinct) > MaxLocks {
 			g.err = invalid("Keys", "has more than %d keys", MaxLocks)
 			return g
 		}
@@ -54,7 +56,9 @@ func (s *Session) All(keys ...string) *Group {
 }
 
 // With returns the same group with options of its own, as Leased.With does.
-func (g *Group) With(o LockOptions) *Group { return &Group{g.s, g.keys, g.opts.with(o), g.err} }
+func (g *Group) With(o LockOptions) *Group {
+	return &Group{s: g.s, keys: g.keys, opts: g.opts.with(o), err: g.err}
+}
 
 // Hold waits until all keys are locked, as Leased.Hold waits for one. While it waits for the next
 // key, it keeps those before it. If one of them is lost meanwhile, it gives back all and starts
@@ -108,21 +112,18 @@ type groupCall struct {
 // collect locks the keys in order. The observer sees an OpLock for each, and a batch is a part of
 // that of its first key.
 func (c *groupCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
-	c.g, c.parts, c.size, c.failure = g, nil, maxBatch, nil
+	// gather may call collect again, and only singly outlasts that.
+	c.g = g
+	c.parts = nil
+	c.failure = nil
+	c.size = maxBatch
 	if c.try {
-		c.size = 1
+		c.size = 1 // a batch is not atomic, so rivals could each get a part
 	}
+
 	for i, key := range c.keys {
-		e := Event{Op: OpLock, Key: key, Try: c.try, Batched: i < len(c.parts) || c.failure != nil}
-		_, err := observeLock(ctx, c.s, e, func(ctx context.Context) (*Hold, error) {
-			for len(c.parts) <= i && c.failure == nil {
-				c.lockMore(ctx)
-			}
-			if len(c.parts) <= i {
-				return nil, c.failure
-			}
-			return c.parts[i], nil
-		})
+		e := Event{Op: OpLock, Key: key, Try: c.try, Batched: c.decided(i)}
+		_, err := observeLock(ctx, c.s, e, func(ctx context.Context) (*Hold, error) { return c.lockKey(ctx, i) })
 		if err != nil {
 			return nil, err
 		}
@@ -130,110 +131,165 @@ func (c *groupCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) 
 	return c.parts, nil
 }
 
-// lockMore tries a batch of the next keys, or else waits for the next one. After a refusal the
-// batches start small again, so that few keys are locked only to be given back.
+// decided reports whether the ith key is locked, or is known to fail.
+func (c *groupCall) decided(i int) bool { return i < len(c.parts) || c.failure != nil }
+
+// lockKey returns the hold of the ith key. All keys before it are locked.
+func (c *groupCall) lockKey(ctx context.Context, i int) (*Hold, error) {
+	for !c.decided(i) {
+		c.lockMore(ctx)
+	}
+	if i < len(c.parts) {
+		return c.parts[i], nil
+	}
+	return nil, c.failure
+}
+
+// lockMore tries a batch of the next keys, or else waits for the next one.
 func (c *groupCall) lockMore(ctx context.Context) {
-	rest := c.keys[len(c.parts):]
-	var keys []string
-	if !c.singly && c.s.stack.CanBatch() {
-		for len(keys) < min(c.size, len(rest)) && !c.s.gates.state(rest[len(keys)]).inUse {
-			keys = rest[:len(keys)+1]
-		}
-	}
-	if c.size = min(2*c.size, maxBatch); c.try {
+	batch := c.nextBatch()
+	if c.try {
 		c.size = maxBatch
+	} else {
+		c.size = min(2*c.size, maxBatch)
 	}
-	if len(keys) < 2 {
-		var h *Hold
-		if h, c.failure = c.g.lock(ctx, request{key: rest[0], opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true}); h != nil {
-			c.parts = append(c.parts, h)
-		}
+	if len(batch) >= 2 {
+		c.lockBatch(ctx, batch)
 		return
 	}
-	holds, err := c.tryInOrder(ctx, keys)
-	if c.parts = append(c.parts, holds...); len(holds) < len(keys) {
-		c.size = 1
+
+	next := c.keys[len(c.parts)]
+	h, err := c.g.lock(ctx, request{key: next, opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true})
+	if err != nil {
+		c.failure = err
+		return
 	}
-	switch refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage); {
+	c.parts = append(c.parts, h)
+}
+
+// nextBatch returns the keys that can be tried in one request. It stops before a key that another goroutine
+// of the session has or wants, since the gate would refuse that one.
+func (c *groupCall) nextBatch() []string {
+	if c.singly || !c.s.stack.CanBatch() {
+		return nil
+	}
+	rest := c.keys[len(c.parts):]
+	batch := rest[:min(c.size, len(rest))]
+	for i, key := range batch {
+		if c.s.gates.state(key).inUse {
+			return batch[:i]
+		}
+	}
+	return batch
+}
+
+// lockBatch tries the keys, and keeps those before the first that it does not get.
+func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
+	holds, err := c.tryInOrder(ctx, keys)
+	c.parts = append(c.parts, holds...)
+	if len(holds) < len(keys) {
+		c.size = 1 // the batches start small again, so that few keys are locked only to be given back
+	}
+
+	refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage)
+	switch {
 	case errors.Is(err, fail.ErrLate):
 		// A single key may be in time: package fencing, for one, draws a token for each key of a batch.
-		// The late grants are being released, and would refuse a try.
 		c.singly = true
+		// The late grants are being released, and would refuse a try.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
 		c.failure = err
 	case ctx.Err() != nil:
 		c.failure = withContextError(ctx, err)
+	default: // the next lockMore waits for the key that was refused
 	}
 }
 
 var errOutOfOrder = errors.New("an earlier key of the group is not locked")
 
+// keyTry is the try for one key of a batch.
+type keyTry struct {
+	key     string
+	ctx     context.Context
+	giveUp  context.CancelCauseFunc
+	inOrder chan struct{} // closed when this key and all before it are locked
+	hold    *Hold         // nil until then
+	err     error         // nil if it was given up because of an earlier key
+}
+
 // tryInOrder tries the keys in one batch. It returns the holds of those before the first key that it
 // did not get, and the error of that key if it has failed by itself.
-//
-// As soon as a key is refused or has to wait for its server, all later keys are given back. Another
-// group may have that key and wait for a later one, and the two would wait for each other for ever.
 func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, error) {
-	type part struct {
-		ctx     context.Context
-		giveUp  context.CancelCauseFunc
-		inOrder chan struct{} // closed when this key and all before it are locked
-		hold    *Hold
-		err     error
-	}
 	all, cancel := context.WithCancel(ctx)
 	defer cancel()
-	parts := make([]part, len(keys))
-	for i := range parts {
-		parts[i].ctx, parts[i].giveUp = context.WithCancelCause(all)
-		parts[i].inOrder = make(chan struct{})
+	tries := make([]keyTry, len(keys))
+	for i, key := range keys {
+		own, giveUp := context.WithCancelCause(all)
+		tries[i] = keyTry{key: key, ctx: own, giveUp: giveUp, inOrder: make(chan struct{})}
 	}
+
 	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, via acquire.Route) {
-		p := &parts[i]
-		defer context.AfterFunc(batchCtx, func() {
+		stop := context.AfterFunc(batchCtx, func() {
 			if ctx.Err() == nil { // a call has panicked
 				cancel()
 			}
-		})()
-		giveUpLater := func(err error) {
-			for j := i + 1; err != nil && j < len(parts); j++ {
-				parts[j].giveUp(errOutOfOrder)
-			}
-		}
-		r := request{key: keys[i], opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, via: via, onAttempt: giveUpLater}
-		if !c.try { // a TryHold keeps the later keys: it would try them again, and their releases would still be under way
-			r.onRetry = giveUpLater
-		}
-		h, err := c.g.lock(p.ctx, r)
-		if err != nil {
-			if context.Cause(p.ctx) != errOutOfOrder {
-				p.err = err
-				giveUpLater(err)
-			}
-			return
-		}
-		if i > 0 {
-			select {
-			case <-parts[i-1].inOrder:
-			case <-p.ctx.Done():
-			}
-			if p.ctx.Err() != nil { // whichever case was chosen, so that a simulation can replay a run
-				c.g.giveBack(ctx, h)
-				return
-			}
-		}
-		p.hold = h
-		close(p.inOrder)
+		})
+		defer stop()
+		c.tryKey(ctx, tries, i, via)
 	})
+
 	var holds []*Hold
-	for _, p := range parts {
-		if p.hold == nil {
-			return holds, p.err
+	for _, t := range tries {
+		if t.hold == nil {
+			return holds, t.err
 		}
-		holds = append(holds, p.hold)
+		holds = append(holds, t.hold)
 	}
 	return holds, nil
+}
+
+// tryKey makes the ith try, and keeps its hold only if all earlier tries succeed.
+//
+// As soon as a key is refused or has to wait for its server, all later keys are given back. Another
+// group may have that key and wait for a later one, and the two would wait for each other for ever.
+func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, via acquire.Route) {
+	t := &tries[i]
+	giveUpLater := func(err error) {
+		if err == nil {
+			return
+		}
+		for j := i + 1; j < len(tries); j++ {
+			tries[j].giveUp(errOutOfOrder)
+		}
+	}
+	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, via: via}
+	r.onAttempt = giveUpLater
+	// A TryHold keeps the later keys: it would try them again, and their releases would still be under way.
+	if !c.try {
+		r.onRetry = giveUpLater
+	}
+
+	h, err := c.g.lock(t.ctx, r)
+	if err != nil {
+		if context.Cause(t.ctx) != errOutOfOrder {
+			t.err = err
+			giveUpLater(err)
+		}
+		return
+	}
+	if i > 0 {
+		select {
+		case <-tries[i-1].inOrder:
+		case <-t.ctx.Done():
+		}
+		if t.ctx.Err() != nil { // whichever case was chosen, so that a simulation can replay a run
+			c.g.giveBack(ctx, h)
+			return
+		}
+	}
+	t.hold = h
+	close(t.inOrder)
 }
 
 func (c *groupCall) blockedBy(keys []string) bool { return !c.try && slices.ContainsFunc(keys, c.has) }

@@ -32,9 +32,12 @@ func (Credential) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, hidden)
 // LogValue implements slog.LogValuer likewise.
 func (Credential) LogValue() slog.Value { return slog.StringValue(hidden) }
 
+// newCredential encodes an exported lease as form.key.owner.token.
 func newCredential(l backend.Lease) Credential {
-	text := base64.RawURLEncoding.EncodeToString
-	return Credential(strings.Join([]string{credentialForm, text([]byte(l.Key)), text([]byte(l.Owner)), strconv.FormatInt(int64(l.Token), 10)}, "."))
+	key := base64.RawURLEncoding.EncodeToString([]byte(l.Key))
+	owner := base64.RawURLEncoding.EncodeToString([]byte(l.Owner))
+	token := strconv.FormatInt(int64(l.Token), 10)
+	return Credential(strings.Join([]string{credentialForm, key, owner, token}, "."))
 }
 
 // lease returns the lease that was exported.

@@ -34,7 +34,8 @@ const settleFor = 100 * time.Millisecond
 // inspectSettled is Inspect, but gives a holder that has not described itself a moment to do so.
 func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := s.Inspect(ctx, key)
-	if err != nil || !seen.Held || seen.Revoked || seen.Holder != nil {
+	undescribed := seen.Held && !seen.Revoked && seen.Holder == nil
+	if err != nil || !undescribed {
 		return seen, err
 	}
 	if !sleep.For(ctx, settleFor) {

@@ -93,9 +93,12 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 // observer panics, they are unlocked, since the caller never gets them.
 func observeLock[S handle](ctx context.Context, s *Session, e Event, get func(context.Context) (S, error)) (locks S, err error) {
 	ctx, end := s.observe(ctx, e)
-	got, announced, ended := false, false, false
+
+	// Each is set after its step has returned, so a panic leaves it false.
+	var got, announced, ended bool
 	defer func() {
-		if got && !(announced && ended) {
+		observerPanicked := !announced || !ended
+		if got && observerPanicked {
 			_ = locks.Unlock(ctx)
 		}
 	}()
@@ -104,7 +107,8 @@ func observeLock[S handle](ctx context.Context, s *Session, e Event, get func(co
 		ended = true
 	}()
 	err = fail.ErrUnknown // if the backend panics
-	if locks, err = get(ctx); err == nil {
+	locks, err = get(ctx)
+	if err == nil {
 		got = true
 		locks.announce(ctx)
 		announced = true

@@ -29,9 +29,10 @@ type prober struct {
 
 	// The holder of the door compares stamps, to find out whether others get slots before it does.
 	stamps    map[int]backend.Stamp // the last one of each slot that was not zero; nil for other callers
-	overtaken bool
+	overtaken bool                  // a slot has changed hands between two probes
 }
 
+// proberState says whether the caller can rely on probes.
 type proberState uint8
 
 const (
@@ -72,26 +73,37 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	keys = append(keys, p.door())
 	stamps, err := p.s.probe(ctx, keys)
 	if err != nil || len(stamps) != len(keys) {
-		if p.state = probesOn; errors.Is(err, errors.ErrUnsupported) {
+		p.state = probesOn
+		if errors.Is(err, errors.ErrUnsupported) {
 			p.state = probesOff
 		}
 		return nil, false, false
 	}
 	p.state = probeAnswered
 	for j, i := range slots {
-		switch stamp := stamps[j]; {
-		case stamp == 0 || p.s.hasUnused(keys[j]):
+		if stamps[j] == 0 || p.s.hasUnused(keys[j]) {
 			free = append(free, i)
-		case p.stamps != nil:
-			p.overtaken = p.overtaken || p.stamps[i] != 0 && p.stamps[i] != stamp
-			p.stamps[i] = stamp
+		} else {
+			p.noteStamp(i, stamps[j])
 		}
 	}
 	if len(free) == 0 { // otherwise an Acquire follows, which also shows whether the server takes writes
 		p.s.acquirer.EndOutage()
 	}
 	p.size.crowded.Store(2*len(free) < len(slots))
-	return free, stamps[len(slots)] != 0, true
+	doorStamp := stamps[len(slots)]
+	return free, doorStamp != 0, true
+}
+
+// noteStamp compares the stamp of a held slot with its last one, if the caller holds the door.
+func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
+	if p.stamps == nil {
+		return
+	}
+	if last := p.stamps[slot]; last != 0 && last != stamp {
+		p.overtaken = true
+	}
+	p.stamps[slot] = stamp
 }
 
 // suffices reports whether the holder of the door, which has waited for so long, can go on probing
@@ -99,7 +111,8 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 // prevents that, so a waiter that has seen it happen queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
 func (p *prober) suffices(waited time.Duration) bool {
-	return p.state == probeAnswered && p.s.hasWaiter && (!p.overtaken || waited < lookAgainAfter)
+	mayStarve := p.overtaken && waited >= lookAgainAfter
+	return p.state == probeAnswered && p.s.hasWaiter && !mayStarve
 }
 
 // pause returns the time until the next probe. It is a small part of the wait so far.
@@ -107,8 +120,11 @@ func (p *prober) pause(waited time.Duration) time.Duration {
 	return min(time.Millisecond+waited/8, p.longestPause())
 }
 
+// longestPause grows with the requests that it takes to probe all slots, up to lookAgainAfter.
 func (p *prober) longestPause() time.Duration {
-	return probeEvery * min(time.Duration(1+p.n/probePage), lookAgainAfter/probeEvery)
+	const mostPages = int(lookAgainAfter / probeEvery)
+	pages := min(1+p.n/probePage, mostPages)
+	return time.Duration(pages) * probeEvery
 }
 
 // hasUnused reports whether the session has a lease of key that no hold uses. Its next Lock takes
@@ -132,6 +148,7 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer context.AfterFunc(s.open, cancel)()
+	stop := context.AfterFunc(s.open, cancel)
+	defer stop()
 	return s.stack.Probe(ctx, keys)
 }

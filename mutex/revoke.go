@@ -40,15 +40,15 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 		left, err := s.stack.Revoke(ctx, key, token)
 		switch {
 		case again && errors.Is(err, ErrLost):
-			return nil
+			return nil // the revoked hold is gone
 		case err != nil:
 			return fail.WithKey("revoke", key, err)
 		}
 		// Check again afterwards. A replica that has replaced the server, or a node to which the
 		// holder was restoring the key, may still know the old holder.
 		if !sleep.For(ctx, left+backend.Drift(left)) {
-			return &backend.Error{Op: "revoke", Key: key, Err: fmt.Errorf(
-				"%w: the lock is revoked, and others can get it in %v", ctx.Err(), left.Round(time.Millisecond))}
+			err := fmt.Errorf("%w: the lock is revoked, and others can get it in %v", ctx.Err(), left.Round(time.Millisecond))
+			return &backend.Error{Op: "revoke", Key: key, Err: err}
 		}
 	}
 }

@@ -134,6 +134,7 @@ func (t *gateTable) addCohort(c *cohort) {
 	g.reading.cohorts = append(g.reading.cohorts, c)
 }
 
+// anyTTL makes newestCohort look at all cohorts.
 const anyTTL time.Duration = 0
 
 // newestCohort returns the latest cohort of g that has this TTL, or nil.
@@ -161,7 +162,13 @@ const (
 
 // deters reports whether a reader gives up that waits only for this.
 func (o outlook) deters(waits acquire.WaitFor) bool {
-	return o == keyTaken && waits != acquire.ForHolder || o == noServer && waits == acquire.ForNothing
+	switch o {
+	case keyTaken:
+		return waits != acquire.ForHolder
+	case noServer:
+		return waits == acquire.ForNothing
+	}
+	return false
 }
 
 // failTries ends the wait of the readers that would give up after the error of the attempt ahead.
@@ -170,11 +177,13 @@ func (t *gateTable) failTries(g *gate, err error) {
 	defer t.mu.Unlock()
 	before := g.outlook
 	if errors.Is(err, ErrHeld) {
-		g.outlook, err = keyTaken, ErrHeld
+		g.outlook = keyTaken
+		err = ErrHeld
 	} else {
-		g.outlook, err = noServer, fmt.Errorf("%w: %w", errBehindOutage, mask.Context(err))
+		g.outlook = noServer
+		err = fmt.Errorf("%w: %w", errBehindOutage, mask.Context(err))
 	}
-	if g.outlook != before {
+	if g.outlook != before { // otherwise refusesTry has kept such readers out
 		g.fail(err, func(w *gateWaiter) bool { return g.outlook.deters(w.waits) })
 	}
 }
@@ -197,11 +206,14 @@ func (t *gateTable) takeCurrentReader(key string) *Hold {
 	if g == nil || g.reading == nil || len(g.reading.current) == 0 {
 		return nil
 	}
-	r, i := g.reading, 0
+	r := g.reading
+	i := 0
 	if len(r.overdue) > 0 {
-		i = max(i, slices.IndexFunc(r.current, func(c currentReader) bool { _, lost := r.overdue[&c.hold.section]; return lost }))
+		i = max(slices.IndexFunc(r.current, r.isOverdue), 0)
 	}
 	h := r.current[i].hold
+
+	// The gap is closed from the front. Mostly i is 0, and slices.Delete would move all other readers.
 	copy(r.current[1:], r.current[:i])
 	r.current[0] = currentReader{}
 	r.current = r.current[1:]
@@ -209,6 +221,11 @@ func (t *gateTable) takeCurrentReader(key string) *Hold {
 }
 
 // The methods below expect gateTable.mu locked.
+
+func (r *reading) isOverdue(c currentReader) bool {
+	_, overdue := r.overdue[&c.hold.section]
+	return overdue
+}
 
 // refusesTry reports whether a caller that only tries fails at the gate. Readers are no obstacle to
 // a reader, so it waits for the answer to the one that has passed.
@@ -219,6 +236,7 @@ func (g *gate) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	if !g.shut {
 		return g.first() != nil
 	}
+	// A writer anywhere in the queue comes first.
 	for e := g.waiters.Back(); e != nil; e = e.Prev() {
 		w := e.Value.(*gateWaiter)
 		if !w.opts.Reader {
@@ -233,11 +251,11 @@ func (g *gate) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 
 // writers counts the writers that wait for the readers of g.
 func (g *gate) writers() (n int) {
-	if g.shut && g.behindReaders {
+	if g.shut && g.behindReaders { // it waits at the backend
 		n++
 	}
-	for e := g.waiters.Front(); e != nil; e = e.Next() {
-		if !e.Value.(*gateWaiter).opts.Reader {
+	for w := range g.inOrder {
+		if !w.opts.Reader {
 			n++
 		}
 	}

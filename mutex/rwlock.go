@@ -29,9 +29,10 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 	}
 }
 
+// readOnce gets a reader's hold, which may have ended already.
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	// The enclosing reader keeps writers out anyway, and would deadlock with one that waits.
-	for outer := range inherited(ctx) {
+	for outer := range ancestors(ctx) {
 		if outer.reader && outer.s == s && outer.Key() == r.key {
 			h, nested := newReader(s, r.opts)
 			if outer.section.Nest(nested) {
@@ -65,6 +66,8 @@ func (c *readCall) obtain() (*Hold, error) {
 			return h, err
 		}
 	}
+
+	// Readers ask the backend even if the session has a shared lease, so that a waiting writer stops them.
 	carrier, err := c.lockCall.obtain()
 	if err != nil {
 		return nil, err
@@ -173,8 +176,10 @@ func drainLeft(age time.Duration) time.Duration {
 	if age < firstDrain {
 		return 0
 	}
-	began := firstDrain << (bits.Len64(uint64(age/firstDrain)) - 1)
-	return max(began+began/8-age, 0)
+	doublings := bits.Len64(uint64(age/firstDrain)) - 1
+	began := firstDrain << doublings // the age at which the latest drain began
+	ends := began + began/8
+	return max(ends-age, 0)
 }
 
 // joinExclusive joins a cohort whose lease is not shared. It returns nil and nil if the caller has to
@@ -193,9 +198,9 @@ func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
 	timer := time.NewTimer(left)
 	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-timer.C: // a reader has outlasted the drain
 		return older.admit(c.opts), nil
-	case <-older.gone:
+	case <-older.gone: // the lease has drained, so other processes get their chance
 		sleep.For(ctx, gapFor)
 	case <-older.carrier.Lost():
 	case <-ctx.Done():

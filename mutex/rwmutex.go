@@ -33,9 +33,8 @@ type RWMutex struct {
 func (s *Session) RWMutex(key string) *RWMutex { return newRWMutex(s.Mutex(key)) }
 
 func newRWMutex(writer *Leased) *RWMutex {
-	opts := *writer.opts
-	opts.Reader, opts.MinHold, opts.Linger, opts.HandOver = true, 0, 0, -1
-	return &RWMutex{writer, &Leased{s: writer.s, key: writer.key, opts: &opts}}
+	read := &Leased{s: writer.s, key: writer.key, opts: writer.opts.forReader()}
+	return &RWMutex{Leased: writer, read: read}
 }
 
 // With is Leased.With for readers and writers. Readers with different TTLs do not share a lease.

@@ -101,29 +101,44 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 		return SemaphoreInspection{}, err
 	}
 	door, err := m.s.Inspect(ctx, m.door())
-	all := SemaphoreInspection{Held: make(map[int]backend.Inspection), Waiting: m.s.gates.state(m.door()).waiters}
-	if door.Held {
-		all.Waiting += 1 + max(door.Waiting, 0)
-	}
-	var mu sync.Mutex
-	for first := 0; first < m.n && err == nil; first += min(m.n-first, parallel.Limit) {
-		parallel.Each(ctx, min(m.n-first, parallel.Limit), func(ctx context.Context, i int) {
-			seen, failed := m.s.Inspect(ctx, m.slot(first+i))
-			mu.Lock()
-			defer mu.Unlock()
-			if err = cmp.Or(err, failed); seen.Held {
-				all.Held[first+i] = seen
-			}
-		})
-	}
 	if err != nil {
 		return SemaphoreInspection{}, m.named(err)
 	}
-	return all, nil
+	waiting := m.s.gates.state(m.door()).waiters
+	if door.Held { // its holder waits for slots
+		waiting += 1 + max(door.Waiting, 0)
+	}
+	held, err := m.inspectSlots(ctx)
+	if err != nil {
+		return SemaphoreInspection{}, m.named(err)
+	}
+	return SemaphoreInspection{Held: held, Waiting: waiting}, nil
 }
 
+// inspectSlots returns the slots that are held. It asks in rounds, so that an error ends it early.
+func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Inspection, failure error) {
+	held = make(map[int]backend.Inspection)
+	var mu sync.Mutex // guards the results
+	for first := 0; first < m.n && failure == nil; {
+		count := min(m.n-first, parallel.Limit)
+		parallel.Each(ctx, count, func(ctx context.Context, i int) {
+			seen, err := m.s.Inspect(ctx, m.slot(first+i))
+			mu.Lock()
+			defer mu.Unlock()
+			failure = cmp.Or(failure, err)
+			if seen.Held {
+				held[first+i] = seen
+			}
+		})
+		first += count
+	}
+	return held, failure
+}
+
+// validate checks the key, n and the options.
 func (m *Semaphore) validate() error {
-	room := backend.MaxKey - len("#"+strconv.Itoa(m.n-1))
+	longestSuffix := "#" + strconv.Itoa(m.n-1)
+	room := backend.MaxKey - len(longestSuffix)
 	switch err := backend.ValidateKey(m.key); {
 	case err != nil:
 		return err
@@ -160,9 +175,11 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 		}
 	}()
 	c := &slotCall{Semaphore: m, weight: weight, try: try, size: size}
-	if hs, err = m.s.gather(ctx, m.key, c); err != nil {
+	hs, err = m.s.gather(ctx, m.key, c)
+	if err != nil {
 		return nil, m.named(c.callerError(ctx, err))
 	}
+	// The slots end together, so one of them tells when the watch is not needed any more.
 	hs.parts[0].section.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())
@@ -211,5 +228,8 @@ func auxiliaryKey(key, suffix string) string {
 // slotNumber is the inverse of slot.
 func (m *Semaphore) slotNumber(key string) (int, bool) {
 	i, err := strconv.Atoi(strings.TrimPrefix(key, m.key+"#"))
-	return i, err == nil && i >= 0 && i < m.n && key == m.slot(i)
+	if err != nil || i < 0 || i >= m.n {
+		return 0, false
+	}
+	return i, key == m.slot(i) // Atoi also accepts "+1" and "01"
 }

@@ -74,9 +74,10 @@ func (o *settings) with(own LockOptions) *settings {
 // withDefaults is with, but what the user has set comes first.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
 	if o.given.MinHold != 0 {
-		defaults.MinHold = 0
+		defaults.MinHold = 0 // setting the session's again would make it the lock's own
 	}
-	return o.with(defaults).with(LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label})
+	setByUser := LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label}
+	return o.with(defaults).with(setByUser)
 }
 
 // forLeader returns the settings of Lead. A session's MinHold is meant for its jobs: it would keep
@@ -84,18 +85,31 @@ func (o *settings) withDefaults(defaults LockOptions) *settings {
 func (o *settings) forLeader() *settings {
 	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
 	if !leader.ownMinHold {
-		leader.MinHold, leader.given.MinHold = 0, 0
+		leader.MinHold = 0
+		leader.given.MinHold = 0 // or a later With would bring it back
 	}
 	return leader
 }
 
-// auxiliary returns the settings for a lock that a semaphore takes for itself.
+// forReader returns the settings of an RWMutex's readers. Their lease ends with the last of them.
+func (o *settings) forReader() *settings {
+	reader := *o
+	reader.Reader = true
+	reader.MinHold = 0
+	reader.Linger = 0
+	reader.HandOver = -1
+	return &reader
+}
+
+// auxiliary returns the settings for a lock that only serves another, such as a semaphore's door.
 func (o *settings) auxiliary(label string) *settings {
 	aux := *o
-	aux.MinHold, aux.Label = 0, label
+	aux.MinHold = 0
+	aux.Label = label
 	return &aux
 }
 
+// check returns an *InvalidError for the first option that is wrong.
 func (o *settings) check() error {
 	validity := o.TTL - backend.Drift(o.TTL)
 	switch {

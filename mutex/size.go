@@ -82,24 +82,17 @@ func (w *sizeWatch) claimScan() bool {
 
 // check reads the boards. Then it plans the next check, or ends the watch if nobody needs it.
 func (w *sizeWatch) check() {
-	s := w.m.s
-	s.sizes.mu.Lock()
-	if w.users.Load() > 0 {
-		w.used = time.Now()
-	}
-	needed, sustained := !s.closed() && !w.used.IsZero(), w.used.Sub(w.began) >= sizeCheck
-	w.used = time.Time{}
-	if !needed {
-		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
-	}
-	s.sizes.mu.Unlock()
+	needed, sustained := w.takeUsage()
 	defer func() {
 		if needed {
 			time.AfterFunc(sizeCheck, w.check)
 		}
 	}()
-	switch other, ok := w.update(needed, sustained); {
-	case !ok:
+	other, ok := w.update(needed, sustained)
+	if !ok {
+		return
+	}
+	switch {
 	case other != 0:
 		w.other = other
 		w.report(other) // outside of update, since Report may close the session
@@ -107,6 +100,24 @@ func (w *sizeWatch) check() {
 		w.other = 0
 		w.reported.Store(false) // the next change is reported again
 	}
+}
+
+// takeUsage reports whether the semaphore was used since the last check, and whether that has gone on for
+// long enough to announce n. It removes a watch that is not needed, in the same step, so that no caller joins it.
+func (w *sizeWatch) takeUsage() (needed, sustained bool) {
+	s := w.m.s
+	s.sizes.mu.Lock()
+	defer s.sizes.mu.Unlock()
+	lastUse := w.used
+	w.used = time.Time{}
+	if w.users.Load() > 0 {
+		lastUse = time.Now()
+	}
+	if s.closed() || lastUse.IsZero() {
+		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
+		return false, false
+	}
+	return true, lastUse.Sub(w.began) >= sizeCheck
 }
 
 // update reads the boards, and announces or withdraws this session's n. It returns another n that is
@@ -119,12 +130,19 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	defer s.work.End()
 	ctx, cancel := context.WithTimeout(s.open, sizeTimeout)
 	defer cancel()
-	if !needed || w.notice != nil && w.notice.Err() != nil {
-		w.withdraw(ctx)
-	}
 	if !needed {
+		w.withdraw(ctx)
 		return 0, false
 	}
+	if w.notice != nil && w.notice.Err() != nil {
+		w.withdraw(ctx) // it was lost, and is posted anew
+	}
+	return w.readBoards(ctx, sustained)
+}
+
+// readBoards is update for a watch that is needed. It moves this session's notice to where it belongs.
+func (w *sizeWatch) readBoards(ctx context.Context, sustained bool) (other int, ok bool) {
+	s := w.m.s
 	announced := false // by an earlier board
 	for _, board := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
 		if w.notice != nil && w.notice.Key() == board {
@@ -135,7 +153,6 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 			continue
 		}
 		seen, err := s.Inspect(ctx, board)
-		var n int
 		switch {
 		case err != nil:
 			return 0, false // the callers of the semaphore see an outage themselves
@@ -148,15 +165,19 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		case seen.Holder == nil:
 			announced = true // perhaps: its description is on its way
 		default:
-			if _, err := fmt.Sscanf(seen.Holder.Label, sizeLabel, &n); err == nil && n != w.m.n {
+			var n int
+			_, err := fmt.Sscanf(seen.Holder.Label, sizeLabel, &n)
+			if n == w.m.n {
+				announced = true
+			} else if err == nil {
 				other = n
 			}
-			announced = announced || n == w.m.n
 		}
 	}
 	return other, true
 }
 
+// post tries to take a free board, and describes it with this session's n.
 func (w *sizeWatch) post(ctx context.Context, board string) {
 	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabel, w.m.n))
 	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
@@ -166,6 +187,7 @@ func (w *sizeWatch) post(ctx context.Context, board string) {
 	}
 }
 
+// withdraw gives up the board that this session holds, if any.
 func (w *sizeWatch) withdraw(ctx context.Context) {
 	if h := w.notice; h != nil {
 		w.notice = nil
@@ -175,11 +197,15 @@ func (w *sizeWatch) withdraw(ctx context.Context) {
 
 // report tells Options.Report that another process uses another n, unless it knows that already.
 func (w *sizeWatch) report(other int) {
-	m, relation := w.m, "more"
+	reportedBefore := w.reported.Swap(true)
+	if reportedBefore {
+		return
+	}
+	m := w.m
+	relation := "more"
 	if other < m.n {
 		relation = "fewer"
 	}
-	if !w.reported.Swap(true) {
-		m.s.opts.Report(m.key, fmt.Errorf("semaphore %q: another process allows %s than %d at once: use the same number everywhere", m.key, relation, m.n))
-	}
+	err := fmt.Errorf("semaphore %q: another process allows %s than %d at once: use the same number everywhere", m.key, relation, m.n)
+	m.s.opts.Report(m.key, err)
 }

@@ -30,6 +30,9 @@ const (
 
 	// maxTries limits the tries of a TryAcquire that others get ahead of.
 	maxTries = 5
+
+	// manyRefusals is the number of refusals after which a caller in a hurry tries more slots at a time.
+	manyRefusals = 8
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -53,9 +56,14 @@ type slotCall struct {
 	contended bool // a slot was seen to be held
 }
 
+// collect starts anew each time that gather calls it.
 func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
-	c.g, c.got, c.probes = g, make(map[int]*Hold), newProber(c.Semaphore, c.size)
-	if c.weight <= c.n/2 { // callers that exclude each other all begin at slot 0, where one of them wins
+	c.g = g
+	c.got = make(map[int]*Hold)
+	c.probes = newProber(c.Semaphore, c.size)
+
+	// Callers that exclude each other all begin at slot 0, where one of them wins. The others spread out.
+	if c.weight <= c.n/2 {
 		c.next = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
 	}
 	var err error
@@ -68,7 +76,8 @@ func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
 		return nil, err
 	}
 	var parts []*Hold
-	for _, i := range slices.Sorted(maps.Keys(c.got))[:c.weight] { // gather gives back any surplus
+	slots := slices.Sorted(maps.Keys(c.got))
+	for _, i := range slots[:c.weight] { // gather gives back any surplus
 		parts = append(parts, c.got[i])
 	}
 	return parts, nil
@@ -84,24 +93,33 @@ func (c *slotCall) blockedBy(keys []string) bool {
 	return !c.try && usable < c.weight
 }
 
+// missing returns the number of slots that the caller still needs. It is negative if there is a surplus.
 func (c *slotCall) missing() int { return c.weight - len(c.got) }
+
+func (c *slotCall) hasEnough() bool { return c.missing() <= 0 }
+
+// others returns the number of slots that the caller does not have.
+func (c *slotCall) others() int { return c.n - len(c.got) }
 
 // tryAll takes the slots if enough are free. Callers that try at the same time can share out the
 // free slots, so that nobody has enough, or take those that a probe has shown while others become
 // free. Neither proves that too few are free, so the caller tries again after a random pause.
 func (c *slotCall) tryAll(ctx context.Context) error {
 	for n := 1; ; n++ {
-		begun, first := time.Now(), c.next
+		begun := time.Now()
+		first := c.next
 		c.raced = false
-		if err := c.takeFree(ctx, c.n-c.weight, false); err != nil || c.missing() <= 0 {
+		if err := c.takeFree(ctx, search{maxRefusals: c.n - c.weight}); err != nil || c.hasEnough() {
 			return err
 		}
-		if len(c.got) == 0 && !c.raced || n == maxTries {
+		metRivals := len(c.got) > 0 || c.raced
+		if !metRivals || n == maxTries {
 			return ErrHeld
 		}
 		c.next = first
 		c.giveBack(ctx)
-		if !sleep.For(ctx, fail.SplitBackOff(time.Since(begun)).Pause(acquire.NewOwner(), n)) {
+		pause := fail.SplitBackOff(time.Since(begun)).Pause(acquire.NewOwner(), n)
+		if !sleep.For(ctx, pause) {
 			return ctx.Err()
 		}
 	}
@@ -110,51 +128,63 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 // waitForAll takes the slots, and waits for them if it has to.
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if c.weight == 1 {
-		if err := c.takeAsNewcomer(ctx); err != nil || c.missing() <= 0 {
+		if err := c.takeAsNewcomer(ctx); err != nil || c.hasEnough() {
 			return err
 		}
 	}
-	if err := c.waitAtDoor(ctx); err != nil || c.missing() <= 0 {
+	if err := c.waitAtDoor(ctx); err != nil || c.hasEnough() {
 		return err
 	}
+	parallel.Alongside(ctx, func(ctx context.Context) { err = c.waitWithDoor(ctx) }, c.lookForLarger)
+	return err
+}
+
+// waitWithDoor collects slots as they become free, for the holder of the door. It queues for a few slots,
+// and polls many.
+func (c *slotCall) waitWithDoor(ctx context.Context) error {
 	begun := time.Now()
 	c.probes.stamps = make(map[int]backend.Stamp)
-	parallel.Alongside(ctx, func(ctx context.Context) {
-		for scan := c.weight < c.n; err == nil && c.missing() > 0; scan = true { // a writer queues for all at once
-			if scan {
-				err = c.takeFree(ctx, c.n, true)
-			}
-			switch waited := time.Since(begun); {
-			case err != nil || c.missing() <= 0:
-			case c.n-len(c.got) <= fewSlots || !c.probes.suffices(waited):
-				err = c.await(ctx)
-			case !sleep.For(ctx, c.probes.pause(waited)):
-				err = fail.WithKey("lock", c.key, ctx.Err())
+	scan := c.weight < c.n // a caller that wants all slots queues for them at once
+	for !c.hasEnough() {
+		if scan {
+			if err := c.takeFree(ctx, search{maxRefusals: c.n, hurry: true}); err != nil || c.hasEnough() {
+				return err
 			}
 		}
-	}, c.lookForLarger)
-	return err
+		scan = true
+
+		waited := time.Since(begun)
+		if c.others() <= fewSlots || !c.probes.suffices(waited) {
+			if err := c.await(ctx); err != nil {
+				return err
+			}
+		} else if !sleep.For(ctx, c.probes.pause(waited)) {
+			return fail.WithKey("lock", c.key, ctx.Err())
+		}
+	}
+	return nil
 }
 
 // takeAsNewcomer tries for one slot before the caller queues. If a probe shows that nobody waits,
 // any free slot will do. Otherwise the caller may only try a few, which it has chosen at random.
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
+	// While most slots are free, one try at random saves the probe.
 	if c.probes.state != probesOff && !c.size.crowded.Load() {
-		if err := c.takeFree(ctx, 0, false); err != nil || c.missing() <= 0 {
+		if err := c.takeFree(ctx, search{maxRefusals: 0}); err != nil || c.hasEnough() {
 			return err
 		}
 	}
 	slots := c.nextSlots(min(c.n, probePage))
 	free, queued, ok := c.probes.probe(ctx, slots)
 	if !ok {
-		return c.takeFree(ctx, fewTries-1, false)
+		return c.takeFree(ctx, search{maxRefusals: fewTries - 1})
 	}
 	c.contended = c.contended || len(free) == 0
-	for j, i := range free[:min(len(free), fewTries)] {
+	for _, i := range free[:min(len(free), fewTries)] {
 		if queued && slices.Index(slots, i) >= fewTries {
 			break
 		}
-		if err := c.lockAll(ctx, free[j:j+1], request{waits: acquire.ForServer}); err != nil || c.missing() <= 0 {
+		if err := c.lockAll(ctx, []int{i}, acquire.ForServer); err != nil || c.hasEnough() {
 			return err
 		}
 	}
@@ -170,72 +200,117 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 	defer found()
 	c.behind = true
 	defer func() { c.behind = false }()
-	parallel.Alongside(ctx, func(ctx context.Context) {
+
+	lockDoor := func(ctx context.Context) {
 		_, err = c.g.lock(ctx, request{key: c.door(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
-	}, func(ctx context.Context) {
+	}
+	lookAround := func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, lookAgainAfter) {
-			refusals, thorough := fewTries/2-1, c.size.claimScan()
-			if thorough {
-				refusals = c.n
-			}
-			if c.takeFree(ctx, min(refusals, c.n-c.weight), thorough); c.missing() <= 0 {
+			if c.takeWithoutDoor(ctx) {
 				found()
 				return
 			}
-			c.giveBack(ctx)
 		}
-	})
-	if c.missing() <= 0 {
+	}
+	parallel.Alongside(ctx, lockDoor, lookAround)
+	if c.hasEnough() {
 		return nil
 	}
 	return err
 }
 
-// takeFree tries one slot after the other, until the caller has enough, all were tried, or more
-// than maxRefusals were held. It tries more at a time the more it has got. If hurry is set, it
-// also does so after many refusals, and may then get a few too many.
+// takeWithoutDoor takes all the caller's slots or none, and reports which.
+func (c *slotCall) takeWithoutDoor(ctx context.Context) bool {
+	spare := c.n - c.weight // after more refusals, too few slots are left
+	how := search{maxRefusals: min(fewTries/2-1, spare)}
+	if c.size.claimScan() {
+		how = search{maxRefusals: spare, hurry: true}
+	}
+	_ = c.takeFree(ctx, how) // the caller goes on waiting for the door in any case
+	if c.hasEnough() {
+		return true
+	}
+	c.giveBack(ctx)
+	return false
+}
+
+// search says how takeFree looks for slots.
+type search struct {
+	maxRefusals int  // it ends when more slots than this were held
+	hurry       bool // it tries more slots at a time after many refusals, and may then get a few too many
+}
+
+// takeFree tries one slot after the other, until the caller has enough, all were tried, or too many were held.
 //
-// A try, and a caller that may look at many slots, probe from their first refusal on, or at once if
-// the semaphore is crowded. They then begin anew, so that the probe shows all slots at one time.
-func (c *slotCall) takeFree(ctx context.Context, maxRefusals int, hurry bool) error {
-	mayProbe := c.probes.state != probesOff && (hurry || c.try && !c.probes.allLocal())
-	probing := false
-	var free []int // a probe has shown them, and they were not tried yet
-	for left, refusals := c.n-len(c.got), 0; c.missing() > 0 && left > 0 && refusals <= maxRefusals; {
-		if mayProbe && !probing && (refusals > 0 || c.size.crowded.Load()) {
-			probing, left, refusals = true, c.n-len(c.got), 0
+// A try, and a caller in a hurry, probe from their first refusal on, or at once if the semaphore is crowded.
+func (c *slotCall) takeFree(ctx context.Context, how search) error {
+	mayProbe := c.probes.state != probesOff
+	if mayProbe && !how.hurry {
+		mayProbe = c.try && !c.probes.allLocal()
+	}
+	var (
+		left     = c.others() // slots that were not tried, nor seen to be held
+		refusals int
+		probing  bool
+		free     []int // a probe has shown them, and they were not tried yet
+	)
+	for !c.hasEnough() && left > 0 && refusals <= how.maxRefusals {
+		if mayProbe && (refusals > 0 || c.size.crowded.Load()) {
+			// The search begins anew, once, so that the probe shows all slots at one time.
+			mayProbe = false
+			probing = true
+			left = c.others()
+			refusals = 0
 		}
-		if mayProbe && probing && len(free) == 0 {
+		if probing && len(free) == 0 {
 			var held int
-			free, held, mayProbe = c.probeNext(ctx, min(left, probePage))
-			left, refusals = left-held, refusals+held
+			free, held, probing = c.probeNext(ctx, min(left, probePage))
+			left -= held
+			refusals += held
 			continue
 		}
-		batch := min(c.missing(), 1+len(c.got))
-		if hurry && refusals >= 8 && len(free) == 0 {
-			batch += refusals / 2
+
+		// The more slots the caller has got, the more it tries at a time.
+		count := min(c.missing(), 1+len(c.got))
+		if how.hurry && !probing && refusals >= manyRefusals {
+			count += refusals / 2
 		}
-		batch = min(batch, left, maxQueues)
-		slots := free[:min(batch, len(free))]
-		if free = free[len(slots):]; len(slots) == 0 {
-			slots = c.nextSlots(batch)
+		count = min(count, left, maxQueues)
+		var slots []int
+		if probing {
+			slots = free[:min(count, len(free))]
+			free = free[len(slots):]
+		} else {
+			slots = c.nextSlots(count)
 		}
-		before := len(c.got)
-		if err := c.lockAll(ctx, slots, request{waits: unlessTry(c.try, acquire.ForServer)}); err != nil {
+
+		refused, err := c.trySlots(ctx, slots)
+		if err != nil {
 			return err
 		}
-		refused := len(slots) - (len(c.got) - before)
-		left, refusals = left-len(slots), refusals+refused
-		c.raced = c.raced || mayProbe && probing && refused > 0
+		left -= len(slots)
+		refusals += refused
+		if probing && refused > 0 {
+			c.raced = true
+		}
 	}
 	return nil
+}
+
+// trySlots tries the slots at the same time, and returns how many of them it did not get.
+func (c *slotCall) trySlots(ctx context.Context, slots []int) (refused int, err error) {
+	before := len(c.got)
+	err = c.lockAll(ctx, slots, unlessTry(c.try, acquire.ForServer))
+	gained := len(c.got) - before
+	return len(slots) - gained, err
 }
 
 // probeNext probes the next count slots. It returns those that look free, and how many are held. If
 // the probe fails, the same slots are still the next ones.
 func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held int, ok bool) {
 	first := c.next
-	if free, _, ok = c.probes.probe(ctx, c.nextSlots(count)); !ok {
+	free, _, ok = c.probes.probe(ctx, c.nextSlots(count))
+	if !ok {
 		c.next = first
 		return nil, 0, false
 	}
@@ -249,15 +324,17 @@ func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held i
 // await queues for the missing slots, and returns when the caller has enough. If there are more than
 // maxQueues, it queues only for that many, and returns after a while.
 func (c *slotCall) await(ctx context.Context) error {
-	others := c.n - len(c.got)
+	others := c.others()
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if others > maxQueues {
-		defer time.AfterFunc(lookAgainAfter, cancel).Stop()
+		timer := time.AfterFunc(lookAgainAfter, cancel)
+		defer timer.Stop()
 	}
-	err := c.lockAll(waiting, c.nextSlots(min(others, maxQueues)), request{})
+	slots := c.nextSlots(min(others, maxQueues))
+	err := c.lockAll(waiting, slots, acquire.ForHolder)
 	if ctx.Err() == nil && errors.Is(err, context.Canceled) {
-		return nil
+		return nil // the timer has ended the wait
 	}
 	return err
 }
@@ -265,45 +342,52 @@ func (c *slotCall) await(ctx context.Context) error {
 // nextSlots returns the next count slots that the caller does not have.
 func (c *slotCall) nextSlots(count int) []int {
 	slots := make([]int, 0, count)
-	for ; len(slots) < count; c.next = (c.next + 1) % c.n {
+	for len(slots) < count {
 		if c.got[c.next] == nil {
 			slots = append(slots, c.next)
 		}
+		c.next = (c.next + 1) % c.n
 	}
 	return slots
 }
 
-// lockAll makes the request for each of the slots at the same time. It stops when the caller has
+// lockAll asks for each of the slots at the same time. It stops when the caller has
 // enough, or at the first error. That a try is refused is no error.
-func (c *slotCall) lockAll(ctx context.Context, slots []int, r request) (failure error) {
+func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitFor) (failure error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	r.opts, r.unobserved = c.opts, true
+	onlyTries := waits != acquire.ForHolder
+
 	lock := func(ctx context.Context, i int, via acquire.Route) {
-		r := r
-		r.key, r.via = c.slot(slots[i]), via
-		h, err := c.g.lock(ctx, r)
+		h, err := c.g.lock(ctx, request{key: c.slot(slots[i]), opts: c.opts, waits: waits, unobserved: true, via: via})
+		held := errors.Is(err, ErrHeld)
+		refused := onlyTries && held
+		queuesLater := waits == acquire.ForServer && errors.Is(err, errBehindOutage)
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.contended = c.contended || errors.Is(err, ErrHeld)
+		c.contended = c.contended || held
 		switch {
 		case err == nil:
 			c.got[slots[i]] = h
-		case r.try() && errors.Is(err, ErrHeld) && ctx.Err() == nil:
-		case r.waits == acquire.ForServer && errors.Is(err, errBehindOutage) && ctx.Err() == nil: // the caller queues later
-		case failure == nil, errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
+		case (refused || queuesLater) && ctx.Err() == nil: // no failure
+		case failure == nil:
 			failure = err
+		case errors.Is(failure, ctx.Err()) && errors.Is(err, backend.ErrUnavailable):
+			failure = err // it says more than that the context has ended
 		}
-		if failure != nil || c.missing() <= 0 && !r.try() { // tries end soon, and cancelling one costs a release
+		waitsInVain := c.hasEnough() && !onlyTries // tries end soon, and cancelling one costs a release
+		if failure != nil || waitsInVain {
 			stop()
 		}
 	}
-	if r.try() {
+
+	if onlyTries {
 		c.s.inBatch(ctx, len(slots), lock)
 	} else {
 		parallel.Each(ctx, len(slots), func(ctx context.Context, i int) { lock(ctx, i, nil) })
 	}
-	if c.missing() <= 0 {
+	if c.hasEnough() {
 		return nil
 	}
 	return failure
@@ -334,7 +418,8 @@ func (c *slotCall) lookForLarger(ctx context.Context) {
 
 // callerError adds to the error of a call whose context has ended that it was waiting for holders.
 func (c *slotCall) callerError(ctx context.Context, err error) error {
-	if ctx.Err() == nil || !c.contended || errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable) {
+	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
+	if ctx.Err() == nil || !c.contended || explained {
 		return err
 	}
 	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine([]error{err, ErrHeld})}

@@ -76,6 +76,7 @@ type readRuns struct {
 	byKey map[string]readRun
 }
 
+// readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
 	token  backend.Token // of the session's last shared lease
 	owed   int           // looks that are to come because two leases in a row had one token
@@ -90,18 +91,25 @@ func (r *readRuns) granted(key string, token backend.Token, now time.Duration) {
 	run, known := r.byKey[key]
 	if !known {
 		run.looked = now
-		for other := range r.byKey { // in random order, so each busy key stays for a while now and then
-			if len(r.byKey) < maxRuns {
-				break
-			}
-			delete(r.byKey, other)
-		}
+		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
 		run.owed = 2 // the others may stop just after the first look, and then this session's tokens change
 	}
-	run.token, run.leases = token, run.leases+1
+	run.token = token
+	run.leases++
 	r.byKey[key] = run
+}
+
+// makeRoom forgets a key if there are too many. It picks at random, so each busy key stays for a while now
+// and then. mu is locked.
+func (r *readRuns) makeRoom() {
+	for key := range r.byKey {
+		if len(r.byKey) < maxRuns {
+			return
+		}
+		delete(r.byKey, key)
+	}
 }
 
 // due reports whether a reader has to look at the turnstile.
@@ -110,7 +118,9 @@ func (r *readRuns) due(key string, now time.Duration) bool {
 	defer r.mu.Unlock()
 	run := r.byKey[key]
 	since := now - run.looked
-	return run.owed > 0 && since >= turnstileEvery || run.leases >= blindLeases && since >= blindEvery
+	knownUnbroken := run.owed > 0 && since >= turnstileEvery
+	perhapsUnbroken := run.leases >= blindLeases && since >= blindEvery
+	return knownUnbroken || perhapsUnbroken
 }
 
 // looked notes that the turnstile was open.
@@ -118,7 +128,9 @@ func (r *readRuns) looked(key string, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if run, known := r.byKey[key]; known {
-		run.looked, run.leases, run.owed = now, 0, max(run.owed-1, 0)
+		run.looked = now
+		run.leases = 0
+		run.owed = max(run.owed-1, 0)
 		r.byKey[key] = run
 	}
 }

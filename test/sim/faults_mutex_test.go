@@ -96,7 +96,7 @@ var asleep = []fault{
 // several are faults in how several locks are taken at once.
 var several = []fault{
 	{"a semaphore has no door", sim.Progress, 300, []edit{
-		{mutexPkg, "if err := c.waitAtDoor(ctx); err != nil || c.missing() <= 0 {", "if false {"},
+		{mutexPkg, "c.waitAtDoor(ctx)", "error(nil)"},
 	}},
 	{"a semaphore has a slot too many", sim.Limit, 300, []edit{
 		{mutexPkg, "c.next = (c.next + 1) % c.n", "c.next = (c.next + 1) % (c.n + 1)"},
@@ -105,7 +105,7 @@ var several = []fault{
 		{mutexPkg, "slices.Sorted(maps.Keys(distinct))", "append(slices.Collect(maps.Keys(distinct))[:0], keys...)"},
 	}},
 	{"a part that is lost while it waits for the next is not noticed", sim.Truth, 1000, []edit{
-		{mutexPkg, "defer context.AfterFunc(hs.lost, func() { interrupt(errInterrupted) })()", ""},
+		{mutexPkg.in("gatherOnce"), "interrupt(errInterrupted)", ""},
 		{mutexPkg, "if hs.Err() != nil || hs.lost.Err() != nil {", "if false {"},
 	}},
 	{"the loss of one key is not that of all", sim.Told, 1000, []edit{
