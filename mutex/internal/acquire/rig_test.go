@@ -1,0 +1,140 @@
+package acquire_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+const (
+	ttl      = 10 * time.Second
+	patience = 45 * time.Second
+)
+
+var errDown = fmt.Errorf("%w: link down", backend.ErrUnavailable)
+
+// rig makes calls for the key "k". Its caller takes every lease that is offered, and begins no section.
+type rig struct {
+	*testing.T
+	server *backendtest.Double
+	client *acquire.Client
+	outage acquire.Outage
+	began  time.Time
+
+	obstacles []<-chan struct{} // the next answers of Hooks.Obstacle
+	rejects   []error           // the next answers of Hooks.Begin
+	inherited acquire.Inheritance
+
+	// The results of the last call.
+	got   *lease.Keeper
+	found acquire.Findings
+}
+
+// withRig runs test in a bubble.
+func withRig(t *testing.T, test func(r *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{T: t, server: backendtest.New(memory.New(nil)), began: time.Now()}
+		b := backendtest.WithAll(r.server)
+		cfg := acquire.Config{
+			Backend:  b,
+			Stack:    backend.Resolve(b),
+			Clock:    clock.New(),
+			Patience: patience,
+			Wait:     func() backoff.BackOff { return backoff.NewConstantBackOff(time.Second) },
+			Closed:   func() error { return nil },
+			Report:   func(_ string, err error) { t.Errorf("reported: %v", err) },
+		}
+		// Without sections, a pool needs no more than this.
+		cfg.Pool = lease.NewPool(lease.Config{Backend: b, Clock: cfg.Clock, Work: new(inflight.Counter)})
+		r.client = acquire.NewClient(cfg)
+		defer time.Sleep(2 * ttl) // for the releases in the background
+		test(r)
+	})
+}
+
+// run makes one call.
+func (r *rig) run(ctx context.Context, waits acquire.WaitFor) error {
+	call := r.client.NewCall(ctx, acquire.Request{Key: "k", Policy: &lease.Policy{TTL: ttl}, Waits: waits, Outage: &r.outage})
+	err := call.Run(r.inherited, &acquire.Hooks{
+		Context:  func() *lazy.Context { return lazy.WithCancel(ctx) },
+		Obstacle: func() <-chan struct{} { return next(&r.obstacles) },
+		Failed:   func(error) {},
+		Starving: func(context.Context) { r.Error("starving without readers") },
+		Begin: func(_ context.Context, k *lease.Keeper) error {
+			r.got = k
+			return next(&r.rejects)
+		},
+	})
+	r.found = call.Findings()
+	return err
+}
+
+func (r *rig) lock() error { return r.run(r.Context(), acquire.ForHolder) }
+
+// next takes the first of the answers, or returns zero if there is none.
+func next[T any](answers *[]T) (first T) {
+	if len(*answers) > 0 {
+		first = (*answers)[0]
+		*answers = (*answers)[1:]
+	}
+	return first
+}
+
+// rivalHolds has another process acquire the key, which must be free, for d.
+func (r *rig) rivalHolds(d time.Duration) {
+	r.Helper()
+	synctest.Wait()
+	_, err := r.server.Inner.Acquire(r.Context(), backend.Lease{Key: "k", Owner: acquire.NewOwner(), TTL: d})
+	r.wantErr(err, nil)
+}
+
+// failing returns a link on which every call fails.
+func failing(err error) backendtest.Link {
+	return func(context.Context, backendtest.Call) error { return err }
+}
+
+func (r *rig) wantErr(got, want error) {
+	r.Helper()
+	if !errors.Is(got, want) {
+		r.Fatalf("got the error %v, want %v", got, want)
+	}
+}
+
+func (r *rig) wantElapsed(want time.Duration) {
+	r.Helper()
+	if got := time.Since(r.began); got != want {
+		r.Errorf("%v have passed, want %v", got, want)
+	}
+}
+
+// wantCalls compares the calls of the backend so far. Their owners are named A, B and so on.
+func (r *rig) wantCalls(want string) {
+	r.Helper()
+	synctest.Wait()
+	names := make(map[string]int)
+	var calls []string
+	for _, c := range r.server.Calls() {
+		if names[c.Lease.Owner] == 0 {
+			names[c.Lease.Owner] = 'A' + len(names)
+		}
+		calls = append(calls, fmt.Sprintf("%s %c", c.Verb, names[c.Lease.Owner]))
+	}
+	if got := strings.Join(calls, ", "); got != want {
+		r.Errorf("the backend got %q, want %q", got, want)
+	}
+}
