@@ -20,8 +20,8 @@ type Receipt struct {
 	gone  atomic.Bool
 }
 
-// New returns the context for a Release of a lease that was granted, and that no earlier Release can
-// have freed. A backend that is made of others gives each of them a Receipt of its own.
+// New returns the context for one Release. A backend that is made of others gives each of them a
+// Receipt of its own.
 func New(ctx context.Context) *Receipt { return &Receipt{Context: ctx} }
 
 // Value implements context.Context.
@@ -38,7 +38,8 @@ func (r *Receipt) EndsWith() context.Context { return r.Context }
 // String keeps loggers and mocks that print a context from reading its fields.
 func (r *Receipt) String() string { return "receipt.Receipt" }
 
-// Gone reports whether a backend was called exactly once, and found the lease gone.
+// Gone reports whether a backend was called exactly once, and found the lease gone. That is a loss if
+// the lease was granted, and no earlier Release can have freed it.
 func (r *Receipt) Gone() bool { return r.gone.Load() && r.calls.Load() == 1 }
 
 // Begin counts a call of Release. A backend calls it before it sends anything. The result is nil

@@ -66,7 +66,7 @@ var layers = map[string]layer{
 
 	// The parts of mutex, from the top down.
 	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep"}},
+	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -45,8 +46,9 @@ type Keeper struct {
 	calling       bool
 
 	// The release (release.go).
-	releaseSent bool // a Release may have arrived; only the call in progress uses this, without mu
-	unawaited   bool // Unlock has not waited for it, so Config.Report learns of a failure
+	releaseSent  bool            // a Release may have arrived; only the call in progress uses this, without mu
+	firstReceipt receipt.Receipt // see newReceipt
+	unawaited    bool            // Unlock has not waited for it, so Config.Report learns of a failure
 
 	// News that has to wait until mu is unlocked (report.go).
 	reports     []error     // for Config.Report

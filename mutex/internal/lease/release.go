@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -169,10 +170,11 @@ func (k *Keeper) release(ctx, bound context.Context, s *Section, resend bool) er
 		return nil // the call that was in progress has released it
 	}
 	t := k.term
+	hasSection := k.section != nil
 	err := k.call(ctx, bound, opUnlock, s, func(ctx context.Context) error {
 		for n := 1; ; n++ {
 			sent := time.Now()
-			err := k.sendRelease(ctx, t)
+			err := k.sendRelease(ctx, t, hasSection)
 			if answered(err) || !resend {
 				return err
 			}
@@ -191,20 +193,39 @@ func (k *Keeper) release(ctx, bound context.Context, s *Section, resend bool) er
 	return err
 }
 
+var errGone = fmt.Errorf("%w: the key is gone", backend.ErrLost)
+
 // sendRelease calls Release once. It is a part of the call in progress, so mu is not locked.
-func (k *Keeper) sendRelease(ctx context.Context, t Term) error {
-	err := k.pool.cfg.Backend.Release(ctx, t.Lease)
+func (k *Keeper) sendRelease(ctx context.Context, t Term, hasSection bool) error {
+	sentBefore := k.releaseSent
+	k.releaseSent = true // also if the backend panics
+	found := k.newReceipt(ctx)
+	err := k.pool.cfg.Backend.Release(found, t.Lease)
 	switch {
+	case err == nil:
+		// Without a section, the lease may never have been granted.
+		if hasSection && !sentBefore && found.Gone() {
+			return errGone
+		}
 	case errors.Is(err, backend.ErrLost):
 		// If the lease would still be valid, only our earlier Release can have freed the key.
-		isRepetition := k.releaseSent || sentAgain(err)
+		isRepetition := sentBefore || sentAgain(err)
 		if isRepetition && t.validFor(k.now()) > 0 {
 			return nil
 		}
-	case err != nil && !backend.Unsent(err):
-		k.releaseSent = true
+	case backend.Unsent(err):
+		k.releaseSent = sentBefore
 	}
 	return err
+}
+
+// newReceipt is receipt.New without an allocation for the first Release, which is usually the only one.
+func (k *Keeper) newReceipt(ctx context.Context) *receipt.Receipt {
+	if k.firstReceipt.Context != nil {
+		return receipt.New(ctx)
+	}
+	k.firstReceipt.Context = ctx
+	return &k.firstReceipt
 }
 
 // sentAgain reports whether a layer below has sent the call more than once, as retry.Middleware may.
