@@ -80,6 +80,7 @@ func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
 		m := newMutex(t, n, &mutex.Options{AsyncUnlock: true, MaxHold: time.Minute, Report: told.report})
 		h := hold(t, m)
 		time.Sleep(time.Minute)
+		told.want(t, "max_hold")
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		told.want(t)
 

@@ -61,3 +61,20 @@ func BenchmarkHandOver(b *testing.B) {
 		}
 	})
 }
+
+func BenchmarkHoldUnlock(b *testing.B) {
+	m, err := mutex.New(memory.New(nil), "k", nil)
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		h, err := m.Hold(context.Background())
+		if err != nil {
+			b.Fatal(err)
+		}
+		if err := h.Unlock(context.Background()); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

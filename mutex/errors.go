@@ -24,6 +24,11 @@ var (
 	// ErrClosed is the error of a Lock on a closed Session.
 	ErrClosed = errors.New("session closed")
 
+	// ErrNotUnlocked tells Options.Report that an Unlock is missing: a Hold or Holds was garbage collected
+	// while it had the lock, or a hold was lost or exported a minute ago. The session does not unlock it,
+	// since the program may still be at work. No call returns this error.
+	ErrNotUnlocked = errors.New("not unlocked")
+
 	// ErrRecovered tells Options.Report that a fault which it was told of is over. No call returns it.
 	ErrRecovered = errors.New("recovered")
 )

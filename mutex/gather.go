@@ -80,7 +80,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 		return nil, true, nil
 	}
 	clear(g.holds) // they are the caller's now
-	return hs, false, nil
+	return hs.handOut(), false, nil
 }
 
 // watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -14,6 +15,13 @@ import (
 // Hold is one critical section: a lock that was acquired and has to be unlocked. Its methods may
 // be called concurrently, and also after it has ended.
 type Hold struct {
+	*holdState
+	handle lease.Handle
+}
+
+// holdState is shared by the session's own Hold and the one that handOut gives to the program.
+type holdState struct {
+	own     Hold          // a field, to save an allocation
 	section lease.Section // does the work: validity, loss and release
 	s       *Session
 
@@ -24,6 +32,24 @@ type Hold struct {
 	reader  bool // it belongs to a cohort
 }
 
+// newHold returns the session's own Hold for a section that is about to begin.
+func newHold(s *Session) *Hold {
+	state := &holdState{s: s}
+	state.own.holdState = state
+	return &state.own
+}
+
+// handOut takes the result of locking, for a program that has to unlock through it. The session does not
+// refer to the Hold that it returns, so it can notice when the program drops that.
+func handOut(own *Hold, err error) (*Hold, error) {
+	if err != nil {
+		return nil, err
+	}
+	h := &Hold{holdState: own.holdState}
+	h.section.Watch(&h.handle)
+	return h, nil
+}
+
 // Key returns the key that is locked.
 func (h *Hold) Key() string { return h.section.Key() }
 
@@ -31,7 +57,7 @@ func (h *Hold) Key() string { return h.section.Key() }
 // does not fence, that the hold is a reader's, or that there is no hold: h may be nil, as from
 // Leased.Current.
 func (h *Hold) Token() backend.Token {
-	if h == nil {
+	if h == nil || h.holdState == nil {
 		return 0
 	}
 	return h.section.Token()
@@ -61,7 +87,8 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 // Unlock ends the hold and releases the lock, or passes it to another goroutine of the session
 // that waits for it (Options.HandOver).
 //
-// It returns nil when that is confirmed, and a *LostError if the hold was lost before. After any
+// It returns nil when that is confirmed, and a *LostError if the hold was lost before. That
+// includes a key that the store no longer has, unless the release had to be sent again. After any
 // other error the outcome is unknown: the key is free at the end of its term at the latest, and
 // Unlock can be called again to try once more. Otherwise a further Unlock returns the first result.
 // With Options.AsyncUnlock it does not wait for the confirmation.
@@ -74,6 +101,7 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 // second has passed, but not past the end of validity. In any case renewals stop at once, and other
 // goroutines of the session can have the lock when Unlock returns.
 func (h *Hold) Unlock(ctx context.Context) error {
+	defer runtime.KeepAlive(h) // or it could count as dropped while this call begins
 	return h.section.Unlock(ctx, time.Now())
 }
 

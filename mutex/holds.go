@@ -23,6 +23,8 @@ type Holds struct {
 	lost  context.Context // ends with the first loss, which is its cause
 	end   context.CancelCauseFunc
 	onEnd lease.Listener // of each part
+
+	handle lease.Handle
 }
 
 func newHolds() *Holds {
@@ -42,11 +44,21 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
 	}
+	for _, h := range hs.parts[1:] {
+		h.section.Mute() // one report is enough, however many keys there are
+	}
 	for _, h := range hs.parts {
 		h.section.Deliver()
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true
+}
+
+// handOut returns a copy to which the session does not refer, so it can notice when the program drops that.
+func (hs *Holds) handOut() *Holds {
+	out := *hs
+	out.parts[0].section.Watch(&out.handle)
+	return &out
 }
 
 func byKey(a, b *Hold) int { return strings.Compare(a.Key(), b.Key()) }

@@ -76,7 +76,7 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 		return nil, fail.WithKey("import", from.Key, ErrClosed)
 	}
 	r := request{key: from.Key, opts: s.opts, waits: acquire.ForNothing}
-	return s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
+	h, err := s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
 		// At the gate of the key it would wait for the hold that it takes over. No key has a NUL byte.
 		ownGate := "\x00" + acquire.NewOwner()
 		c := lockCall{request: r, s: s, ctx: ctx}
@@ -85,4 +85,5 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 			return c.hold, err
 		})
 	})
+	return handOut(h, err)
 }

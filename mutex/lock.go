@@ -151,7 +151,8 @@ func (c *lockCall) backendContext() *lazy.Context {
 
 // begin begins the caller's hold on an idle lease.
 func (c *lockCall) begin(ctx context.Context, k *lease.Keeper) error {
-	h := &Hold{s: c.s, current: c.kind == currentHold}
+	h := newHold(c.s)
+	h.current = c.kind == currentHold
 	if !c.opts.Reader { // the gate will know a reader's cohort instead
 		h.gate = c.passage.gate
 	}

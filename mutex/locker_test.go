@@ -195,11 +195,18 @@ func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
 		told.want(t, "lease lost")
 		wantNoErr(t, n.Inner.Release(t.Context(), thief))
 
-		wantNoErr(t, m.Lock(t.Context())) // this caller can watch its hold
+		wantNoErr(t, m.Lock(t.Context()))
 		time.Sleep(time.Minute)
+		told.want(t, "max_hold")
+		l.Unlock()
+		told.want(t)
+
+		wantNoErr(t, m.Lock(t.Context())) // this caller can watch its hold
+		steal(t, n.Inner, n.Calls("acquire")[4].Lease.Owner)
+		<-m.Current().Lost()
 		told.want(t)
 		l.Unlock()
-		told.want(t, "max_hold")
+		told.want(t, "lease lost")
 	})
 }
 

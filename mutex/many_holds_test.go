@@ -97,6 +97,9 @@ func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
 		if got := most.Load(); got == 0 || got > 256 {
 			t.Errorf("%d renewals at a time", got)
 		}
+		for _, h := range holds {
+			wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
+		}
 		time.Sleep(time.Minute) // those under way end
 	})
 }

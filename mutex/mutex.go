@@ -129,12 +129,12 @@ func (l *Leased) Unlock(ctx context.Context) error {
 // Hold is Lock that returns a handle: one critical section, which only
 // Hold.Unlock ends.
 func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
-	return l.s.lock(ctx, request{key: l.key, opts: l.opts})
+	return handOut(l.s.lock(ctx, request{key: l.key, opts: l.opts}))
 }
 
 // TryHold is TryLock that returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
-	return l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing})
+	return handOut(l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing}))
 }
 
 // Current returns the hold that Lock or TryLock began, for its token and its
@@ -150,7 +150,7 @@ func (l *Leased) Current() *Hold { return l.s.gates.state(l.key).current }
 // error is ErrLost, whatever f returned. A release that was not confirmed is tried
 // again in the background.
 func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) error {
-	h, err := l.Hold(ctx)
+	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts})
 	if err != nil {
 		return err
 	}

@@ -92,6 +92,7 @@ type Options struct {
 
 	// Report gets the errors that no call can return:
 	//
+	//   - that a hold has reached MaxHold (a *LostError), or that its Unlock is missing (ErrNotUnlocked);
 	//   - of a Locker, that the hold was lost, that its release was not confirmed, or why its Lock
 	//     has to try again;
 	//   - of Lead and Follow, that the server is unavailable or the leader has lost its lock;

@@ -59,7 +59,7 @@ func TestRenewalsAreGathered(t *testing.T) {
 		}
 		defer s.Close(t.Context())
 		for i := range 200 {
-			hold(t, s.Mutex(fmt.Sprint(i)))
+			wantNoErr(t, s.Mutex(fmt.Sprint(i)).Lock(t.Context()))
 		}
 		time.Sleep(3500 * time.Millisecond)
 		renewals, at := n.Calls("renew"), make(map[time.Time]bool)

@@ -23,11 +23,15 @@ type Reporter struct {
 func (l *Leased) Reporter() *Reporter { return &Reporter{key: l.key, report: l.s.opts.Report} }
 
 // Report takes the outcome of one try. It passes the first error on, and drops those that follow.
-// The first nil after an error is passed on as an error that is ErrRecovered.
+// The first nil after an error is passed on as an error that is ErrRecovered. It does not repeat
+// that a hold of its key has reached MaxHold, which the session reports itself.
 func (r *Reporter) Report(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if news := r.failures.Note(err, ErrRecovered); news != nil {
+	news := r.failures.Note(err, ErrRecovered)
+	lost, isLoss := news.(*LostError)
+	known := isLoss && lost.Reason == MaxHold && lost.Key == r.key
+	if news != nil && !known {
 		r.report(r.key, news)
 	}
 }

@@ -41,7 +41,8 @@ type cohort struct {
 
 // newReader returns a reader's hold that has not begun, and the request with which a cohort begins it.
 func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
-	h := &Hold{s: s, reader: true}
+	h := newHold(s)
+	h.reader = true
 	return h, lease.Reader{Section: &h.section, Policy: &opts.Policy}
 }
 

@@ -75,7 +75,7 @@ func (s *Session) leaseConfig() lease.Config {
 		MaxTTL:      s.opts.maxTTL,
 		AsyncUnlock: s.opts.given.AsyncUnlock,
 		Resend:      s.opts.Patience >= 0,
-		Errors:      lease.Errors{Closed: ErrClosed, NotLocked: ErrNotLocked, Recovered: ErrRecovered, Lost: newLostError},
+		Errors:      lease.Errors{Closed: ErrClosed, NotLocked: ErrNotLocked, NotUnlocked: ErrNotUnlocked, Recovered: ErrRecovered, Lost: newLostError},
 		Report:      s.opts.Report,
 		EndLinger:   s.gates.endLinger,
 

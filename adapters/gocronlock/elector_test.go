@@ -3,6 +3,7 @@ package gocronlock_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/gocronlock"
@@ -28,4 +29,22 @@ func TestElectorKeepsOnlyTheMinHoldOfItsOwnLock(t *testing.T) {
 			t.Errorf("with a MinHold of %v for the lock, the next host got %v; want %v", own, err, want)
 		}
 	}
+}
+
+func TestElectorReportsALossOnceHoweverRareItsJobsAre(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reports := make(chan error, 10)
+		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MaxHold: time.Minute, Report: func(_ string, err error) { reports <- err }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+		if err := gocronlock.NewElector(s.Mutex("leader")).IsLeader(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		if n := len(reports); n != 1 || !errors.Is(<-reports, mutex.ErrLost) {
+			t.Errorf("got %d reports, want only the loss", n)
+		}
+	})
 }

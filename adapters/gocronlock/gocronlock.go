@@ -142,6 +142,9 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 		return err
 	}
 	e.hold = h
-	watch.Loss(h, func(err error) { watch.Failure(e.reporter, err) })
+	watch.Loss(h, func(err error) {
+		watch.Failure(e.reporter, err)
+		_ = h.Unlock(context.Background()) // the next job may be hours away, and the session expects it sooner
+	})
 	return nil
 }

@@ -53,6 +53,8 @@ func (c *Cohort) Begin(ctx context.Context, carrier *Section, room Room, first R
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	*c = Cohort{keeper: k, carrier: carrier, room: room, readers: make(map[*Section]*time.Timer)}
+	k.cohort = c
+	carrier.muted = true        // each reader reports for itself
 	carrier.provisional = false // so its Unlock returns the result of the release
 	if k.pool.cfg.Observe != nil {
 		// The observer sees the carrier's renewals and its release, but the ends of the readers only.
@@ -186,6 +188,7 @@ func (c *Cohort) lose(s *Section, at time.Duration, why Reason, cause error) {
 	s.noteLoss(why, cause)
 	c.end(s, at)
 	c.room.Overdue(s)
+	s.expectUnlock()
 	c.keeper.lostReaders = append(c.keeper.lostReaders, s)
 }
 

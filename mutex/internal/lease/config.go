@@ -47,9 +47,10 @@ type Config struct {
 
 // Errors are the errors that programs test for. The public package declares them, and this one returns them.
 type Errors struct {
-	Closed    error // no section can begin, since the pool is closed
-	NotLocked error // the section was unlocked before
-	Recovered error // for Report: a fault is over
+	Closed      error // no section can begin, since the pool is closed
+	NotLocked   error // the section was unlocked before
+	NotUnlocked error // for Report: an Unlock is missing
+	Recovered   error // for Report: a fault is over
 
 	// Lost makes the error of a loss, which has to be backend.ErrLost. The cause may be nil.
 	Lost func(key string, why Reason, cause error) error

@@ -25,6 +25,7 @@
 //	  the timer     starts what is due                                timer.go
 //	  a renewal     is sent, and a pure function plans the next       renew.go, plan.go
 //	  a loss        ends the section; the release waits for Unlock    loss.go, reason.go
+//	  no Unlock     is reported, and changes nothing                  forgotten.go
 //	Section.Unlock  ends the section, and then the lease is           unlock.go
 //	                released,                                         release.go
 //	                or passed to the next section,                    handover.go

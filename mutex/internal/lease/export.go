@@ -36,6 +36,7 @@ func (s *Section) Export(ctx context.Context, travel time.Duration) (_ backend.L
 
 	s.end(k.elapsed())
 	s.seat.Overdue()
+	s.expectUnlock()
 	k.enter(done)
 	return k.term.Lease, until, nil
 }

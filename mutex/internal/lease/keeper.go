@@ -26,6 +26,7 @@ type Keeper struct {
 	handedOver bool     // an earlier section has had the lease
 	described  bool     // the backend may know who the holder is
 	section    *Section // the latest one; nil while the lease is idle
+	cohort     *Cohort  // nil unless that section carries readers
 	policy     *Policy  // of the latest section
 	standing            // the term, and the plan for its renewal (plan.go)
 

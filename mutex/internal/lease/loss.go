@@ -34,7 +34,7 @@ func (s *Section) ReportLoss() {
 	k := s.keeper
 	k.mu.Lock()
 	defer k.unlockAndReport(s)
-	if !s.unwatched && s.loss != nil {
+	if s.loss != nil && !s.reportsLoss() {
 		k.report(s.loss.err)
 	}
 	s.unwatched = true
@@ -86,6 +86,7 @@ func (k *Keeper) lose(at time.Duration, why Reason, cause error) {
 	s.noteLoss(why, cause)
 	s.end(at)
 	s.seat.Overdue()
+	s.expectUnlock()
 	if why == taken {
 		k.enter(done) // there is nothing to release
 		return
@@ -105,9 +106,15 @@ func (s *Section) noteLoss(why Reason, cause error) {
 	if s.lostCh != nil {
 		close(s.lostCh)
 	}
-	if s.unwatched {
+	if s.reportsLoss() {
 		k.report(s.loss.err)
 	}
+}
+
+// reportsLoss reports whether the section's loss goes to Config.Report. MaxHold does even if there is a
+// caller to return it to, since that caller probably hangs.
+func (s *Section) reportsLoss() bool {
+	return s.unwatched || s.loss.why == maxHold && !s.muted
 }
 
 // lossError returns the error of the loss, or nil if there was none.

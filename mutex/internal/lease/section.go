@@ -28,6 +28,7 @@ type Section struct {
 	loss      *loss         // nil unless it was lost
 	lostCh    chan struct{} // made by the first call of Lost
 	listeners map[*Listener]struct{}
+	watch     unlockWatch
 
 	link     context.Context // for the observer; nil if that does not know the section
 	busy     int32           // calls in progress; the observer learns of the end only after them
@@ -36,6 +37,8 @@ type Section struct {
 	provisional bool // see Claim.Provisional
 	over        bool // it was unlocked, lost or exported
 	unwatched   bool // no caller looks for a loss, so Config.Report is told
+	muted       bool // see Mute
+	watchEnded  bool // Unlock was called, or was reported as missing
 }
 
 // Key returns the key that is locked.

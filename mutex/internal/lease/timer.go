@@ -67,6 +67,9 @@ func (k *Keeper) tick() {
 		k.runOut(now)
 		return
 	}
+	if k.state == held {
+		k.checkHandles()
+	}
 	if k.describeAt != 0 && now.At >= k.describeAt {
 		k.startDescription()
 	}

@@ -27,6 +27,7 @@ func (s *Section) Unlock(ctx context.Context, begun time.Time) error {
 		s.busy--
 		k.unlockAndReport(s)
 	}()
+	s.endWatch()
 	if s.cohort != nil {
 		return s.cohort.unlock(ctx, s, begun)
 	}

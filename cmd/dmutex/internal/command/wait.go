@@ -89,6 +89,11 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 	}
 	minHoldLost, loseMinHold := context.WithCancel(ctx)
 	o.Report = func(_ string, err error) {
+		lost, ok := errors.AsType[*mutex.LostError](err)
+		pastMaxHold := ok && lost.Reason == mutex.MaxHold
+		if pastMaxHold || errors.Is(err, mutex.ErrNotUnlocked) {
+			return // the job is being stopped, and the exit says why
+		}
 		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
 			say(explain.Error(err))
 		}

@@ -1,0 +1,74 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/retry"
+)
+
+func TestKeyThatIsGoneAtUnlockIsALoss(t *testing.T) {
+	for name, do := range map[string]func(context.Context, *mutex.Session) error{
+		"writer":    func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, doNothing) },
+		"reader":    func(ctx context.Context, s *mutex.Session) error { return s.RWMutex("k").RDo(ctx, doNothing) },
+		"semaphore": func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 2).Do(ctx, 2, doNothing) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			wiped := backendtest.New(memory.New(nil))
+			wiped.OnRelease(memory.New(nil).Release)
+			s, _ := reportingSession(t, wiped, mutex.Options{})
+			err := do(t.Context(), s)
+			if lost, ok := errors.AsType[*mutex.LostError](err); !ok || lost.Reason != mutex.Taken {
+				t.Errorf("%s: got %v, want a loss", name, err)
+			}
+		})
+	}
+}
+
+func TestKeyThatIsGoneAfterAsyncUnlockIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wiped := backendtest.New(memory.New(nil))
+		wiped.OnRelease(memory.New(nil).Release)
+		s, expect := reportingSession(t, wiped, mutex.Options{AsyncUnlock: true})
+		if err := s.Mutex("k").Do(t.Context(), doNothing); err != nil {
+			t.Fatal(err)
+		}
+		expect(mutex.ErrLost)
+	})
+}
+
+func TestKeyThatIsGoneAfterAnUnknownOutcomeIsReleased(t *testing.T) {
+	for repeater, layer := range map[string]backend.Middleware{
+		"the session":   func(b backend.Backend) backend.Backend { return b },
+		"package retry": retry.Middleware(retry.FullJitter(time.Millisecond, time.Millisecond)),
+		"a layer that does not say so": func(b backend.Backend) backend.Backend {
+			silent := backendtest.New(b)
+			silent.OnRelease(func(ctx context.Context, held backend.Lease) error {
+				_ = b.Release(ctx, held)
+				return b.Release(ctx, held)
+			})
+			return silent
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			link := backendtest.New(memory.New(nil))
+			link.OnRelease(func(ctx context.Context, held backend.Lease) error {
+				link.OnRelease(nil)
+				_ = link.Inner.Release(ctx, held)
+				return backend.Unavailable(errors.New("the reply is lost"))
+			})
+			s, _ := reportingSession(t, layer(link), mutex.Options{})
+			err := s.Mutex("k").Do(t.Context(), doNothing)
+			if releases := len(link.Calls(backendtest.Release)); err != nil || releases != 2 {
+				t.Errorf("repeated by %s: got %v after %d releases, want nil after 2", repeater, err, releases)
+			}
+		})
+	}
+}
