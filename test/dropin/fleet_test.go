@@ -3,6 +3,7 @@ package dropin
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -66,6 +67,13 @@ func withObtain[O any, L interface{ Release(context.Context) error }](obtain fun
 	}
 }
 
+// randomPause keeps the polls of the processes from falling into step with the releases.
+type randomPause struct{}
+
+func (randomPause) NextBackoff() time.Duration {
+	return 50*time.Millisecond + rand.N(200*time.Millisecond)
+}
+
 func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	t.Parallel()
 	redsyncs := func(servers []*redistest.Server) (old, changed process) {
@@ -73,7 +81,7 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 			withMutex(newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Minute)))
 	}
 	redislocks := func(servers []*redistest.Server) (old, changed process) {
-		pause := oldlock.LinearBackoff(100 * time.Millisecond)
+		pause := randomPause{}
 		return withObtain(oldlock.New(servers[0].Client()).Obtain, &oldlock.Options{RetryStrategy: pause}),
 			withObtain(redislock.New(servers[0].Client()).Obtain, &redislock.Options{RetryStrategy: pause})
 	}
