@@ -27,6 +27,7 @@ type Holds struct {
 	handle lease.Handle
 }
 
+// newHolds returns a Holds without parts. It can already listen for losses while they are collected.
 func newHolds() *Holds {
 	hs := &Holds{}
 	hs.lost, hs.end = context.WithCancelCause(context.Background())
@@ -41,6 +42,7 @@ func newHolds() *Holds {
 // begin gives provisional holds to the caller, unless one of the locks was lost.
 func (hs *Holds) begin(parts []*Hold) bool {
 	hs.parts = slices.SortedFunc(slices.Values(parts), byKey)
+	// Err notices what has expired by now. lost also covers locks that are no parts, such as a semaphore's door.
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
 	}
@@ -66,7 +68,8 @@ func byKey(a, b *Hold) int { return strings.Compare(a.Key(), b.Key()) }
 // Token returns the token of one key. It is zero if the backend does not fence, or if the key is
 // not among the locked ones.
 func (hs *Holds) Token(key string) backend.Token {
-	i, ok := slices.BinarySearchFunc(hs.parts, key, func(h *Hold, key string) int { return strings.Compare(h.Key(), key) })
+	compareKey := func(h *Hold, key string) int { return strings.Compare(h.Key(), key) }
+	i, ok := slices.BinarySearchFunc(hs.parts, key, compareKey)
 	if !ok {
 		return 0
 	}
@@ -115,11 +118,13 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 // Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one. It can
 // be called again while the outcome for one of them is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {
-	begun := time.Now()
+	begun := time.Now() // one time-out for all parts, however many there are
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
 		errs[i] = hs.parts[i].section.Unlock(ctx, begun)
 	})
+
+	// One loss stands for all, but each unknown outcome is about a key of its own.
 	var loss error
 	var unknown []error
 	for _, err := range errs {
@@ -130,7 +135,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		}
 	}
 	if loss != nil {
-		hs.end(loss)
+		hs.end(loss) // no listener hears of a loss that only the release has found
 	}
 	return fail.Summarize([]error{fail.Summarize(unknown), loss})
 }

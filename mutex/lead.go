@@ -30,27 +30,21 @@ var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * ti
 // each begins and once when it is over. MaxHold bounds a leader only if it was set, and MinHold
 // applies only if it was set for this lock (With).
 func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) error {
-	outage, loss := l.Reporter(), l.Reporter()
-	r := request{key: l.key, opts: l.opts.forLeader(), kind: provisionalHold, onAttempt: func(err error) {
+	outage := l.Reporter()
+	loss := l.Reporter()
+	onAttempt := func(err error) {
 		outage.Report(err)
 		if err == nil {
 			loss.Report(nil) // there is a leader again, here or elsewhere
 		}
-	}}
-	for failures := 0; ; {
-		h, err := l.s.lock(ctx, r)
+	}
+	// The hold is provisional until the leader has described itself.
+	r := request{key: l.key, opts: l.opts.forLeader(), kind: provisionalHold, onAttempt: onAttempt}
+	for {
+		h, err := l.s.campaign(ctx, r)
 		if err != nil {
-			if ctx.Err() != nil || !fail.MayPass(err) && !errors.Is(err, fail.ErrLate) {
-				return withContextError(ctx, err)
-			}
-			outage.Report(err)
-			if failures++; !sleep.For(ctx, campaignBackOff.Pause(acquire.NewOwner(), failures)) {
-				return withContextError(ctx, err)
-			}
-			continue
+			return withContextError(ctx, err)
 		}
-		failures = 0
-		r.onAttempt(nil)
 		lost, err := leadOnce(ctx, h, loss, f)
 		if !lost {
 			return err
@@ -64,6 +58,27 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 // ForLeader returns the same mutex with the options that Lead uses: MaxHold is unlimited unless it was
 // set, and the session's MinHold does not apply. It is for a library that elects a leader by Hold or TryHold.
 func (l *Leased) ForLeader() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forLeader()} }
+
+// campaign repeats a Lock until it succeeds, ctx ends, or it fails in a way that will not pass. It tells
+// r.onAttempt of the success, and of each failure that it waits out.
+func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
+	for n := 1; ; n++ {
+		h, err := s.lock(ctx, r)
+		if err == nil {
+			r.onAttempt(nil)
+			return h, nil
+		}
+		temporary := fail.MayPass(err) || errors.Is(err, fail.ErrLate)
+		if !temporary || ctx.Err() != nil {
+			return nil, err
+		}
+		r.onAttempt(err)
+		pause := campaignBackOff.Pause(acquire.NewOwner(), n)
+		if !sleep.For(ctx, pause) {
+			return nil, err
+		}
+	}
+}
 
 // leadOnce tells the backend who leads, and calls f under h. It reports whether h was lost before f
 // returned.
@@ -83,12 +98,14 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 	}()
 	err = runAndUnlock(ctx, h, func(ctx context.Context) error {
 		if !h.s.leases.Anonymous() {
-			naming, cancel := context.WithTimeout(ctx, min(time.Second, time.Until(h.Until())/4))
+			timeout := min(time.Second, time.Until(h.Until())/4) // a slow description must not hold up the leader
+			naming, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
 			h.section.Describe(naming)
 		}
 		h.section.Deliver()
-		if lost = h.Err() != nil; lost {
+		if h.Err() != nil {
+			lost = true
 			return nil
 		}
 		err := f(ctx)
@@ -113,7 +130,8 @@ type Leader struct {
 // (backend.Inspector).
 func (l *Leased) Leader(ctx context.Context) (Leader, error) {
 	seen, err := l.s.inspectSettled(ctx, l.key)
-	if err != nil || !seen.Held || seen.Revoked || seen.Parked || seen.Readers > 0 {
+	hasActiveWriter := seen.Held && !seen.Revoked && !seen.Parked && seen.Readers <= 0
+	if err != nil || !hasActiveWriter {
 		return Leader{}, err
 	}
 	leader := Leader{Elected: true, Token: seen.Token}
@@ -135,7 +153,9 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 	}
 	open, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(l.s.open, cancel)()
+	stop := context.AfterFunc(l.s.open, cancel)
+	defer stop()
+
 	outage := l.Reporter()
 	var last *Leader
 	for {
@@ -144,7 +164,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 		timedOut := asking.Err() != nil
 		cancel()
 		switch {
-		case open.Err() != nil:
+		case open.Err() != nil: // the pause below returns the error
 		case err == nil:
 			outage.Report(nil)
 			if last == nil || !last.same(leader) {

@@ -34,11 +34,12 @@ func (s *Session) checkNesting(ctx context.Context, r *request) error {
 	}
 	for h := range enclosing(ctx) {
 		switch {
-		case h.s != s || h.Key() != r.key:
+		case h.s != s || h.Key() != r.key: // another lock
 		case !h.reader:
 			return errNested
 		case !r.opts.Reader:
 			return errUpgrade
+		default: // a reader may read again
 		}
 	}
 	return nil

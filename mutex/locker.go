@@ -37,36 +37,38 @@ type TryLocker interface {
 // A sync.Cond over it wakes goroutines of this process only.
 func Locker(ctx context.Context, m Mutex) TryLocker {
 	if rw, ok := m.(*RWMutex); ok {
-		m = rw.Leased
+		m = rw.Leased // so that it is treated as one of ours
 	}
 	return &locker{ctx, m}
 }
 
+// locker is the result of Locker. It works with any Mutex, and can do more for a *Leased.
 type locker struct {
 	ctx context.Context
 	m   Mutex
 }
 
+// lockerPace paces a Locker's Lock after an error that it can't return.
 var lockerPace = retry.FullJitter(20*time.Millisecond, time.Second)
 
 func (l *locker) Lock() {
 	pace := lockerPace()
 	told := false
-	tell := func(err error) {
+	tellOnce := func(err error) {
 		if err != nil && !told && !errors.Is(err, ErrHeld) {
 			told = true
 			l.report(err)
 		}
 	}
 	for {
-		err := l.lock(acquire.ForHolder, tell)
+		err := l.lock(acquire.ForHolder, tellOnce)
 		if err == nil {
 			return
 		}
 		if misused(err) || !sleep.For(l.ctx, pace.NextBackOff()) {
 			panic(fmt.Errorf("mutex: Lock of a Locker: %w", err))
 		}
-		tell(err)
+		tellOnce(err)
 	}
 }
 
@@ -81,7 +83,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	}
 	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
 	if err == nil {
-		h.section.ReportLoss()
+		h.section.ReportLoss() // the caller can't ask for it
 	}
 	return err
 }
@@ -99,7 +101,7 @@ func (l *locker) Unlock() {
 	switch {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
-		h.section.ReportLoss()
+		h.section.ReportLoss() // unless it was reported when it happened
 	case errors.Is(err, ErrNotLocked) || misused(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:

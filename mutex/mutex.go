@@ -173,8 +173,8 @@ func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) e
 	return runAndUnlock(ctx, h, f)
 }
 
-// handle is a Hold or a Holds.
-type handle interface {
+// anyHold is a Hold or a Holds.
+type anyHold interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Unlock(context.Context) error
 	retryInBackground(context.Context)
@@ -182,18 +182,18 @@ type handle interface {
 }
 
 // runAndUnlock calls f within the hold, and unlocks.
-func runAndUnlock(ctx context.Context, h handle, f func(ctx context.Context) error) (err error) {
+func runAndUnlock(ctx context.Context, h anyHold, f func(ctx context.Context) error) (err error) {
 	hctx, cancel := h.Context(ctx)
-	defer func() {
+	defer func() { // also if f panics
 		cancel()
-		unlock := h.Unlock(ctx)
+		unlockErr := h.Unlock(ctx)
 		h.retryInBackground(ctx)
 		switch {
-		case unlock == nil:
+		case unlockErr == nil:
 		case err == nil:
-			err = unlock
-		case !errors.Is(err, unlock):
-			err = oneLine([]error{err, unlock})
+			err = unlockErr
+		case !errors.Is(err, unlockErr): // f may have returned the loss, as its context's cause
+			err = oneLine([]error{err, unlockErr})
 		}
 	}()
 	return f(hctx)

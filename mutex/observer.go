@@ -91,7 +91,7 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 
 // observeLock calls get as one OpLock, and tells the observer of the holds that come of it. If the
 // observer panics, they are unlocked, since the caller never gets them.
-func observeLock[S handle](ctx context.Context, s *Session, e Event, get func(context.Context) (S, error)) (locks S, err error) {
+func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(context.Context) (H, error)) (locks H, err error) {
 	ctx, end := s.observe(ctx, e)
 
 	// Each is set after its step has returned, so a panic leaves it false.

@@ -114,7 +114,8 @@ func (s *Section) noteLoss(why Reason, cause error) {
 // reportsLoss reports whether the section's loss goes to Config.Report. MaxHold does even if there is a
 // caller to return it to, since that caller probably hangs.
 func (s *Section) reportsLoss() bool {
-	return s.unwatched || s.loss.why == maxHold && !s.muted
+	reportsMaxHold := s.loss.why == maxHold && !s.muted
+	return s.unwatched || reportsMaxHold
 }
 
 // lossError returns the error of the loss, or nil if there was none.
