@@ -1,8 +1,6 @@
 package lease
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"time"
 	"weak"
@@ -14,8 +12,6 @@ import (
 
 // unlockWithin is the time in which a holder is expected to unlock a section that has ended.
 const unlockWithin = time.Minute
-
-var errExported = errors.New("it was exported")
 
 // Handle is a field of the value that a program needs to unlock a section. Only the program may refer to
 // that value.
@@ -84,7 +80,10 @@ func (s *Section) expectUnlock() {
 		defer work.End()
 		k.mu.Lock()
 		defer k.unlockAndReport(nil)
-		why := cmp.Or(s.lossError(), errExported)
+		why := "exported"
+		if s.loss != nil {
+			why = string(s.loss.why)
+		}
 		s.reportForgotten(fmt.Sprintf("the hold ended %v ago (%v), and other goroutines may be waiting for its Unlock", unlockWithin, why))
 	})
 }
