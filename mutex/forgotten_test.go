@@ -43,6 +43,13 @@ func reportingSession(t *testing.T, b backend.Backend, o mutex.Options) (s *mute
 	}
 }
 
+// kept keeps a handle reachable until the test ends, so that what Report is told does not depend on the
+// garbage collector.
+func kept[H anyHandle](t *testing.T, h H) H {
+	t.Cleanup(func() { runtime.KeepAlive(h) })
+	return h
+}
+
 // anyHandle is a Hold or a Holds.
 type anyHandle interface {
 	Context(context.Context) (context.Context, context.CancelFunc)

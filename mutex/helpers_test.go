@@ -111,7 +111,7 @@ func hold(t *testing.T, m *mutex.Leased) *mutex.Hold {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return h
+	return kept(t, h)
 }
 
 // free fails the test if another client can't have "k" at once.

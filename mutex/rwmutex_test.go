@@ -57,7 +57,7 @@ func rhold(t *testing.T, m *mutex.RWMutex) *mutex.Hold {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return h
+	return kept(t, h)
 }
 
 // pending is a call that runs on another goroutine.

@@ -24,7 +24,7 @@ func acquire(t *testing.T, m *mutex.Semaphore, weight int) *mutex.Holds {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return hs
+	return kept(t, hs)
 }
 
 // The context ends just as the nth slot is granted.

@@ -197,8 +197,10 @@ func TestGocronReportsAJobThatOutlastsMaxHold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(61 * time.Minute)
+		time.Sleep(time.Hour + time.Second)
 		r.want(t, "while the job hangs", mutex.ErrLost)
+		time.Sleep(time.Hour)
+		r.want(t, "while it goes on hanging", mutex.ErrNotUnlocked)
 		if err := lock.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
 			t.Errorf("Unlock: got %v, want ErrLost", err)
 		}
