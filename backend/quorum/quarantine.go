@@ -83,6 +83,9 @@ func (n *node) vouch(ctx context.Context) error {
 // recheck finds out whether a node that was out of use counts again. Only an Acquire would show that
 // otherwise, and a process that just renews makes none.
 func (n *node) recheck() {
+	if n.q.beforeRequest != nil {
+		n.q.beforeRequest("")
+	}
 	ctx := context.Background()
 	nr := n.force("acquire", "")
 	if nr.verify(ctx) != nil {

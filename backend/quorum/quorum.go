@@ -70,8 +70,8 @@ type Backend struct {
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // of the first Close
 
-	// beforeRequest is nil except in test/sim. The keys of a batch send their further requests in
-	// one instant, and the simulation has to fix their order.
+	// beforeRequest is nil except in test/sim, which has to fix the order of requests that begin in one
+	// instant: those for the keys of a batch, and a recheck, whose key is empty.
 	beforeRequest func(key string)
 
 	identityMu sync.Mutex  // held while the nodes' servers are compared

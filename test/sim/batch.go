@@ -67,9 +67,13 @@ func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// ownInstant separates what the keys of a batch would do at the same time.
+// ownInstant separates what the keys of a batch would do at the same time. Without a key, it lets
+// the quorum finish with a node's answer before it asks whether that node is quarantined.
 func (c *client) ownInstant(key string) {
-	if k := keyOf(key); c.w.plan.Batches && isPart(k) {
+	switch k := keyOf(key); {
+	case key == "":
+		time.Sleep(time.Nanosecond)
+	case c.w.plan.Batches && isPart(k):
 		time.Sleep(time.Duration(k))
 	}
 }
