@@ -66,6 +66,7 @@ type Backend struct {
 
 	// The parts below have their own locks.
 	seen     tracker
+	writes   writeTimes
 	late     lateCreates
 	guesser  *guesser
 	optional optional

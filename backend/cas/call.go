@@ -167,6 +167,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 		return err
 	}
 	var next string
+	began := time.Now()
 	err = c.request(ctx, func(ctx context.Context) (err error) {
 		c.sent = true
 		if s.guessed {
@@ -188,6 +189,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
+	c.writes.add(time.Since(began))
 	if c.key != controlKey {
 		c.startSweep()
 	}

@@ -47,6 +47,8 @@ func (p place) lasts(at time.Time) bool { return p.until.After(at) }
 type line struct {
 	*state
 	places []place // by number, without those that were served or passed over
+
+	writeTime time.Duration // that this client is likely to need
 }
 
 // find returns the index of a waiter's place, or -1.
@@ -118,7 +120,7 @@ func (c *call) readLine(ctx context.Context, lock *state) (*line, error) {
 		longOver := p.until.Add(turnLength).Before(s.now)
 		return served || longOver
 	})
-	return &line{state: s, places: places}, nil
+	return &line{state: s, places: places, writeTime: c.writes.likely(s.took)}, nil
 }
 
 func (c *call) writeLine(ctx context.Context, l *line) error {
@@ -154,7 +156,8 @@ func (l *line) callFirst(lock *state, gone string) {
 		lock.next = l.places[len(l.places)-1].number + 1
 	}
 	l.remove(gone)
-	waiting := lasting(l.places, l.now.Add(l.took)) // the write takes about as long as the read did
+	// A waiter that gives up before this write has arrived would not see its turn, nor pass it on.
+	waiting := lasting(l.places, l.now.Add(l.writeTime))
 	if len(waiting) == 0 {
 		lock.unmark()
 		return

@@ -180,6 +180,43 @@ func TestPlaceEndsByItself(t *testing.T) {
 	})
 }
 
+// slowWrites makes each write of c take d.
+func slowWrites(c *client, d time.Duration) {
+	c.setRoute(func(_ context.Context, r request) error {
+		if r.op == "swap" {
+			time.Sleep(d)
+		}
+		r.apply()
+		return nil
+	})
+}
+
+func TestReleaseAllowsForItsWrite(t *testing.T) {
+	inScene(t, "and calls no waiter that gives up meanwhile", func(s scene) {
+		ctx, cancel := context.WithTimeout(s.Context(), 250*ms)
+		defer cancel()
+		wait(ctx, s.client(), "impatient")
+		next := s.waiter("next")
+		slowWrites(s.holder, 100*ms)
+		for range 2 {
+			is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+		}
+		s.release()
+		served(s.T, next, 0)
+	})
+	inScene(t, "but not for a single stall", func(s scene) {
+		ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
+		defer cancel()
+		first := wait(ctx, s.client(), "first")
+		s.waiter("second")
+		slowWrites(s.holder, 2*time.Second)
+		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+		s.holder.setRoute(nil)
+		s.release()
+		served(s.T, first, 0)
+	})
+}
+
 func TestDeadWaiterCostsOneTurn(t *testing.T) {
 	inScene(t, "and the order stays", func(s scene) {
 		die(s.T, s.client(), "dead")
