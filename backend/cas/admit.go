@@ -40,11 +40,16 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 			c.callNext(ctx, s, "")
 		}
 	case !s.reserved(): // a lease or a turn has run out
+		missed := s.Turn
 		s.moveOn()
 		if !a.waits {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
 		c.callNext(ctx, s, "")
+		lineIsCalled := s.isFirst(s.next)
+		if missed.isSet() && lineIsCalled && !isRound(s.next) {
+			s.beginTurn(turnAfter(missed.length(), &s.reading, c.writes.likely(s.took)))
+		}
 	case s.newTurn && s.marked(): // a foreign holder has left
 		c.callNext(ctx, s, "")
 	}

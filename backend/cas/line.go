@@ -58,14 +58,15 @@ func (l *line) find(id string) int {
 
 // findOrAdd returns the index of a waiter's place. A new place comes last, with a number of at least
 // next. It returns false if the line is full.
-func (l *line) findOrAdd(id string, next int64) (i int, ok bool) {
+func (l *line) findOrAdd(id string, next int64, passedOver bool) (i int, ok bool) {
 	if i := l.find(id); i >= 0 {
 		return i, true
 	}
 	if len(l.places) >= maxPlaces {
 		return 0, false
 	}
-	l.Token = min(max(l.Token+1, backend.Token(next)), backend.MaxToken)
+	number := numberFrom(max(int64(l.Token)+1, next), passedOver)
+	l.Token = min(backend.Token(number), backend.MaxToken)
 	l.places = append(l.places, place{ticket: ticket{id, int64(l.Token)}})
 	return len(l.places) - 1, true
 }

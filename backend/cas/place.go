@@ -23,9 +23,11 @@ type member struct {
 	ahead int   // the number of places before its own
 	first int64 // the number of the first place
 
-	full    bool  // the line had no room
-	fullAt  int64 // the lock's next number at that time
-	hasLeft bool  // it has removed its place
+	full   bool  // the line had no room
+	fullAt int64 // the lock's next number at that time
+
+	passedOver bool // it has lost an earlier place
+	hasLeft    bool // it has removed its place
 
 	failures int // requests for the line that have failed in a row
 	races        // in which others wrote the line or filled it first
@@ -33,7 +35,8 @@ type member struct {
 
 // keepPlace takes or renews a place if that is due, and reports whether it has.
 func (m *member) keepPlace(ctx context.Context, lock *state) bool {
-	if passedOver := m.number > 0 && m.number < lock.next; passedOver {
+	if m.number > 0 && m.number < lock.next {
+		m.passedOver = true
 		m.number = 0
 		m.due = time.Time{}
 	}
@@ -56,7 +59,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		m.retryLater(err, lock.took)
 		return false
 	}
-	i, ok := l.findOrAdd(m.id, lock.next)
+	i, ok := l.findOrAdd(m.id, lock.next, m.passedOver)
 	if !ok {
 		m.number = 0
 		m.full, m.fullAt = true, lock.next

@@ -7,9 +7,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// turnLength is the time for which a free key is reserved for the first waiter.
-const turnLength = 2 * time.Second
-
 // mark is the entry of the queue that stands for the whole line (line.go). Any other entry is a
 // waiter of a client that knows no line.
 const mark = "~"
@@ -101,7 +98,7 @@ func (s *state) free() {
 
 	s.newTurn = len(s.Queue) > 0
 	if s.newTurn {
-		s.Turn, s.left.turn = s.begin(turnLength), turnLength
+		s.beginTurn(turnLength)
 	}
 }
 
@@ -260,6 +257,11 @@ func (s *state) pop() {
 	if first == mark && s.next > 0 {
 		s.setMark(s.next + 1)
 	}
+}
+
+// beginTurn reserves a key without an owner for the first waiter.
+func (s *state) beginTurn(length time.Duration) {
+	s.Turn, s.left.turn = s.begin(length), length
 }
 
 // moveOn starts the turn of the next waiter, after a lease or a turn has run out.

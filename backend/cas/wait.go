@@ -30,7 +30,8 @@ type waiter struct {
 
 // Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
 // 128 waiters are served in the order in which they joined. One that has died in the last 30 s delays
-// the others by two seconds. If the store refuses the line's record, Wait polls.
+// the others by two seconds, and each further one right behind it by much less, or by a second if the
+// store's clock is coarse or missing. If the store refuses the line's record, Wait polls.
 //
 // If a request fails while the caller has a place, Wait returns a hint whose Ticket keeps it.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -229,6 +229,51 @@ func TestDeadWaiterCostsOneTurn(t *testing.T) {
 	})
 }
 
+// dieInARow leaves n places in the line.
+func (s scene) dieInARow(name string, n int) {
+	c := s.client()
+	for i := range n {
+		die(s.T, c, fmt.Sprint(name, i))
+	}
+}
+
+func TestDeadWaitersInARow(t *testing.T) {
+	inScene(t, "cost little more than one", func(s scene) {
+		s.dieInARow("dead", 20)
+		first, second := s.waiter("first"), s.waiter("second")
+		s.release()
+		s.unlock(served(s.T, first, 4*time.Second))
+		served(s.T, second, 0)
+	})
+	inScene(t, "cost a far waiter its place only once", func(s scene) {
+		s.dieInARow("early", 4)
+		c := s.client()
+		far, near := wait(s.Context(), c, "far"), s.waiter("near")
+		c.setRoute(func(_ context.Context, r request) error { time.Sleep(200 * ms); r.apply(); return nil })
+		s.dieInARow("late", 4)
+		s.release()
+		got := served(s.T, near, 3*time.Second)
+
+		time.Sleep(3 * time.Second) // the far one joins again
+		s.waiter("next")
+		s.unlock(got)
+		served(s.T, far, 5*time.Second)
+	})
+	for _, tick := range []time.Duration{0, exact, time.Second} {
+		bubble(t, fmt.Sprint("keep the order of a waiter that polls,tick=", tick), func(t *testing.T) {
+			s := scene{T: t, server: newServer(tick)}
+			s.holder = s.client()
+			s.held = acquire(t, s.holder, lease("k", "holder", time.Hour))
+			s.dieInARow("dead", 6)
+			first := wait(t.Context(), connect(t, s.server, false, &cas.Options{Poll: 500 * ms}), "first")
+			time.Sleep(100 * ms)
+			s.release()
+			s.waiter("second") // sees the turn long before the first does
+			served(t, first, 9*time.Second)
+		})
+	}
+}
+
 func TestWaiterThatWasPassedOverJoinsAgain(t *testing.T) {
 	inScene(t, "after a pause", func(s scene) {
 		c := s.client()
