@@ -6,7 +6,7 @@
 //  3. Give every process the new backend alone.
 //
 // A process that uses both stores excludes those that use either, and tokens rise throughout,
-// whatever the clocks show. Meanwhile a lock needs both stores, and takes three requests in a row
+// whatever the clocks show. Meanwhile a lock needs both stores, and takes four round trips
 // where it took one.
 package move
 
@@ -61,23 +61,26 @@ func New(from, to backend.Backend) (*Backend, error) {
 	return &Backend{[2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
 }
 
-// Acquire implements [backend.Backend]. It asks the old store first, so two processes that use both
-// can't get one store each.
+// Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or
+// busy. So a call that fails rarely takes the key from the processes that use only the other.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
 	want = want.Started()
 	var got [2]backend.Lease
-	for i, s := range b.sides {
+	first := b.survey(ctx, want).obstacle()
+	for _, i := range [2]int{first, 1 - first} {
+		s, other := b.sides[i], b.sides[1-i]
 		var err error
-		if got[i], err = s.Acquire(ctx, s.own(want)); err == nil {
+		got[i], err = s.Acquire(ctx, s.own(want))
+		if err == nil {
 			continue
 		}
-		other := b.sides[1-i]
-		if i == 0 && !other.issued(want.Ticket) { // otherwise its Wait may have granted the key
-			return got[i], err
+		if i == first && !backend.IsDefinite(err) {
+			return got[i], err // this call has not touched the other store
 		}
+		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
 		return got[i], other.undo(ctx, want, err)
 	}
 	return b.agree(ctx, want, got)

@@ -181,6 +181,7 @@ func TestRevokeInspectsOnlyForReaders(t *testing.T) {
 		b := both(t, before(stores[0], count), before(stores[1], count))
 		got, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "o", TTL: time.Hour, Reader: reader})
 		is(t, err, nil)
+		inspections.Store(0) // those of Acquire
 		_, err = b.Revoke(t.Context(), "k", got.Token)
 		is(t, err, nil)
 		for i, store := range stores {
@@ -280,6 +281,43 @@ func TestOneStoreIsDown(t *testing.T) {
 	})
 }
 
+func TestAttemptLeavesTheOtherStoreAlone(t *testing.T) {
+	for name, want := range map[string]error{"held": backend.ErrHeld, "down": backend.ErrUnavailable} {
+		t.Run(name, func(t *testing.T) {
+			inBothPhases(t, func(t *testing.T, f fleet) {
+				obstacle := slices.Index(f.stores[:], f.alone)
+				if want == backend.ErrHeld {
+					is(t, f.session(f.alone).Mutex("k").Lock(t.Context()), nil)
+				} else {
+					f.stores[obstacle] = before(f.alone, func(backend.Op) error { return want })
+				}
+				f.stores[1-obstacle] = before(f.other, func(op backend.Op) error {
+					if op == backend.OpAcquire {
+						t.Error("the key was taken in the other store")
+					}
+					return nil
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				is(t, f.moving().Mutex("k").Lock(ctx), want)
+			})
+		})
+	}
+}
+
+// A call that is repeated may ask the stores in another order than the first time.
+func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f fleet) {
+		want := backend.Lease{Key: "k", Owner: "o", TTL: time.Minute, Start: time.Now()}
+		_, err := f.other.Acquire(t.Context(), want)
+		is(t, err, nil)
+		is(t, f.session(f.alone).Mutex("k").Lock(t.Context()), nil)
+		_, err = both(t, f.stores[0], f.stores[1]).Acquire(t.Context(), want)
+		is(t, err, backend.ErrHeld)
+		f.isFree(f.other)
+	})
+}
+
 // A quorum refuses an owner whose Transfer has failed, so it must not be asked for one in vain.
 func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 	inBothPhases(t, func(t *testing.T, f fleet) {
@@ -298,7 +336,7 @@ func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 	})
 }
 
-// A process that uses both stores has the key in the old one until the new one has refused it.
+// A process that uses both stores may have the key in the old one until the new one has refused it.
 func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 	for name, old := range map[string]func() (backend.Backend, error){
 		"one server": func() (backend.Backend, error) { return memory.New(nil), nil },
@@ -317,7 +355,13 @@ func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 				credential, _, err := h.Export(t.Context(), time.Hour)
 				is(t, err, nil)
 
-				distant := before(f.stores[1], func(backend.Op) error { time.Sleep(200 * time.Millisecond); return nil })
+				distant := before(f.stores[1], func(op backend.Op) error {
+					if op == backend.OpInspect { // or the rival would ask this store first
+						return errors.ErrUnsupported
+					}
+					time.Sleep(200 * time.Millisecond)
+					return nil
+				})
 				rival, tried := f.session(both(t, from, distant)).Mutex("k"), make(chan error, 1)
 				go func() { tried <- rival.TryLock(t.Context()) }()
 				time.Sleep(10 * time.Millisecond)

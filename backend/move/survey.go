@@ -1,0 +1,74 @@
+package move
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// The indexes of Backend.sides.
+const (
+	noStore = iota - 1
+	oldStore
+	newStore
+)
+
+// surveyTimeout is the time after which a silent store counts as down.
+const surveyTimeout = time.Second
+
+// survey is a look at one key in both stores. It decides only which store is asked first, so
+// exclusion does not depend on it. A store that can't inspect looks free.
+type survey [2]view
+
+type view struct {
+	down    bool
+	taken   bool // by a holder that excludes the caller
+	waiting int
+}
+
+func (v view) busy() bool { return v.taken || v.waiting > 0 }
+
+func (b *Backend) survey(ctx context.Context, want backend.Lease) (s survey) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	all, errs := b.inspect(ctx, want.Key)
+	for i, seen := range all {
+		mayJoin := want.Reader && seen.Readers > 0
+		s[i].down = errors.Is(errs[i], backend.ErrUnavailable) || errors.Is(errs[i], context.DeadlineExceeded)
+		s[i].taken = seen.Held && !mayJoin
+		s[i].waiting = max(seen.Waiting, 0) // not every store can count them
+	}
+	return s
+}
+
+// obstacle returns the store that is more likely to keep the caller out. A caller that asked the other
+// one first would hold the key there in vain, and keep out a process that could have worked.
+//
+// For a free key it is the old store, so that two callers can't get one store each.
+func (s survey) obstacle() int {
+	from, to := s[oldStore], s[newStore]
+	switch {
+	case from.down:
+		return oldStore
+	case to.down:
+		return newStore
+	case from.taken && !to.taken:
+		return oldStore
+	case to.taken && !from.taken, to.waiting > from.waiting:
+		return newStore
+	default:
+		return oldStore
+	}
+}
+
+// queue returns the store in which to wait. A caller that waits again after a grant was refused by
+// the other store, and queues there. Otherwise waiters could pass the key round in one store for
+// ever, each drawn by the queue of the others.
+func (s survey) queue(lastGranter int) int {
+	if lastGranter != noStore && s[1-lastGranter].busy() && !s[lastGranter].down {
+		return 1 - lastGranter
+	}
+	return s.obstacle()
+}
