@@ -103,7 +103,7 @@ func Loads() []Load {
 		// A hand-over to or from a far process takes a few of its round trips.
 		Name:   "far clients",
 		groups: []group{processes(6, worker), processes(2, worker).over(network{roundTrip: 50 * ms})},
-		warmUp: 2 * time.Second, length: 15 * time.Second,
+		warmUp: 2 * time.Second, length: 30 * time.Second,
 		bounds: Figures{Idle: 0.6, Share: someShare, Requests: busyRequests}, shareNeeds: Ordered,
 	}, {
 		// Calls pile up during the slow hold. Two seconds after it, the stream should have recovered.
@@ -119,13 +119,13 @@ func Loads() []Load {
 	}, {
 		Name:   "readers alone",
 		groups: []group{processes(1, backup), processes(3, overlapped)},
-		warmUp: time.Second, length: 10 * time.Second,
-		bounds: Figures{Share: nearlyAll, Requests: busyRequests}, shareNeeds: Sharing,
+		warmUp: time.Second, length: 25 * time.Second,
+		bounds: Figures{Share: 1, Requests: busyRequests}, shareNeeds: Sharing,
 	}, {
 		Name:   "readers of one process",
 		groups: []group{processes(1, backup, overlapped)},
-		warmUp: time.Second, length: 15 * time.Second,
-		bounds: Figures{Share: nearlyAll, Requests: busyRequests},
+		warmUp: time.Second, length: 25 * time.Second,
+		bounds: Figures{Share: 1, Requests: busyRequests},
 	}, {
 		Name:   "readers and a writer",
 		groups: []group{processes(5, reader), processes(1, worker)},
