@@ -1,0 +1,65 @@
+package progress
+
+import (
+	"regexp"
+	"slices"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/progress"
+)
+
+// knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
+// figures of these cells are checked as usual. Remove an entry together with its cause.
+var knownMisses = []knownMiss{{
+	`^(memory|cas|redis$|redis fenced|move beside|move quorum)`, `after a slow hold`, figures{progress.Share, progress.Requests},
+	"a session's place in the queue ends with the deadline of its oldest call",
+}, {
+	`^(redis$|redis fenced|move beside|move quorum to cas beside new)`, `slow writes`, figures{progress.Share},
+	"each call begins at the end of the queue, and the turn of some processes always comes too late",
+}, {
+	`^move quorum to cas beside old`, `slow writes`, figures{progress.Idle, progress.Requests},
+	"a grant in both stores takes so many writes that callers give up half-way",
+}, {
+	`^(basic|cas|move beside|move quorum)`, `1000 waiters`, figures{progress.Lost},
+	"renewals queue for a connection behind the requests of waiters",
+}, {
+	`^basic`, `readers of one process`, figures{progress.Share},
+	"on an exclusive lease, a session stops its new readers for a writer that may not exist",
+}, {
+	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
+	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
+}, {
+	`^(basic|cas that polls)`, `standbys`, figures{progress.Requests},
+	"a waiter that can't be woken polls several times a second, however old the hold is",
+}, {
+	`^(quorum|move quorum to cas beside old)`, `standbys`, figures{progress.Requests},
+	"a quorum without queues makes a new attempt at least once a second",
+}, {
+	`^move with`, `standbys`, figures{progress.Requests},
+	"each attempt during an outage inspects the healthy store too",
+}}
+
+type knownMiss struct {
+	systems, loads string // regular expressions for their names
+	figures        figures
+	cause          string
+}
+
+type figures []progress.Figure
+
+func (k knownMiss) covers(s system, load progress.Load) bool {
+	return regexp.MustCompile(k.systems).MatchString(s.name) && regexp.MustCompile(k.loads).MatchString(load.Name)
+}
+
+func (k knownMiss) explains(m progress.Miss) bool { return slices.Contains(k.figures, m.Figure) }
+
+func TestKnownMissesNameCells(t *testing.T) {
+	for _, known := range knownMisses {
+		covered := func(s system) bool {
+			return slices.ContainsFunc(progress.Loads(), func(l progress.Load) bool { return known.covers(s, l) })
+		}
+		if !slices.ContainsFunc(systems(), covered) {
+			t.Errorf("no cell matches the system %q and the load %q", known.systems, known.loads)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+// Package progress puts each load of internal/progress on each kind of backend, in virtual time.
+// With -v it prints the figures of every cell.
+package progress
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/progress"
+)
+
+func TestProgress(t *testing.T) {
+	for _, s := range systems() {
+		t.Run(s.name, func(t *testing.T) {
+			s.level(t, "progress on some backends")
+			for _, load := range progress.Loads() {
+				t.Run(load.Name, func(t *testing.T) { checkCell(t, s, load) })
+			}
+		})
+	}
+}
+
+// checkCell fails for a miss that is not known. A cell with a known one is skipped, even if it was
+// lucky in this run, so that it never counts as passed.
+func checkCell(t *testing.T, s system, load progress.Load) {
+	if load.Heavy {
+		effort.Long(t, "progress under heavy loads")
+		if strings.HasPrefix(s.name, "redis") {
+			t.Skip("not checked: heavy loads on miniredis, whose scripts would take minutes of CPU")
+		}
+	}
+	got := measure(t, s, load)
+	t.Log(got)
+	misses := load.Judge(got, s.traits)
+	var causes []string
+	for _, known := range knownMisses {
+		if known.covers(s, load) {
+			causes = append(causes, known.cause)
+			misses = slices.DeleteFunc(misses, known.explains)
+		}
+	}
+	for _, miss := range misses {
+		t.Error(miss)
+	}
+	if len(causes) > 0 {
+		t.Skip("KNOWN MISS of progress: " + strings.Join(causes, "; "))
+	}
+}
+
+func measure(t *testing.T, s system, load progress.Load) (got progress.Figures) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // for what the backends have sent last
+		open := s.start(t)
+		var err error
+		got, err = progress.Run(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
+			b, err := open(p)
+			if err == nil {
+				t.Cleanup(func() { shutDown(b) })
+			}
+			return b, err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	})
+	return got
+}
+
+func shutDown(b backend.Backend) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = backend.Close(ctx, b) // it fails in a process that was killed
+}

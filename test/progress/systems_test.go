@@ -1,0 +1,173 @@
+package progress
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// system is a column of the table.
+type system struct {
+	name   string
+	start  starter
+	traits progress.Traits
+	level  func(testing.TB, string) // of package effort
+}
+
+// starter makes empty stores, which end with the test.
+type starter func(*testing.T) progress.Open
+
+const fair = progress.Ordered | progress.Sharing
+
+// stores run alone, and behind fencing.
+var stores = []system{
+	{"memory", inMemory, fair, effort.Full},
+	{"basic", basic, 0, effort.Full},
+	{"quorum", quorumOfThree, progress.Sharing, effort.Full},
+	{"cas that wakes", casThatWakes, fair, effort.Full},
+	{"cas that polls", casThatPolls, fair, effort.Long},
+	{"redis", onRedis(redis.Options{}), fair, effort.Long},
+	{"redis unordered", onRedis(redis.Options{Unordered: true}), progress.Sharing, effort.Long},
+}
+
+// In a move, every second process uses both stores, and the others only one.
+var moves = []system{
+	{"move beside old", moving(inMemory, inMemory, oldStore), fair, effort.Full},
+	{"move beside new", moving(inMemory, inMemory, newStore), fair, effort.Full},
+	{"move with new down", moving(inMemory, down, oldStore), fair, effort.Full},
+	{"move with old down", moving(down, inMemory, newStore), fair, effort.Long},
+	{"move quorum to cas beside old", moving(quorumOfThree, casThatWakes, oldStore), progress.Sharing, effort.Long},
+	{"move quorum to cas beside new", moving(quorumOfThree, casThatWakes, newStore), fair, effort.Long},
+}
+
+func systems() (all []system) {
+	for _, s := range stores {
+		all = append(all, s, system{s.name + " fenced", fenced(s.start), s.traits, effort.Long})
+	}
+	return append(all, moves...)
+}
+
+func inMemory(*testing.T) progress.Open {
+	store := memory.New(nil)
+	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
+}
+
+// basic has only Acquire, Renew and Release, and knows no readers.
+func basic(*testing.T) progress.Open {
+	store := exclusive{memory.New(nil)}
+	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
+}
+
+type exclusive struct{ backend.Backend }
+
+func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	want.Reader = false
+	return e.Backend.Acquire(ctx, want)
+}
+
+// quorumOfThree has no order, since its nodes are no quorum.Queuers.
+func quorumOfThree(*testing.T) progress.Open {
+	a, b, c := memory.New(nil), memory.New(nil), memory.New(nil)
+	return func(p *progress.Process) (backend.Backend, error) {
+		return quorum.New([]backend.Backend{p.Remote(a), p.Remote(b), p.Remote(c)}, nil)
+	}
+}
+
+func casThatWakes(*testing.T) progress.Open { return onStore(newTable()) }
+func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }{newTable()}) }
+
+func onStore(s cas.Store) progress.Open {
+	return func(p *progress.Process) (backend.Backend, error) { return cas.New(p.RemoteStore(s), nil) }
+}
+
+// onRedis runs the real backend, with its client and its scripts, against miniredis.
+func onRedis(o redis.Options) starter {
+	o.Logger = slog.New(slog.DiscardHandler)
+	return func(t *testing.T) progress.Open {
+		server := miniredis.NewMiniRedis()
+		t.Cleanup(server.Close)
+		first, err := server.Dial() // starts the server, without a port
+		if err != nil {
+			t.Fatal(err)
+		}
+		first.Close()
+		server.Server().SetPreHook(redistest.Aging(server, time.Now))
+
+		return func(p *progress.Process) (backend.Backend, error) {
+			dial, connections := p.RemoteDialer(server.Dial)
+			client := goredis.NewClient(&goredis.Options{
+				Addr:     "127.0.0.1:0", // never dialled
+				Dialer:   func(context.Context, string, string) (net.Conn, error) { return dial() },
+				PoolSize: connections,
+
+				// go-redis must not pause while it holds a mutex, or no time passes in the bubble.
+				DialerRetries:            1,
+				DisableIdentity:          true,
+				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+			})
+			t.Cleanup(func() { client.Close() })
+			return redis.New(client, &o)
+		}
+	}
+}
+
+func fenced(start starter) starter {
+	return func(t *testing.T) progress.Open {
+		open := start(t)
+		layer := fencing.Middleware(fencing.NewCounter(0))
+		return func(p *progress.Process) (backend.Backend, error) {
+			b, err := open(p)
+			if err != nil {
+				return nil, err
+			}
+			return layer(b), nil
+		}
+	}
+}
+
+const (
+	oldStore = iota
+	newStore
+)
+
+// moving is a fleet in which the processes with an even index use one store alone.
+func moving(from, to starter, alone int) starter {
+	return func(t *testing.T) progress.Open {
+		open := [2]progress.Open{from(t), to(t)}
+		return func(p *progress.Process) (backend.Backend, error) {
+			if p.Index%2 == 0 {
+				return open[alone](p)
+			}
+			old, err := open[oldStore](p)
+			if err != nil {
+				return nil, err
+			}
+			next, err := open[newStore](p)
+			if err != nil {
+				return nil, err
+			}
+			return move.New(old, next)
+		}
+	}
+}
+
+func down(*testing.T) progress.Open {
+	return func(p *progress.Process) (backend.Backend, error) { return p.Down(memory.New(nil)), nil }
+}
