@@ -11,7 +11,7 @@ var parks = []fault{
 		{quorumPkg, "if nr.refill(", "if false && nr.refill("},
 	}},
 	{"a revocation reaches only a majority", sim.Quiet, 100, []edit{
-		{quorumPkg, "before, err :=", "if n.index >= q.majority {\nreturn revocation{}, backend.ErrLost\n}\nbefore, err :="},
+		{quorumPkg.in("Revoke"), "own := token", "if n.index >= q.majority {\nreturn revocation{}, backend.ErrLost\n}\nown := token"},
 	}},
 	{"a leftover counts as a holder", sim.Truth, 100, []edit{
 		{quorumPkg.in("explainSplit"), "answers >= b.need", "true"},
