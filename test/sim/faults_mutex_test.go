@@ -14,9 +14,6 @@ var faultsInMutex = slices.Concat(holds, turns, lingers, asleep, several, jobs, 
 // acceptLateGrant takes out the check that a lease is valid when a hold begins.
 var acceptLateGrant = edit{mutexPkg, "case tooLate:", "case tooLate && false:"}
 
-// slowTimer keeps the timer from spinning when a planted fault leaves something due for ever.
-var slowTimer = edit{mutexPkg, "sleep.Later(at - now.At)", "max(at-now.At, time.Millisecond)"}
-
 // revokeOnce lets Revoke return although the backend still has the lock.
 var revokeOnce = edit{mutexPkg, "again && errors.Is(err, ErrLost)", "again && (err == nil || errors.Is(err, ErrLost))"}
 
@@ -34,7 +31,7 @@ var holds = []fault{
 	{"a grant is not looked at again when it comes", sim.Truth, 2000, []edit{acceptLateGrant}},
 	{"a hold does not end with its validity", sim.Told, 300, []edit{
 		{mutexPkg.in("endIfDue"), "end-LossMargin", "end+time.Second"},
-		slowTimer,
+		{mutexPkg.in("stateEnd"), "- LossMargin", "+ time.Second"},
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
 		{mutexPkg.in("validUntil"), "s.maxHoldEnd", "Unbounded"},
