@@ -22,6 +22,7 @@ var needNoRow = []string{
 	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "collecting starts again",
 	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
+	"it is time for another attempt", "the caller can't use the grant yet", "the lease was granted for other options",
 	// They say what to do.
 	"search_path names no schema", "the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
@@ -52,7 +53,7 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(page, -1) {
 		rows = append(rows, m[1])
 	}
-	all := code(t, "backend") + code(t, "mutex") + code(t, "fencing") + code(t, "retry") + code(t, "telemetry")
+	all := code(t, "backend") + code(t, "mutex") + code(t, "fencing") + code(t, "retry") + code(t, "telemetry") + code(t, "internal/wake")
 	for _, row := range rows {
 		if !strings.Contains(all, row) {
 			t.Errorf("no message has the words of the page: %s", row)
