@@ -39,7 +39,7 @@ var ErrClientCertificate = client.ErrClientCertificate
 // ?sentinel_username=… and &sentinel_password=….
 //
 // For a single server, Open adds one connection beside the client's pool, which makes uncontended
-// calls a third faster. With Options.Plain it does not.
+// calls a little faster. With Options.Plain it does not.
 //
 // A cluster, or a primary behind sentinels, counts as one node. It is less safe than it may seem: a
 // failover can lose locks that were granted.
