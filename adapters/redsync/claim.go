@@ -36,18 +36,28 @@ func newClaim(nodes []*node, value string) *claim {
 func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool) error {
 	key, expiry := s.key, s.expiry
 	start := time.Now()
+	expires := start.Add(expiry)
 	ctx, cancel := context.WithTimeout(ctx, s.ofExpiry(s.timeoutShare))
 	got := c.ask(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
 		a := setIfFree(conn, key, c.value, expiry)
 		// A refusal may answer the client's own repetition of a request that was granted.
 		l.mayDelete = a.vote == agreed || !c.ambiguous
+		c.disownIfExpired(l, expires)
 		return a
 	}})
 	if got.majority(agreed) && c.startTerm(s, start) {
 		return nil
 	}
-	c.undo(ctx, key, got)
+	c.undo(ctx, key, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
+}
+
+// disownIfExpired gives up the key of a try that has outlasted its expiry, if the next holder may have
+// set the same value since.
+func (c *claim) disownIfExpired(l *lane, expires time.Time) {
+	if c.ambiguous && !time.Now().Before(expires) {
+		l.mayDelete = false
+	}
 }
 
 // settledWithoutLaggards ends an early try. Woken waiters often split the servers among themselves,
@@ -58,7 +68,7 @@ func (c *claim) settledWithoutLaggards(got answers) bool {
 
 // undo deletes what a failed try may have set, and waits for the servers that answered the try. It
 // wakes nobody, or waiters would keep waking each other.
-func (c *claim) undo(ctx context.Context, key string, try answers) {
+func (c *claim) undo(ctx context.Context, key string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {
 			if (a.vote == agreed || a.vote == refused) && undone[i].vote == pending {
@@ -69,6 +79,7 @@ func (c *claim) undo(ctx context.Context, key string, try answers) {
 	}
 	ctx, cancel := plainlock.ForRelease(ctx)
 	c.ask(ctx, cancel, round{settled: settled, failFast: true, release: true, send: func(conn redis.Conn, l *lane) answer {
+		c.disownIfExpired(l, expires)
 		if !l.mayDelete {
 			return answer{vote: skipped}
 		}

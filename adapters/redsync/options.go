@@ -79,9 +79,9 @@ func WithTimeoutFactor(share float64) Option {
 
 // WithGenValueFunc makes each Lock take its value from f.
 //
-// Mutexes with equal values exclude each other. So a try whose reply was lost is not undone, since
-// the key might be another's, and it blocks that server until the expiry. Prefer unique values:
-// an Unlock after the expiry frees any later lock with the same value.
+// Mutexes with equal values exclude each other. So a try whose reply was lost or late is not undone,
+// since the key might be another's, and it blocks that server until the expiry. Prefer unique values:
+// a release that reaches the server after the expiry frees any later lock with the same value.
 func WithGenValueFunc(f func() (string, error)) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.ownValue = f })
 }

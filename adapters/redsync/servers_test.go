@@ -20,7 +20,8 @@ import (
 type server struct {
 	redis.Conn
 	setTakes, releaseTakes time.Duration
-	losesReplies           bool // to SetNX
+	replyTakes             time.Duration // after SetNX has acted
+	losesReplies           bool          // to SetNX
 
 	mu    sync.Mutex
 	value string
@@ -54,6 +55,7 @@ var errNoReply = errors.New("no reply")
 func (s *server) SetNX(_, value string, _ time.Duration) (bool, error) {
 	time.Sleep(s.setTakes)
 	set := s.swap("", value)
+	time.Sleep(s.replyTakes)
 	if s.losesReplies {
 		return false, errNoReply
 	}
@@ -160,6 +162,38 @@ func TestTryWithoutAReplyIsUndoneAfterItsContextHasEnded(t *testing.T) {
 		synctest.Wait()
 		if !errors.Is(err, errNoReply) || s.holder() != "" {
 			t.Errorf("got %v and the holder %q, want %v and a free key", err, s.holder(), errNoReply)
+		}
+	})
+}
+
+func TestLateUndoSparesTheNextHolderWithAnEqualValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fast, busy := &server{}, &server{value: "another"}
+		rs := redsync.New(pool{fast}, pool{busy}, pool{&server{setTakes: time.Minute}})
+		go func() { _ = rs.NewMutex("k", sameValue).TryLock() }() // waits for the third server
+		time.Sleep(55 * time.Second)
+		fast.swap("same", "") // both keys have expired
+		busy.swap("another", "")
+		mustLock(t, rs.NewMutex("k", sameValue))
+		time.Sleep(6 * time.Second)
+		if fast.holder() != "same" {
+			t.Error("the failed try has deleted a key of the holder")
+		}
+		time.Sleep(time.Hour) // for the requests to the third server
+	})
+}
+
+func TestLateGrantIsNoRightToDeleteAnEqualValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := &server{replyTakes: time.Minute}
+		rs := besideTwo(slow)
+		mustUnlock(t, mustLock(t, rs.NewMutex("k", sameValue)))
+		time.Sleep(55 * time.Second)
+		slow.swap("same", "") // it has expired
+		mustLock(t, rs.NewMutex("k", sameValue))
+		time.Sleep(time.Hour)
+		if slow.holder() != "same" {
+			t.Error("the first holder has deleted a key of the second")
 		}
 	})
 }
