@@ -93,3 +93,11 @@ func TestSessionRefusesWhatItCannotDo(t *testing.T) {
 		}
 	}
 }
+
+func TestTriesWithoutPausesTakeTimeOnASession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rs := redsync.On(newSession(t, memory.New(nil)))
+		mustLock(t, rs.NewMutex("k", redsync.WithExpiry(200*time.Millisecond)))
+		mustUnlock(t, mustLock(t, rs.NewMutex("k", redsync.WithTries(20000), redsync.WithRetryDelay(0))))
+	})
+}

@@ -21,6 +21,9 @@ type Source struct {
 // Pauses returns the pause before the next try, or false if there is none.
 type Pauses func() (time.Duration, bool)
 
+// shortestPause stands for the round trip of a try, which paces the originals if they don't pause.
+const shortestPause = time.Millisecond
+
 // NoPauses allows one try.
 func NoPauses() (time.Duration, bool) { return 0, false }
 
@@ -65,7 +68,7 @@ func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, e
 	waiting, stop := context.WithCancel(ctx)
 	ranOut := make(chan bool)
 	go func() {
-		for more && sleep.For(waiting, pause) {
+		for more && sleep.For(waiting, max(pause, shortestPause)) {
 			pause, more = next()
 		}
 		stop()
