@@ -23,6 +23,30 @@ func newSession(t *testing.T, b backend.Backend) *mutex.Session {
 	return s
 }
 
+func TestLossBeforeTheExpiryIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lost := make(chan string, 10)
+		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{Report: func(key string, err error) {
+			if errors.Is(err, mutex.ErrLost) {
+				lost <- key
+			}
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+		mustLock(t, redsync.On(s).NewMutex("left to expire"))
+		m := mustLock(t, redsync.On(s).NewMutex("revoked", redsync.WithExpiry(time.Hour)))
+		if err := s.Revoke(t.Context(), "revoked", m.FencingToken()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if n := len(lost); n != 1 || <-lost != "revoked" {
+			t.Errorf("got %d reports of a loss, want one, for the revoked lock", n)
+		}
+	})
+}
+
 func TestWhenALockOnASessionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		on           func(*mutex.Session) *redsync.Redsync

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
@@ -23,14 +24,16 @@ type Lock struct {
 	answered bool        // an Unlock has had a definite answer
 }
 
-func newLock(holds *mutex.Holds) *Lock {
+func newLock(s *mutex.Session, holds *mutex.Holds) *Lock {
 	l := &Lock{holds: holds}
 
-	// A session expects an Unlock of a lost hold too, and the originals don't.
+	// The originals have no signal of a loss, so it goes to Report. A session also expects an Unlock
+	// of a lost hold, and the originals don't.
 	lasting, cancel := holds.Context(context.Background())
 	context.AfterFunc(lasting, func() {
 		cancel()
-		if holds.Err() != nil {
+		if lost, ok := errors.AsType[*mutex.LostError](holds.Err()); ok {
+			watch.Failure(s.Mutex(lost.Key).Reporter(), lost)
 			l.abandon()
 		}
 	})
