@@ -15,9 +15,10 @@ import (
 
 // way is one client's connection to a node. It hides that the node is a Guard.
 type way struct {
-	to    *wary
-	delay time.Duration // of an Acquire
-	cut   atomic.Bool
+	to      *wary
+	delay   time.Duration // of an Acquire
+	cut     atomic.Bool
+	lagging atomic.Bool // a Renew takes a millisecond
 }
 
 func (w *way) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -29,6 +30,9 @@ func (w *way) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, e
 }
 
 func (w *way) Renew(ctx context.Context, held backend.Lease) error {
+	if w.lagging.Load() {
+		time.Sleep(ms)
+	}
 	if w.cut.Load() {
 		return backend.ErrUnavailable
 	}
@@ -208,6 +212,34 @@ func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
 		err := renewAfter(t, time.Second, q, &held)
 		if why, ok := errors.AsType[*quorum.UncountedError](err); !ok || why.Reason != quorum.ClockAhead {
 			t.Errorf("got %v, want an error that names the clock", err)
+		}
+	})
+}
+
+// The missed renewals set the node aside, and only one of the next can be its ping.
+func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newWary(3)
+		q, ways := connect(t, nodes, true)
+		var holds []backend.Lease
+		for _, key := range []string{"a", "b", "c", "d"} {
+			holds = append(holds, holdOnAll(t, q, backend.Lease{Key: key, Owner: key, TTL: 3 * time.Second}))
+		}
+		renewAllAfter := func(d time.Duration) {
+			time.Sleep(d)
+			for i := range holds {
+				mustRenewAfter(t, 0, q, &holds[i])
+			}
+		}
+		renewAllAfter(0)
+		for i, n := range nodes {
+			n.setDown(true)
+			renewAllAfter(time.Second)
+			n.restart()
+			ways[i].lagging.Store(true)
+			renewAllAfter(time.Second)
+			ways[i].lagging.Store(false)
+			renewAllAfter(time.Second)
 		}
 	})
 }

@@ -61,7 +61,7 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, restore func(nodeRequest)) error {
 	v := newVotes[struct{}](q, op, c.key.key)
 	for i, n := range q.nodes {
-		nr, err := n.admit(op, v.key, &v.round)
+		nr, err := n.admitHolder(op, c, &v.round)
 		if err != nil {
 			v.skip(n, err)
 			continue
@@ -78,6 +78,23 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 		})
 	}
 	return v.settle(ctx, nil)
+}
+
+// admitHolder is admit for a call that extends a lease. A node that may be restarting is asked for as long
+// as its promise lasts, even if it is set aside: once the promise has ended, it would not count for the
+// whole quarantine. A silent node is left alone, since requests would pile up.
+func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
+	nr, err := n.admit(op, c.key.key, r)
+	if err == nil || n.guard == nil {
+		return nr, err
+	}
+	now := time.Now()
+	silent := n.health.at(now).patience < 0
+	if silent || !c.on(n.index).promise.lasts(now) {
+		return nr, err
+	}
+	nr.forced = true
+	return nr, nil
 }
 
 // refill gives the key to a node that does not have it, and reports whether it may have it now. It does
