@@ -8,7 +8,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// ChannelPrefix, followed by a key, names the channel on which releases of that key are announced.
+// ChannelPrefix and a key together name the channel on which releases of that key are announced.
 const ChannelPrefix = "distmutex:1:wake:freed:"
 
 // watch listens for releases. A try needs a majority of the servers, so only what a majority says counts.
