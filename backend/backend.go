@@ -120,6 +120,9 @@ type Backend interface {
 	// must have freed it, and ErrLost after that. If another owner holds the key, it returns ErrLost,
 	// even if an earlier Release freed it: the backend can't tell. With a zero Token it returns nil in
 	// all these cases, since nothing was lost. [ReleaseAnswer] implements this paragraph.
+	//
+	// The backends of this project also tell package mutex, through ctx, if a release that was sent
+	// only once found the key free. Unlock then reports a loss. Other backends need not do that.
 	Release(ctx context.Context, held Lease) error
 }
 

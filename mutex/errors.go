@@ -49,7 +49,7 @@ const (
 type LostError struct {
 	Key    string
 	Reason Reason
-	Err    error // the error of the backend's last call, or nil
+	Err    error // the error of the backend's last call, or nil; for Together, the other lock's loss
 }
 
 // newLostError makes the error of every loss. Package lease finds most of them: see lease.Reason.

@@ -73,7 +73,7 @@ func (h *Hold) Until() time.Time { return h.section.Status().Until }
 func (h *Hold) Err() error { return h.section.Status().Loss }
 
 // Lost returns a channel that is closed when the hold is lost, about a millisecond before Until.
-// Unlock does not close it.
+// Unlock closes it only if it finds a loss.
 func (h *Hold) Lost() <-chan struct{} { return h.section.Lost() }
 
 // Context returns a copy of ctx that ends with the hold: with the *LostError as its cause if the

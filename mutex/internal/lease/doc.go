@@ -52,7 +52,7 @@
 // expect it locked, unless they lock it themselves. It is unlocked during each call of the backend and
 // each wait, so the state has to be checked again afterwards.
 //
-// A Seat, a Room and a [Listener] are called with the mutex locked, and must not call back. The observer
+// A Seat, a Room and a [Listener] are called with the mutex locked, and must not call back. Config.Observe
 // and Config.Report are a user's code, and are called without it (report.go).
 //
 // A method with two contexts gets the caller's as ctx, which only decides what an error says. The other

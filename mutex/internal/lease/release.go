@@ -19,8 +19,8 @@ import (
 // releaseBackOff paces the attempts in the background.
 var releaseBackOff = fail.BackOff{First: 5 * time.Millisecond, Longest: 320 * time.Millisecond}
 
-// Release makes one attempt to release a lease that has no section. It returns nil if the lease is gone,
-// in whichever way. After an error the caller still has it.
+// Release makes one attempt to release an idle or discarded lease. It returns nil if the lease is gone,
+// in whichever way. After an error an idle lease stays with the caller, and a discarded one with the pool.
 func (k *Keeper) Release(ctx context.Context) error {
 	k.mu.Lock()
 	defer k.unlockAndReport(nil)
@@ -72,7 +72,8 @@ func (k *Keeper) endUnconfirmed(now clock.Moment) {
 		k.discard(k.section.background())
 		return
 	}
-	// The key is free by now, or about to be. The state stays, since the section can still be unlocked again.
+	// The key ends by itself: now, or within a TTL if an unanswered renewal has arrived.
+	// The state stays, since the section can still be unlocked again.
 	k.pool.forget(k)
 	k.section.seat.Forget()
 }

@@ -75,7 +75,8 @@ func (k *Keeper) extend(ctx, bound context.Context, park time.Duration) (until t
 		k.cancelRenewal = nil
 		k.recordSent(r, k.elapsed())
 		// If the state has changed meanwhile, as by Unlock, nobody relies on this renewal any more. Its
-		// outcome is dropped, even ErrLost: the release or the park that follows gets its own answer.
+		// outcome is dropped, even ErrLost. A release or a park that follows gets its own answer. If the
+		// term covers MinHold, no park follows, and such a loss goes unreported.
 		if k.state == before.state {
 			k.applyRenewal(r)
 		}

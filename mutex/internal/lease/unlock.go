@@ -18,7 +18,8 @@ const UnlockTimeout = time.Second
 // for the backend until ctx has ended and UnlockTimeout has passed since begun, but not past validity.
 //
 // It returns the error of the loss if the section was lost. After any other error the release is not
-// confirmed, and Unlock or RetryRelease can repeat it.
+// confirmed, and Unlock or RetryRelease can repeat it. Once the release goes on in the background, a
+// further Unlock returns nil without waiting for it.
 func (s *Section) Unlock(ctx context.Context, begun time.Time) error {
 	k := s.keeper
 	k.mu.Lock()
