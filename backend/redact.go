@@ -1,7 +1,6 @@
 package backend
 
 import (
-	"encoding/json"
 	"fmt"
 	"log/slog"
 )
@@ -26,21 +25,8 @@ func (l Lease) String() string { return fmt.Sprintf("%+v", l.printed()) }
 func (l Lease) GoString() string { return "backend.Lease" + l.String() }
 
 // LogValue hides the owner from log/slog. Package encoding/json keeps it, so that a backend can store
-// a lease. So does slog's JSON handler for a lease inside a slice or a struct of yours.
+// a lease. So does slog's JSON handler for a lease inside a slice or a struct, such as a Result.
 func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.printed()) }
-
-// MarshalJSON hides the owner, since slog's JSON handler encodes the results of a batch in this way.
-// To store or send a grant, encode r.Lease.
-func (r Result) MarshalJSON() ([]byte, error) {
-	printed := struct {
-		Lease printedLease
-		Err   *string
-	}{Lease: r.Lease.printed()}
-	if r.Err != nil {
-		printed.Err = new(r.Err.Error())
-	}
-	return json.Marshal(printed)
-}
 
 // String returns the kind and the keys, and never an owner.
 func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
