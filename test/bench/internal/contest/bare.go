@@ -14,14 +14,19 @@ var deleteIfOwned = goredis.NewScript(`if redis.call("GET", KEYS[1]) == ARGV[1] 
 
 // bareClient sends the two commands of a lock on one server.
 type bareClient struct {
-	c   *goredis.Client
-	ttl time.Duration
+	conns *goredis.Client
+	c     goredis.Cmdable
+	ttl   time.Duration
 }
 
-func newBare(s *spec) *bareClient { return &bareClient{dial(s.Addrs[0]), s.ttl()} }
+func newBare(s *spec) (*bareClient, error) {
+	conns := dialAll(s)[0]
+	c, err := autoPipeline(s, conns)
+	return &bareClient{conns, c, s.ttl()}, err
+}
 
 func (b *bareClient) Mutex(key string) Lock { return &bareLock{b: b, key: key} }
-func (b *bareClient) Close()                { b.c.Close() }
+func (b *bareClient) Close()                { b.conns.Close() }
 
 type bareLock struct {
 	b          *bareClient
@@ -45,7 +50,7 @@ func (l *bareLock) Lock(ctx context.Context) error {
 func (l *bareLock) Unlock() error { return deleteOwned(context.Background(), l.b.c, l.key, l.owner) }
 func (l *bareLock) Token() int64  { return 0 }
 
-func setNX(ctx context.Context, c *goredis.Client, key, owner string, ttl time.Duration) (bool, error) {
+func setNX(ctx context.Context, c goredis.Cmdable, key, owner string, ttl time.Duration) (bool, error) {
 	err := c.SetArgs(ctx, key, owner, goredis.SetArgs{Mode: "NX", TTL: ttl}).Err()
 	if errors.Is(err, goredis.Nil) {
 		return false, nil
@@ -53,7 +58,7 @@ func setNX(ctx context.Context, c *goredis.Client, key, owner string, ttl time.D
 	return err == nil, err
 }
 
-func deleteOwned(ctx context.Context, c *goredis.Client, key, owner string) error {
+func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) error {
 	n, err := deleteIfOwned.Run(ctx, c, []string{key}, owner).Int()
 	if err == nil && n == 0 {
 		err = errors.New("the lock was not ours any more")

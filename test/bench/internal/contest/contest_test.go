@@ -158,18 +158,18 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 	}
 }
 
-// A multiple refers to the library that is hardest to match, with either of its settings, and the
+// A multiple refers to the library that is hardest to match, with any of its settings, and the
 // plot has the row in which it is lowest.
 func TestOverviewIsAboutTheFastestLibrary(t *testing.T) {
 	of := func(rate float64) []record { return []record{{Round: 1, Values: map[string]float64{"rate": rate}}} }
 	a := results{
-		"free":            {ours: of(30), oursUnsharded: of(60), redsyncPeer: of(10), redsyncPeer + tuned: of(20), bare: of(40)},
+		"free":            {ours: of(30), oursUnsharded: of(60), redsyncPeer: of(10), redsyncPeer + tuned: of(12), redsyncPeer + duplex: of(20), bare: of(40), bare + pipelined: of(90)},
 		"processes-0.2ms": {ours: of(30), redsyncPeer: of(40), listPeer: of(50)},
 		"nodes":           {ours: of(10), redsyncPeer: of(40)},
 	}
 	got := overviewTable(a)
 	for _, want := range []string{
-		"| **64 goroutines, free keys** | 40 | – | 10 / 20 | – | – | 30 | 1.50 |",
+		"| **64 goroutines, free keys** | 40 / 90 | – | 10 / 20 | – | – | 30 | 1.50 |",
 		"| – `Unsharded` |  |  |  |  |  | 60 | 3.00 |",
 		"| – × list | – | 1.00 | 0.80 | – | – | 0.60 |  |",
 	} {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strings"
 	"time"
 )
 
@@ -191,7 +190,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 // tidy deletes what redsync leaves on a minority of the nodes when the end of a round cancels its
 // Lock. Otherwise the next rounds would wait for those keys to expire.
 func (f *fleet) tidy(ctx context.Context) error {
-	if f.faulty || strings.TrimSuffix(f.peer, tuned) != redsyncPeer {
+	if f.faulty || untuned(f.peer) != redsyncPeer {
 		return nil
 	}
 	key, _ := (&spec{Peer: f.peer}).key(0)

@@ -21,14 +21,18 @@ type redsyncClient struct {
 	spec *spec
 }
 
-func newRedsync(s *spec) *redsyncClient {
+func newRedsync(s *spec) (*redsyncClient, error) {
 	c := &redsyncClient{all: dialAll(s), spec: s}
 	var pools []redsyncredis.Pool
 	for _, g := range c.all {
-		pools = append(pools, redsyncpool.NewPool(g))
+		sender, err := autoPipeline(s, g)
+		if err != nil {
+			return nil, err
+		}
+		pools = append(pools, redsyncpool.NewPool(sender))
 	}
 	c.rs = redsync.New(pools...)
-	return c
+	return c, nil
 }
 
 func (c *redsyncClient) Close() { closeAll(c.all) }
@@ -59,9 +63,10 @@ type redislockClient struct {
 	spec *spec
 }
 
-func newRedislock(s *spec) *redislockClient {
+func newRedislock(s *spec) (*redislockClient, error) {
 	c := dialAll(s)[0]
-	return &redislockClient{c, redislock.New(c), s}
+	sender, err := autoPipeline(s, c)
+	return &redislockClient{c, redislock.New(sender), s}, err
 }
 
 func (c *redislockClient) Close()                { c.c.Close() }

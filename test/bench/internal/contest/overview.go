@@ -93,7 +93,7 @@ func (l line) cell(a results, peer string) string {
 		peer = l.variant
 	}
 	var figures []string
-	for _, p := range []string{peer, peer + tuned} {
+	for _, p := range []string{peer, a.bestTuned(l.scenario, peer)} {
 		switch values := a.values(l.scenario, p, l.column.key); {
 		case len(values) == 0:
 		case l.over != "":
@@ -106,11 +106,11 @@ func (l line) cell(a results, peer string) string {
 }
 
 // besideFastest returns a peer's rate as a multiple of that of the library that does best, with
-// either of its settings: the median over the rounds. It is NaN if there is nothing to compare.
+// any of its settings: the median over the rounds. It is NaN if there is nothing to compare.
 func besideFastest(a results, scenario, peer string) float64 {
 	least := math.NaN()
 	for other := range a[scenario] {
-		if other == bare || other == listPeer || isOurs(other) {
+		if untuned(other) == bare || other == listPeer || isOurs(other) {
 			continue
 		}
 		if m := quantile(a.ratios(scenario, peer, other, rate.key), 0.5); m < least || math.IsNaN(least) {

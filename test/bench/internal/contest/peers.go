@@ -3,7 +3,6 @@ package contest
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"strings"
 	"time"
 
@@ -26,13 +25,6 @@ const (
 	channelPeer   = "channel"
 	selectPeer    = "channel/select" // the same, with a wait that a context can end
 	memoryPeer    = "distmutex/memory"
-)
-
-// tuned ends the name of a library with its best settings: a pause of tunedPause between tries, a
-// connection for each goroutine, redsync's WithFailFast, and on distinct keys an unlock in a goroutine.
-const (
-	tuned      = "/tuned"
-	tunedPause = time.Millisecond
 )
 
 func isOurs(peer string) bool { return strings.HasPrefix(peer, ours) }
@@ -61,18 +53,18 @@ func open(s *spec) (Client, error) {
 }
 
 func openPeer(s *spec) (Client, error) {
-	switch strings.TrimSuffix(s.Peer, tuned) {
+	switch untuned(s.Peer) {
 	case bare:
 		if len(s.Addrs) > 1 {
 			return newBareNodes(s), nil
 		}
-		return newBare(s), nil
+		return newBare(s)
 	case listPeer:
 		return newList(s), nil
 	case redsyncPeer:
-		return newRedsync(s), nil
+		return newRedsync(s)
 	case redislockPeer:
-		return newRedislock(s), nil
+		return newRedislock(s)
 	case rueidisPeer:
 		return newRueidis(s)
 	case ours, oursLingering, oursNew, oursAsync, oursUnsharded:
@@ -91,18 +83,6 @@ func openPeer(s *spec) (Client, error) {
 }
 
 func dial(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }
-
-func dialAll(s *spec) []*goredis.Client {
-	var all []*goredis.Client
-	for _, a := range s.Addrs {
-		o := &goredis.Options{Addr: a}
-		if s.tuned() {
-			o.PoolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
-		}
-		all = append(all, goredis.NewClient(o))
-	}
-	return all
-}
 
 func closeAll(clients []*goredis.Client) {
 	for _, c := range clients {

@@ -69,12 +69,20 @@ func plot(a results) string {
 			top = height
 		}
 		fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", 10+n%2*(panelWidth+panelGap), top, draw(a, scenarios[i], p.column, note))
-		height = max(height, top+len(a[p.scenario])*barHeight+46)
+		height = max(height, top+len(a.plotted(scenarios[i]))*barHeight+46)
 		n++
 	}
 	const width = 2*panelWidth + panelGap + 20
 	return fmt.Sprintf("<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 %d %d\" width=\"%d\" height=\"%d\" font-family=\"sans-serif\" font-size=\"11\">\n"+
 		"<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n%s</svg>\n", width, height, width, height, &body)
+}
+
+// plotted returns the peers that get a bar. Of a library's tunings, only the best does.
+func (a results) plotted(sc scenario) []string {
+	return slices.DeleteFunc(a.peers(sc), func(peer string) bool {
+		library := untuned(peer)
+		return peer != library && peer != a.bestTuned(sc.name, library)
+	})
 }
 
 // draw shows the median of each peer as a bar, and its quartiles as a line.
@@ -85,7 +93,7 @@ func draw(a results, sc scenario, c column, note string) string {
 	}
 	var bars []bar
 	most := 0.0
-	for _, peer := range a.peers(sc) {
+	for _, peer := range a.plotted(sc) {
 		if v := a.values(sc.name, peer, c.key); len(v) > 0 {
 			b := bar{peer, quantile(v, 0.25) / c.unit, quantile(v, 0.5) / c.unit, quantile(v, 0.75) / c.unit}
 			bars = append(bars, b)
@@ -121,6 +129,9 @@ func title(what string) string {
 }
 
 func label(peer string) string {
+	if library := untuned(peer); library != peer {
+		return label(library) + tuned
+	}
 	if peer == bare {
 		return "two commands"
 	}

@@ -164,6 +164,11 @@ func (a results) values(scenario, peer, key string) []float64 {
 	return vs
 }
 
+// median of a figure over the rounds, in the column's unit; NaN if none has it.
+func (a results) median(scenario, peer string, c column) float64 {
+	return quantile(a.values(scenario, peer, c.key), 0.5) / c.unit
+}
+
 // ratios of one peer's figure to another's of the same round.
 func (a results) ratios(scenario, peer, to, key string) []float64 {
 	var vs []float64

@@ -27,6 +27,7 @@ type scenario struct {
 var (
 	onServer   = []string{bare, redsyncPeer, redislockPeer, rueidisPeer, ours, oursNew}
 	libraries  = []string{redsyncPeer, redsyncPeer + tuned, redislockPeer, redislockPeer + tuned, rueidisPeer}
+	concurrent = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer) // for processes whose requests overlap
 	contending = slices.Concat([]string{listPeer}, libraries, []string{ours})
 	onNodes    = []string{bare, redsyncPeer, redsyncPeer + tuned, ours}
 	counted    = []string{bare, redsyncPeer, redislockPeer, ours, oursNew} // rueidislock did not finish under valgrind
@@ -52,7 +53,7 @@ const contendedRound = 250 * time.Millisecond
 var (
 	oneGoroutine = scenario{name: "one", what: "1 goroutine, free key", peers: onServer, servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
-	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(libraries, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
+	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(concurrent, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true}, columns: cycleColumns}
 	eightProcesses = scenario{name: "processes", what: "8 processes, one key", peers: contending, servers: 1, processes: 8, length: contendedRound,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
@@ -75,9 +76,9 @@ func pageScenarios() []scenario {
 var scenarios = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
 	distinctKeys, distinctKeys.over(nearLink), distinctKeys.over(farLink),
-	{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat([]string{bare}, libraries, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
+	{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat(allTunings(bare), concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true}, columns: cycleColumns},
-	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(libraries), ours), servers: 1, processes: 1,
+	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrent), ours), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
 	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
 	{name: "linger", what: "8 processes, one key, which a process may keep", peers: []string{ours, oursLingering}, servers: 1, processes: 8, length: time.Second,
@@ -233,7 +234,7 @@ func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw *os.File)
 		if err := r.write(raw); err != nil {
 			return err
 		}
-		fmt.Fprintf(s.log, "  %d %-21s %s\n", n, f.peer, r)
+		fmt.Fprintf(s.log, "  %d %-25s %s\n", n, f.peer, r)
 	}
 	return nil
 }

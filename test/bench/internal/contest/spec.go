@@ -34,8 +34,8 @@ func (s *spec) key(goroutine int) (string, int) {
 	return s.Peer + ":" + itoa(s.First+goroutine), s.First + goroutine
 }
 
-// tuned says whether a library has its best settings instead of its defaults.
-func (s *spec) tuned() bool { return strings.HasSuffix(s.Peer, tuned) }
+// tuned says whether a library has a tuning instead of its defaults.
+func (s *spec) tuned() bool { return strings.Contains(s.Peer, tuned) }
 
 // handsOver says whether the processes pass the lock to each other, and wait for it.
 func (s *spec) handsOver() bool { return s.Job == "handover" }

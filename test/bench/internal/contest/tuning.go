@@ -1,0 +1,85 @@
+package contest
+
+import (
+	"runtime"
+	"strings"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// A library's name may end with a tuning. None is best everywhere, so a scenario runs each one that
+// can matter in it, and the page shows the fastest.
+const (
+	// tuned means a pause of tunedPause between tries, a connection for each goroutine, redsync's
+	// WithFailFast, and on distinct keys an unlock in a goroutine.
+	tuned = "/tuned"
+
+	// The others add go-redis's AutoPipeline, in each of its modes.
+	pipelined = tuned + "+pipeline"
+	duplex    = tuned + "+duplex"
+	unordered = tuned + "+unordered"
+
+	tunedPause = time.Millisecond
+)
+
+var tunings = []string{tuned, pipelined, duplex, unordered}
+
+// allTunings returns each library with its defaults, and with every tuning.
+func allTunings(libraries ...string) (peers []string) {
+	for _, library := range libraries {
+		peers = append(peers, library)
+		for _, tuning := range tunings {
+			peers = append(peers, library+tuning)
+		}
+	}
+	return peers
+}
+
+// untuned returns a peer's name without its tuning.
+func untuned(peer string) string {
+	library, _, _ := strings.Cut(peer, tuned)
+	return library
+}
+
+// bestTuned returns the name of a library with the tuning that gave it the most cycles.
+func (a results) bestTuned(scenario, library string) string {
+	best := library + tuned
+	most := 0.0
+	for _, tuning := range tunings {
+		if cycles := a.median(scenario, library+tuning, rate); cycles > most {
+			best = library + tuning
+			most = cycles
+		}
+	}
+	return best
+}
+
+// dialAll returns a client of each server.
+func dialAll(s *spec) []*goredis.Client {
+	var all []*goredis.Client
+	for _, a := range s.Addrs {
+		o := &goredis.Options{Addr: a}
+		if s.tuned() {
+			o.PoolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
+		}
+		all = append(all, goredis.NewClient(o))
+	}
+	return all
+}
+
+// autoPipeline returns c behind the AutoPipeline of the peer's tuning, if that has one. It ends with c.
+func autoPipeline(s *spec, c *goredis.Client) (goredis.UniversalClient, error) {
+	o := goredis.DefaultBlockingAutoPipelineOptions()
+	switch strings.TrimPrefix(s.Peer, untuned(s.Peer)) {
+	case pipelined:
+	case duplex:
+		o.FullDuplex = true
+	case unordered:
+		o.Unordered = true
+		o.MaxConcurrentBatches = 3 // as many as distmutex has in flight
+	default:
+		return c, nil
+	}
+	return c.AutoPipelineWithOptions(o)
+}
