@@ -4,8 +4,7 @@
 # make check   what must pass before a change lands: make full, linters and promises (.ci/run)
 # make long    every test, with chaos, storms, planted faults and every flavour; also make test LONG=1
 # make long-redis  one of its parts: see LONG_PARTS
-# make bench   distmutex and its peers on real servers: the table and the plot of doc/performance.md
-# make bench ETCD=1  the same with etcd's lock beside them: a large build (test/bench/etcd)
+# make bench   distmutex and its peers on real servers: rewrites the tables and the plot of doc/performance.md
 # make micro   the benchmarks of single packages
 # make fuzz    each fuzz test for FUZZTIME
 # make soak    simulated schedules on all cores for SOAKTIME, without the race detector
@@ -17,7 +16,7 @@ FUZZTIME ?= 20s
 SOAKTIME ?= 10m
 BENCH    ?= .
 
-# Further flags for the benchmark, such as -scenario one,free or -rounds 3.
+# Further flags for the benchmark, such as -scenario one,free or -rounds 3. -page= leaves the page alone.
 BENCHFLAGS ?=
 
 # The modules of go.work.
@@ -60,10 +59,12 @@ check:
 
 bench:
 	@[ -n "$$DISTMUTEX_REDIS_BIN" ] || scripts/servers.sh >&2 || true # the servers on PATH may be enough
+	@scripts/servers-heavy.sh >&2 || true
 	@mkdir -p .cache
-	@cd test/bench$(if $(ETCD),/etcd && export GOWORK=off) && go build -o "$(CURDIR)/.cache/bench-run" .
-	@.cache/bench-run -out .cache/bench $(BENCHFLAGS)
-	@cd test/bench/internal/contest && go test -count=1 -v -run='Quorum|Queue' . -waiters=10000 | sed -n 's/^ *virtual_test.go:[0-9]*: /virtual time: /p'
+	@go build -o .cache/bench-run ./test/bench
+	@go test -c -vet=off -o .cache/bench-stores ./test/stores || true # only its own table needs it
+	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -limit 11m $(BENCHFLAGS)
+	@go test -count=1 -vet=off -v -run='Quorum|Queue' ./test/bench/internal/contest -waiters=10000 | sed -n 's/^ *virtual_test.go:[0-9]*: /virtual time: /p'
 
 micro:
 	@$(call each,go test -run='^$$' -bench='$(BENCH)' -benchmem ./...)

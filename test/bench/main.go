@@ -6,6 +6,8 @@
 // of JSON for each round and peer, and prints the tables of that page, and for each scenario the
 // medians with their quartiles. -page pastes the tables and the plot into the page. With -report
 // it measures nothing and uses what the folder has.
+//
+// A lock that fails has "failed" in its cells. The others are still measured, and the exit status is 1.
 package main
 
 import "github.com/distmutex/distmutex/test/bench/internal/contest"

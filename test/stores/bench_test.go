@@ -33,6 +33,8 @@ type opener func() (backend.Backend, error)
 //
 //	go test ./test/stores -run '^$' -bench Stores
 //
+// make bench runs it for doc/performance.md, and relies on the names of the stores and units.
+//
 // cycle-ms is the median time of Lock and Unlock of a free key. hand-over-ms is the median time from
 // the start of an Unlock until a waiter on another backend has the lock, after a hold of about 100 ms.
 // A waiter that polls is slower after a longer hold.
@@ -48,7 +50,7 @@ func BenchmarkStores(b *testing.B) {
 			urls := startRedis(b, 1)
 			return func() (backend.Backend, error) { return redis.Open(b.Context(), nil, urls...) }
 		}},
-		{"Quorum-of-3", func(b *testing.B) opener {
+		{"quorum", func(b *testing.B) opener {
 			urls := startRedis(b, 3)
 			q, err := redis.OpenQuorum(b.Context(), nil, urls...)
 			must(b, err)
@@ -62,7 +64,7 @@ func BenchmarkStores(b *testing.B) {
 				return sqldb.New(pool(s.Open(b), 4), sqldb.PostgreSQL, &sqldb.Options{Listen: listenTo(s.DSN(s.Addr))})
 			}
 		}},
-		{"MySQL", func(b *testing.B) opener {
+		{"MariaDB", func(b *testing.B) opener {
 			s := sqltest.MySQL(b, "--innodb-flush-log-at-trx-commit=1")
 			return func() (backend.Backend, error) { return sqldb.New(pool(s.Open(b), 4), sqldb.MySQL, nil) }
 		}},
@@ -76,11 +78,11 @@ func BenchmarkStores(b *testing.B) {
 			c := kubetest.Start(b)
 			return func() (backend.Backend, error) { return kubernetes.New(c.Config, c.Name, nil) }
 		}},
-		{"etcd-of-3", func(b *testing.B) opener {
+		{"etcd", func(b *testing.B) opener {
 			c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true})
 			return func() (backend.Backend, error) { return etcd.New(c.Client(b), nil) }
 		}},
-		{"S3", func(b *testing.B) opener {
+		{"MinIO", func(b *testing.B) opener {
 			s := s3test.MinIO(b)
 			return func() (backend.Backend, error) { return s3.New(s.Client(b), s3test.Bucket, nil) }
 		}},

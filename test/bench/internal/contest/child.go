@@ -2,6 +2,7 @@ package contest
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -109,7 +110,7 @@ func answer(j job, o order) *report {
 	if err := j.round(o, r); err != nil {
 		r.Err = err.Error()
 	}
-	r.Sums["seconds"] = time.Since(began).Seconds()
+	r.Sums["seconds"] = cmp.Or(r.Sums["seconds"], time.Since(began).Seconds())
 	r.Sums["cpu"] = (cpuTime() - cpu).Seconds()
 	runtime.ReadMemStats(&after)
 	r.Sums["mallocs"] = float64(after.Mallocs - before.Mallocs)

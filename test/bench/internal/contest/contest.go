@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -26,8 +27,10 @@ type settings struct {
 	scenarios, peers string
 	rounds           int
 	length           time.Duration // of one round
+	limit            time.Duration // of the whole run; 0 for none
 	out              string
 	flavour          redistest.Flavour
+	stores           string // the program that has BenchmarkStores
 	reportOnly       bool
 	profile          bool
 	page             string // to paste the results into; empty for none
@@ -51,10 +54,9 @@ func processor() string {
 }
 
 // Main is the main function of a benchmark command and of its child processes, which run the same
-// binary. The guests take part alongside the peers of this module.
-func Main(guests ...Guest) {
+// binary.
+func Main() {
 	logging.Disable() // go-redis writes a line for each try to reach a node that was killed
-	invite(guests)
 	if os.Getenv(childEnv) != "" {
 		if err := child(os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, "bench process:", err)
@@ -78,41 +80,46 @@ func Main(guests ...Guest) {
 }
 
 func parse() settings {
+	// The packages that start servers read the flags of package testing, which stay at their defaults.
+	testing.Init()
+	flag.CommandLine.Parse(nil)
+
+	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	s := settings{log: os.Stderr}
 	var names []string
 	for _, sc := range scenarios {
 		names = append(names, sc.name)
 	}
-	flag.StringVar(&s.scenarios, "scenario", "", "which, by commas; those of doc/performance.md if empty: "+strings.Join(names, ", "))
-	flag.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
-	flag.IntVar(&s.rounds, "rounds", 7, "rounds that count, after one that does not")
-	seconds := flag.Float64("seconds", 0.1, "length of a round, unless the scenario needs longer ones")
-	flag.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
-	flag.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it")
-	flavour := flag.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
-	flag.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
-	flag.BoolVar(&s.profile, "profile", false, "have the first process of each peer write a profile of its CPU time and allocations")
-	flag.Parse()
+	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; those of doc/performance.md if empty: "+strings.Join(names, ", "))
+	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
+	flags.IntVar(&s.rounds, "rounds", 7, "rounds that count, after one that does not")
+	seconds := flags.Float64("seconds", 0.15, "length of a round, unless the scenario needs longer ones")
+	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
+	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
+	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores makes, for the scenario stores")
+	flavour := flags.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
+	flags.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
+	flags.BoolVar(&s.profile, "profile", false, "have the first process of each peer write a profile of its CPU time and allocations")
+	flags.DurationVar(&s.limit, "limit", 0, "stop after this time, and report what was measured; 0: no limit")
+	flags.Parse(os.Args[1:])
 	s.length = time.Duration(*seconds * float64(time.Second))
 	s.flavour = redistest.Flavour(*flavour)
 	return s
 }
 
-// run measures what was requested, and reports all results in the folder.
+// run measures what was requested, and reports all results in the folder. Its error names the peers
+// that have failed.
 func run(ctx context.Context, s settings, w io.Writer) error {
+	chosen, err := choose(s.scenarios)
+	if err != nil {
+		return err
+	}
 	if err := os.MkdirAll(s.out, 0o777); err != nil {
 		return err
 	}
 	if !s.reportOnly {
-		chosen, err := choose(s.scenarios)
-		if err != nil {
+		if err := measureAll(ctx, s, chosen); err != nil {
 			return err
-		}
-		for _, sc := range chosen {
-			fmt.Fprintf(s.log, "%s: %s\n", sc.name, sc.what)
-			if err := measure(ctx, s, sc); err != nil {
-				return fmt.Errorf("%s: %w", sc.name, err)
-			}
 		}
 	}
 	all, err := load(s.out)
@@ -126,12 +133,31 @@ func run(ctx context.Context, s settings, w io.Writer) error {
 	if err := os.WriteFile(filepath.Join(s.out, "table.md"), []byte(table), 0o666); err != nil {
 		return err
 	}
-	if s.page != "" {
+	if s.page != "" && s.peers == "" && ctx.Err() == nil {
 		if err := paste(all, s.page); err != nil {
 			return err
 		}
 	}
-	return os.WriteFile(filepath.Join(s.out, "plot.svg"), []byte(plot(all)), 0o666)
+	if err := os.WriteFile(filepath.Join(s.out, "plot.svg"), []byte(plot(all)), 0o666); err != nil {
+		return err
+	}
+	return all.failures(chosen)
+}
+
+func measureAll(ctx context.Context, s settings, chosen []scenario) error {
+	if s.limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, s.limit, fmt.Errorf("the run has reached its limit of %v", s.limit))
+		defer cancel()
+	}
+	began := time.Now()
+	for _, sc := range chosen {
+		fmt.Fprintf(s.log, "%v %s: %s\n", time.Since(began).Round(time.Second), sc.name, sc.what)
+		if err := measure(ctx, s, sc); err != nil {
+			return fmt.Errorf("%s: %w", sc.name, err)
+		}
+	}
+	return nil
 }
 
 func choose(list string) ([]scenario, error) {
@@ -140,11 +166,11 @@ func choose(list string) ([]scenario, error) {
 	}
 	var chosen []scenario
 	for _, name := range strings.Split(list, ",") {
-		i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
-		if i < 0 {
+		sc, found := find(name)
+		if !found {
 			return nil, fmt.Errorf("there is no scenario %q", name)
 		}
-		chosen = append(chosen, scenarios[i])
+		chosen = append(chosen, sc)
 	}
 	return chosen, nil
 }

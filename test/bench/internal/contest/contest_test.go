@@ -2,7 +2,6 @@ package contest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -20,7 +19,6 @@ import (
 
 // The processes of a run are this binary again.
 func TestMain(m *testing.M) {
-	invite([]Guest{folders})
 	if os.Getenv(childEnv) != "" {
 		if err := child(os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, "bench process:", err)
@@ -48,6 +46,9 @@ func TestRun(t *testing.T) {
 		small(t, "semaphore", 1, 1),
 		small(t, "semaphore-full", 1, 1),
 		small(t, "memory", 1, 1),
+		small(t, "postgres-8", 2, 1),
+		small(t, "postgres-8-readers-4", 2, 2),
+		small(t, "etcd-8", 2, 1),
 	}
 	s := settings{rounds: 2, length: 50 * time.Millisecond, out: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
 	for _, sc := range few {
@@ -59,14 +60,16 @@ func TestRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if err := all.failures(few); err != nil {
+		t.Fatal(err)
+	}
 	for _, sc := range few {
 		for _, peer := range sc.peers {
 			if n := len(all[sc.name][peer]); n != s.rounds {
 				t.Errorf("%s: %s has %d rounds of %d", sc.name, peer, n, s.rounds)
 			}
 			for _, c := range sc.columns {
-				counts := guest(peer) == nil || c != commands && c != serverTime // a guest's server has no statistics
-				if c.cell(all, sc, peer) == "–" && counts && sc.name != "handover" {
+				if c.cell(all, sc, peer) == "–" && sc.name != "handover" {
 					t.Errorf("%s: %s has no %q", sc.name, peer, c.head)
 				}
 			}
@@ -100,6 +103,9 @@ func small(t *testing.T, name string, processes, goroutines int) scenario {
 	if name == "holds" { // long enough for a renewal
 		sc.job.TTL, sc.length = 2*time.Second, 1500*time.Millisecond
 		sc.peers = []string{ours}
+	}
+	if sc.job.Patient { // only cycles that end within a round count
+		sc.length = time.Second
 	}
 	if name == "dead1" { // half of a round is on healthy servers
 		sc.length = 200 * time.Millisecond
@@ -179,34 +185,6 @@ func TestOverviewIsAboutTheFastestLibrary(t *testing.T) {
 	}
 	if _, last, _ := strings.Cut(plot(a), "5 nodes, 1 goroutine"); !strings.Contains(last, "worst row") {
 		t.Errorf("the plot lacks the worst row:\n%s", plot(a))
-	}
-}
-
-// The page has the marks, and pasting replaces only what was measured.
-func TestPaste(t *testing.T) {
-	before, err := os.ReadFile("../../../../doc/performance.md")
-	path := filepath.Join(t.TempDir(), "page.md")
-	if err := errors.Join(err, os.WriteFile(path, before, 0o666)); err != nil {
-		t.Fatal(err)
-	}
-	for _, a := range []results{
-		{"one": {ours: {{Values: map[string]float64{"rate": 111e6}}}}},
-		{"one": {ours: {{Values: map[string]float64{"rate": 222e6}}}}},
-		{instructions: {ours: {{Values: map[string]float64{"client instructions": 333e9}}}}},
-	} {
-		if err := paste(a, path); err != nil {
-			t.Fatal(err)
-		}
-	}
-	page, _ := os.ReadFile(path)
-	svg, _ := os.ReadFile(strings.TrimSuffix(path, "md") + "svg")
-	for figure, want := range map[string]bool{"111,000,000": false, "222,000,000": true, "333,000,000": true} {
-		if strings.Contains(string(page), figure) != want {
-			t.Errorf("%s in the page: want %v\n%s", figure, want, page)
-		}
-	}
-	if !strings.Contains(string(svg), "222,000,000") {
-		t.Errorf("the plot lacks the last rate:\n%s", svg)
 	}
 }
 

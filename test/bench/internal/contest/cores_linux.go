@@ -60,14 +60,24 @@ func pin() (how string, err error) {
 	return fmt.Sprintf("clients pinned to %d of %d cores, servers to the rest", n-n/2, n), nil
 }
 
-// startClient starts a process on the clients' cores, which it inherits from the calling thread.
-func startClient(cmd *exec.Cmd) error {
-	if clientCores == (cores{}) {
+func startClient(cmd *exec.Cmd) error { return clientCores.start(cmd) }
+
+func startUnpinned(cmd *exec.Cmd) error {
+	var all cores
+	for i := range all {
+		all[i] = clientCores[i] | serverCores[i]
+	}
+	return all.start(cmd)
+}
+
+// start starts a process on the cores, which it inherits from the calling thread.
+func (c *cores) start(cmd *exec.Cmd) error {
+	if *c == (cores{}) {
 		return cmd.Start()
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if err := clientCores.call(syscall.SYS_SCHED_SETAFFINITY, 0); err != nil {
+	if err := c.call(syscall.SYS_SCHED_SETAFFINITY, 0); err != nil {
 		return err
 	}
 	return errors.Join(cmd.Start(), serverCores.call(syscall.SYS_SCHED_SETAFFINITY, 0))

@@ -7,3 +7,5 @@ import "os/exec"
 func pin() (how string, err error) { return "not pinned", nil }
 
 func startClient(cmd *exec.Cmd) error { return cmd.Start() }
+
+func startUnpinned(cmd *exec.Cmd) error { return cmd.Start() }

@@ -17,7 +17,7 @@ type cycles struct {
 	locks   []Lock
 	checks  *checks
 	keys    atomic.Int64    // distinct ones so far
-	pinger  *goredis.Client // for hand-overs: what a round trip takes; nil: the server has no PING
+	pinger  *goredis.Client // for hand-overs: what a round trip takes
 }
 
 func newCycles(s *spec) (*cycles, error) {
@@ -33,7 +33,7 @@ func newCycles(s *spec) (*cycles, error) {
 			j.locks = append(j.locks, c.Mutex(key))
 		}
 	}
-	if s.handsOver() && guest(s.Peer) == nil {
+	if s.handsOver() {
 		j.pinger = dial(s.Addrs[0])
 	}
 	var err error
@@ -55,11 +55,12 @@ func (j *cycles) round(o order, r *report) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(o.For, cancel).Stop()
+	began := time.Now()
 	var wg sync.WaitGroup
 	all := make([]runner, len(j.locks))
 	for i, l := range j.locks {
 		_, number := j.s.key(i)
-		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number)}
+		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers}
 		if j.s.Samples || j.s.handsOver() {
 			all[i].samples = make([]float64, 0, 1<<16)
 		}
@@ -70,6 +71,10 @@ func (j *cycles) round(o order, r *report) error {
 				all[i].run(ctx)
 			}
 		})
+	}
+	if j.s.Patient {
+		<-ctx.Done()
+		r.Sums["seconds"] = time.Since(began).Seconds() // later cycles don't count
 	}
 	wg.Wait()
 	var err error
@@ -93,10 +98,11 @@ func (j *cycles) round(o order, r *report) error {
 
 // runner is one goroutine's part of a round.
 type runner struct {
-	j     *cycles
-	l     Lock
-	me    int64
-	check *check
+	j      *cycles
+	l      Lock
+	me     int64
+	check  *check
+	reader bool
 
 	cycles, failures  int
 	violations, stale int
@@ -116,12 +122,17 @@ func (w *runner) run(ctx context.Context) {
 			return
 		}
 		w.enter()
-		if w.j.s.Hold > 0 {
+		if w.reader {
+			time.Sleep(w.j.s.Hold) // hold would keep the processor from the other readers
+		} else if w.j.s.Hold > 0 {
 			hold(w.j.s.Hold)
 		}
 		w.leave()
 		if err := w.l.Unlock(); err != nil {
 			w.failed(err)
+		}
+		if w.j.s.Patient && ctx.Err() != nil {
+			return // the cycle ended after its round
 		}
 		w.count()
 		if w.samples != nil {
@@ -133,8 +144,12 @@ func (w *runner) run(ctx context.Context) {
 // lock tries until it has the lock or the round is over, since some peers give up by themselves. A
 // wait that the round cuts off counts up to that moment.
 func (w *runner) lock(ctx context.Context, began time.Time) bool {
+	waiting := ctx
+	if w.j.s.Patient {
+		waiting = context.Background()
+	}
 	for {
-		err := w.l.Lock(ctx)
+		err := w.l.Lock(waiting)
 		w.longest = max(w.longest, time.Since(began))
 		if err == nil {
 			return true
@@ -153,7 +168,7 @@ func (w *runner) failed(err error) {
 
 // enter and leave check exclusion and, if the peer has tokens, their order.
 func (w *runner) enter() {
-	if atomic.AddInt64(&w.check.inside, 1) != 1 {
+	if atomic.AddInt64(&w.check.inside, 1) != 1 && !w.reader {
 		w.violations++
 	}
 	if t := w.l.Token(); t > 0 && t <= atomic.SwapInt64(&w.check.token, t) {

@@ -21,7 +21,8 @@ type fleet struct {
 	healthy        *fleet        // the same peer on healthy servers, if some will not
 	all            []*process
 	checks         *checks
-	slow, gone     bool
+	overlong       int // rounds so far that took far too long
+	gone           bool
 }
 
 type process struct {
@@ -52,7 +53,7 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 		}
 		f.all = append(f.all, p)
 	}
-	defer f.bound(2 * time.Minute)()
+	defer f.bound(patience)()
 	for _, p := range f.all {
 		var ready report
 		if err := p.dec.Decode(&ready); err != nil {
@@ -139,7 +140,7 @@ func (f *fleet) take(ctx context.Context, n int, length time.Duration) (record, 
 
 // round lets all processes do their job at the same time.
 func (f *fleet) round(ctx context.Context, length time.Duration) (record, error) {
-	r := record{Scenario: f.scenario, Peer: f.peer, When: time.Now().UTC(), Load: loadAverage()}
+	r := record{Scenario: f.scenario, Peer: f.peer, Server: f.servers.version, When: time.Now().UTC(), Load: loadAverage()}
 	if err := f.tidy(ctx); err != nil {
 		return r, err
 	}
@@ -147,7 +148,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	if err != nil {
 		return r, err
 	}
-	defer f.bound(time.Minute + 10*length)()
+	defer f.bound(patience/2 + 10*length)()
 	o := order{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.all))*time.Millisecond/2), For: length}
 	for _, p := range f.all {
 		if err := p.enc.Encode(&o); err != nil {
@@ -180,10 +181,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	if v, s := all.Sums["violations"], all.Sums["stale"]; v+s > 0 {
 		return r, fmt.Errorf("%.0f times two held the lock, and %.0f times a token did not rise", v, s)
 	}
-	r.fill(all, middle)
-	if f.servers.added != 0 {
-		r.Values["link"] = f.servers.added
-	}
+	r.fill(all, middle, f.servers.delays)
 	return r, nil
 }
 

@@ -31,34 +31,27 @@ func (h *host) countInstructions(ctx context.Context, s settings, sc scenario, r
 	if err != nil {
 		return err
 	}
-	for _, peer := range sc.peers {
-		if !s.wants(peer) {
-			continue
-		}
+	return measureOnce(s, sc, raw, func(peer string) (map[string]float64, error) {
 		job := sc.job
 		job.Peer = peer
-		r := record{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage(), Values: map[string]float64{}}
+		counts := map[string]float64{}
 		for cycles, sign := range map[int]float64{fewCycles: -1, manyCycles: 1} {
 			job.Cycles = cycles
 			dir := h.TempDir()
 			if err := runCounted(ctx, command, dir, job); err != nil {
-				return fmt.Errorf("%s: %w", peer, err)
+				return nil, err
 			}
 			for _, who := range []string{"client", "server"} {
 				text, err := os.ReadFile(filepath.Join(dir, who))
 				_, total, found := strings.Cut(string(text), "\nsummary: ")
 				if !found {
-					return errors.Join(fmt.Errorf("%s: valgrind has not counted the %s", peer, who), err)
+					return nil, errors.Join(fmt.Errorf("valgrind has not counted the %s", who), err)
 				}
-				r.Values[who+" instructions"] += sign * number(strings.TrimSpace(total)) / (manyCycles - fewCycles)
+				counts[who+" instructions"] += sign * number(strings.TrimSpace(total)) / (manyCycles - fewCycles)
 			}
 		}
-		if err := r.write(raw); err != nil {
-			return err
-		}
-		fmt.Fprintf(s.log, "  %-20s %s\n", peer, r)
-	}
-	return nil
+		return counts, nil
+	})
 }
 
 // serverCommand returns how a server is started, without its options. It asks a running one, since
@@ -73,7 +66,7 @@ func (h *host) serverCommand(ctx context.Context, f redistest.Flavour) ([]string
 
 // runCounted runs a job on a new server, and leaves the counts in dir, as "client" and "server".
 func runCounted(ctx context.Context, command []string, dir string, job spec) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
 	valgrind := func(who string) []string {
 		out := filepath.Join(dir, who)

@@ -76,34 +76,32 @@ func (l *link) relay(client net.Conn) {
 	}
 }
 
-// calibrate takes the relay's own time off the delay. It returns what the link then adds to a round
-// trip, in microseconds.
-func (l *link) calibrate(ctx context.Context) (added float64, err error) {
-	want := l.delay.Load()
-	for range 2 {
-		if added, err = l.added(ctx); err != nil {
-			return 0, err
-		}
-		l.delay.Store(min(max(l.delay.Load()+want-int64(added*1000), 0), want))
-	}
-	return l.added(ctx)
+// delays are what a link was measured to cost, in microseconds.
+type delays struct {
+	added       float64 // to a round trip
+	read, write float64 // the whole time of the cheapest requests
 }
 
-// added is the median of how much longer a PING takes through the link, in microseconds.
-func (l *link) added(ctx context.Context) (float64, error) {
-	var medians [2]float64
-	for i, addr := range []string{l.server, l.addr} {
-		c := dial(addr)
-		defer c.Close()
-		var took []float64
-		for range 100 {
-			began := time.Now()
-			if err := c.Ping(ctx).Err(); err != nil {
-				return 0, err
-			}
-			took = append(took, micros(time.Since(began)))
+// calibrate takes the relay's own time off the delay, by comparing requests that go directly to the
+// server with those that go through the link.
+func (l *link) calibrate(ctx context.Context, direct, linked requests) (d delays, err error) {
+	const corrections = 2
+	want := l.delay.Load()
+	for i := range corrections + 1 {
+		near, err := direct.read.median(ctx)
+		if err != nil {
+			return d, err
 		}
-		medians[i] = quantile(took, 0.5)
+		if d.read, err = linked.read.median(ctx); err != nil {
+			return d, err
+		}
+		d.added = d.read - near
+		if i < corrections {
+			l.delay.Store(min(max(l.delay.Load()+want-int64(d.added*1000), 0), want))
+		}
 	}
-	return medians[1] - medians[0], nil
+	if linked.write != nil {
+		d.write, err = linked.write.median(ctx)
+	}
+	return d, err
 }

@@ -18,8 +18,9 @@ import (
 
 // session is distmutex with every feature: tokens, renewal, and telemetry with no-op providers.
 type session struct {
-	s     *mutex.Session
-	clean func()
+	s       *mutex.Session
+	clean   func()
+	readers bool
 }
 
 func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
@@ -39,12 +40,22 @@ func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &session{m, clean}, nil
+	return &session{m, clean, s.Readers}, nil
 }
 
 func newMemory(s *spec) (*session, error) { return newSession(s, memory.New(nil), func() {}) }
 
 func newOurs(s *spec) (*session, error) {
+	switch s.Store {
+	case onPostgres:
+		return newOursOnPostgres(s)
+	case onEtcd:
+		return newOursOnEtcd(s)
+	}
+	return newOursOnRedis(s)
+}
+
+func newOursOnRedis(s *spec) (*session, error) {
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Unsharded: s.Peer == oursUnsharded}
 	if s.Peer == oursNew {
 		c := dial(s.Addrs[0])
@@ -78,7 +89,12 @@ func cancelled() context.Context {
 	return ctx
 }
 
-func (s *session) Mutex(key string) Lock { return &leased{m: s.s.Mutex(key)} }
+func (s *session) Mutex(key string) Lock {
+	if s.readers {
+		return &leased{hold: s.s.RWMutex(key).RHold}
+	}
+	return &leased{hold: s.s.Mutex(key).Hold}
+}
 
 func (s *session) Close() {
 	s.s.Close(cancelled())
@@ -86,12 +102,12 @@ func (s *session) Close() {
 }
 
 type leased struct {
-	m *mutex.Leased
-	h *mutex.Hold
+	hold func(context.Context) (*mutex.Hold, error)
+	h    *mutex.Hold
 }
 
 func (l *leased) Lock(ctx context.Context) (err error) {
-	l.h, err = l.m.Hold(ctx)
+	l.h, err = l.hold(ctx)
 	return err
 }
 

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// line is a line of the table in doc/performance.md.
+// line is a line of the page's table of locks on Redis.
 type line struct {
 	what, scenario string
 	column         column
@@ -65,7 +65,7 @@ func overviewTable(a results) string {
 		}
 		times := ""
 		if m := besideFastest(a, l.scenario, cmp.Or(l.variant, ours)); l.column == rate && l.over == "" && !math.IsNaN(m) {
-			times = fmt.Sprintf("%.2f", m)
+			times = multiple(m)
 		}
 		writeRow(&rows, append(row, times))
 	}
@@ -95,9 +95,11 @@ func (l line) cell(a results, peer string) string {
 	var figures []string
 	for _, p := range []string{peer, a.bestTuned(l.scenario, peer)} {
 		switch values := a.values(l.scenario, p, l.column.key); {
+		case a.failed(l.scenario, p):
+			figures = append(figures, failedCell)
 		case len(values) == 0:
 		case l.over != "":
-			figures = append(figures, fmt.Sprintf("%.2f", quantile(a.ratios(l.scenario, p, l.over, l.column.key), 0.5)))
+			figures = append(figures, multiple(quantile(a.ratios(l.scenario, p, l.over, l.column.key), 0.5)))
 		default:
 			figures = append(figures, rounded(quantile(values, 0.5)/l.column.unit))
 		}
@@ -106,12 +108,15 @@ func (l line) cell(a results, peer string) string {
 }
 
 // besideFastest returns a peer's rate as a multiple of that of the library that does best, with
-// any of its settings: the median over the rounds. It is NaN if there is nothing to compare.
+// any of its settings: the median over the rounds. It is NaN if that library is unknown.
 func besideFastest(a results, scenario, peer string) float64 {
 	least := math.NaN()
 	for other := range a[scenario] {
 		if untuned(other) == bare || other == listPeer || isOurs(other) {
 			continue
+		}
+		if a.failed(scenario, other) {
+			return math.NaN()
 		}
 		if m := quantile(a.ratios(scenario, peer, other, rate.key), 0.5); m < least || math.IsNaN(least) {
 			least = m
@@ -125,11 +130,13 @@ func (a results) setup() string {
 	var machine string
 	var rounds int
 	added := map[time.Duration][]float64{}
-	for _, sc := range pageScenarios() {
-		for _, records := range a[sc.name] {
-			machine, rounds = records[0].Machine, max(rounds, len(records))
+	for _, l := range overview {
+		sc, _ := find(l.scenario)
+		for _, r := range a.rounds(sc) {
+			machine = r.Server + ", " + r.Machine
+			rounds = max(rounds, r.Round)
 			if sc.link > 0 {
-				added[sc.link] = append(added[sc.link], records[0].Values["link"]/1000)
+				added[sc.link] = append(added[sc.link], r.Values["link"]/1000)
 			}
 		}
 	}
@@ -140,20 +147,37 @@ func (a results) setup() string {
 	return text
 }
 
-// instructionTable is empty if no instructions were counted.
-func instructionTable(a results) string {
-	if len(a[instructions]) == 0 {
+// byPeer is the table of one scenario, with a column for each peer. It is empty without results.
+func (a results) byPeer(name, corner string) string {
+	if !a.has(name) {
 		return ""
 	}
+	sc, _ := find(name)
 	var rows strings.Builder
-	for _, c := range []column{clientInstructions, serverInstructions} {
+	for _, c := range sc.columns {
 		row := []string{c.head}
-		for _, peer := range counted {
-			row = append(row, line{scenario: instructions, column: c}.cell(a, peer))
+		for _, peer := range sc.peers {
+			row = append(row, a.figure(name, peer, c))
 		}
 		writeRow(&rows, row)
 	}
-	return header("a free cycle", counted) + rows.String()
+	return header(corner, sc.peers) + rows.String()
+}
+
+// figure shows a peer's median.
+func (a results) figure(scenario, peer string, c column) string {
+	if a.failed(scenario, peer) {
+		return failedCell
+	}
+	return rounded(a.median(scenario, peer, c))
+}
+
+// multiple shows a ratio; "–" if there is none.
+func multiple(v float64) string {
+	if math.IsNaN(v) || math.IsInf(v, 0) {
+		return "–"
+	}
+	return fmt.Sprintf("%.2f", v)
 }
 
 // rounded shows at most three digits of a figure, and commas between thousands; "–"

@@ -3,33 +3,73 @@ package contest
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 )
 
-// paste puts the results into a page, between its marks, and the plot beside it. A part that was
-// not measured at all stays as it is.
+// section is a table of doc/performance.md, between two comments with its name.
+type section struct {
+	name      string
+	scenarios []string // that it shows
+	table     func(results) string
+}
+
+func sections() []section {
+	var ofRedis, ofOwnLocks []string
+	for _, l := range overview {
+		ofRedis = append(ofRedis, l.scenario)
+	}
+	for _, l := range ownLockLines {
+		ofOwnLocks = append(ofOwnLocks, l.scenario)
+	}
+	return []section{
+		{"times", ofRedis, overviewTable},
+		{"own locks", ofOwnLocks, ownLockTable},
+		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
+		{"instructions", []string{instructions}, func(a results) string { return a.byPeer(instructions, "a free cycle") }},
+	}
+}
+
+// pageScenarios returns the scenarios that the page shows, section by section.
+func pageScenarios() (all []scenario) {
+	for _, s := range sections() {
+		for _, name := range slices.Compact(s.scenarios) {
+			sc, _ := find(name)
+			all = append(all, sc)
+		}
+	}
+	return all
+}
+
+// has says whether each of the scenarios has results, if only a failure.
+func (a results) has(scenarios ...string) bool {
+	return !slices.ContainsFunc(scenarios, func(name string) bool { return len(a[name]) == 0 })
+}
+
+// paste puts the tables into a page, and the plot beside it. One that would lack a row stays as it is.
 func paste(a results, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	page := string(text)
-	for name, table := range map[string]string{"times": overviewTable(a), "instructions": instructionTable(a)} {
-		if table == "" {
+	for _, s := range sections() {
+		if !a.has(s.scenarios...) {
 			continue
 		}
-		begin, end := "<!-- "+name+" -->\n", "<!-- end of "+name+" -->\n"
+		begin, end := "<!-- "+s.name+" -->\n", "<!-- end of "+s.name+" -->\n"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
 		if !found {
 			return fmt.Errorf("%s lacks the lines %q and %q", path, begin, end)
 		}
-		page = before + begin + "\n" + table + "\n" + end + after
+		page = before + begin + "\n" + s.table(a) + "\n" + end + after
 	}
-	if overviewTable(a) != "" {
-		if err := os.WriteFile(strings.TrimSuffix(path, ".md")+".svg", []byte(plot(a)), 0o666); err != nil {
-			return err
-		}
+	if err := os.WriteFile(path, []byte(page), 0o666); err != nil {
+		return err
 	}
-	return os.WriteFile(path, []byte(page), 0o666)
+	if slices.ContainsFunc(panels, func(p panel) bool { return !a.has(p.scenario) }) {
+		return nil
+	}
+	return os.WriteFile(strings.TrimSuffix(path, ".md")+".svg", []byte(plot(a)), 0o666)
 }

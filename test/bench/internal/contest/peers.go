@@ -12,19 +12,22 @@ import (
 // The names of the peers. bare is the lower bound: a client that only sends SET NX PX and a script
 // that compares and deletes.
 const (
-	bare          = "bare"
-	listPeer      = "list" // the lower bound for a fair lock
-	redsyncPeer   = "redsync"
-	redislockPeer = "redislock"
-	rueidisPeer   = "rueidislock"
-	ours          = "distmutex"
-	oursLingering = "distmutex/linger" // keeps a lease for a moment after the unlock
-	oursNew       = "distmutex/New"    // on the program's own client
-	oursAsync     = "distmutex/AsyncUnlock"
-	oursUnsharded = "distmutex/Unsharded"
-	channelPeer   = "channel"
-	selectPeer    = "channel/select" // the same, with a wait that a context can end
-	memoryPeer    = "distmutex/memory"
+	bare            = "bare"
+	listPeer        = "list" // the lower bound for a fair lock
+	redsyncPeer     = "redsync"
+	redislockPeer   = "redislock"
+	rueidisPeer     = "rueidislock"
+	ours            = "distmutex"
+	oursLingering   = "distmutex/linger" // keeps a lease for a moment after the unlock
+	oursNew         = "distmutex/New"    // on the program's own client
+	oursAsync       = "distmutex/AsyncUnlock"
+	oursUnsharded   = "distmutex/Unsharded"
+	oursListening   = "distmutex/Listen" // on PostgreSQL
+	advisoryPeer    = "advisory lock"
+	concurrencyPeer = "concurrency.Mutex"
+	channelPeer     = "channel"
+	selectPeer      = "channel/select" // the same, with a wait that a context can end
+	memoryPeer      = "distmutex/memory"
 )
 
 func isOurs(peer string) bool { return strings.HasPrefix(peer, ours) }
@@ -67,7 +70,11 @@ func openPeer(s *spec) (Client, error) {
 		return newRedislock(s)
 	case rueidisPeer:
 		return newRueidis(s)
-	case ours, oursLingering, oursNew, oursAsync, oursUnsharded:
+	case advisoryPeer:
+		return newAdvisory(s)
+	case concurrencyPeer:
+		return newConcurrency(s)
+	case ours, oursListening, oursLingering, oursNew, oursAsync, oursUnsharded:
 		return newOurs(s)
 	case memoryPeer:
 		return newMemory(s)
@@ -75,9 +82,6 @@ func openPeer(s *spec) (Client, error) {
 		return channel(make(chan struct{}, 1)), nil
 	case selectPeer:
 		return selecting{make(channel, 1)}, nil
-	}
-	if g := guest(s.Peer); g != nil {
-		return g.Open(s.Addrs[0], s.ttl())
 	}
 	return nil, fmt.Errorf("there is no peer %q", s.Peer)
 }

@@ -25,6 +25,7 @@ var panels = []panel{
 	{"one", rate}, {"one-0.2ms", rate},
 	{"distinct-0.2ms", rate}, {"free", rate},
 	{"processes-0.2ms", rate}, {"processes-0.2ms", longest},
+	{"postgres-8", rate}, {"etcd-32", rate},
 	{"local", rate},
 }
 
@@ -55,21 +56,21 @@ func plot(a results) string {
 	var body strings.Builder
 	n, top, height := 0, 10, 10
 	for _, p := range shown {
-		i := slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == p.scenario })
-		if i < 0 || len(a[p.scenario]) == 0 {
+		sc, found := find(p.scenario)
+		if !found || !a.has(p.scenario) {
 			continue
 		}
 		note := "cycles/s, more is better"
 		if p.column == longest {
 			note = "longest wait in ms, less is better; the end of a round cuts it off"
 		} else if p == worst {
-			note += "; the worst row of distmutex"
+			note += "; the worst row of distmutex on Redis"
 		}
 		if n%2 == 0 {
 			top = height
 		}
-		fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", 10+n%2*(panelWidth+panelGap), top, draw(a, scenarios[i], p.column, note))
-		height = max(height, top+len(a.plotted(scenarios[i]))*barHeight+46)
+		fmt.Fprintf(&body, "<g transform=\"translate(%d %d)\">\n%s</g>\n", 10+n%2*(panelWidth+panelGap), top, draw(a, sc, p.column, note))
+		height = max(height, top+len(a.plotted(sc))*barHeight+46)
 		n++
 	}
 	const width = 2*panelWidth + panelGap + 20
@@ -103,7 +104,7 @@ func draw(a results, sc scenario, c column, note string) string {
 	const space = panelWidth - labelWidth - 60
 	at := func(v float64) float64 { return v / most * space }
 	var s strings.Builder
-	fmt.Fprintf(&s, "<text y=\"12\" font-weight=\"bold\">%s</text>\n<text y=\"26\" fill=\"#666\">%s</text>\n", title(sc.what), note)
+	fmt.Fprintf(&s, "<text y=\"12\" font-weight=\"bold\">%s</text>\n<text y=\"26\" fill=\"#666\">%s</text>\n", title(sc), note)
 	for i, b := range bars {
 		y := 32 + i*barHeight
 		colour := "#b8c4d0"
@@ -122,9 +123,12 @@ func draw(a results, sc scenario, c column, note string) string {
 }
 
 // title is short enough for a panel.
-func title(what string) string {
-	short, _, _ := strings.Cut(what, ":")
+func title(sc scenario) string {
+	short, _, _ := strings.Cut(sc.what, ":")
 	short, _, _ = strings.Cut(short, " (")
+	if sc.job.Store == onRedis {
+		return "Redis, " + short
+	}
 	return short
 }
 

@@ -2,6 +2,7 @@ package contest
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -19,12 +20,18 @@ type record struct {
 	When           time.Time
 	Load           string             // of the machine, just before
 	Machine        string             `json:",omitempty"`
+	Server         string             `json:",omitempty"` // its version
+	Err            string             `json:",omitempty"` // why the peer has no figures in this scenario
 	Values         map[string]float64 // what columns show; times are in µs
 	Commands       map[string]float64 `json:",omitempty"` // a cycle or renewal, by name
 }
 
+func failure(scenario, peer string, err error) record {
+	return record{Scenario: scenario, Peer: peer, When: time.Now().UTC(), Load: loadAverage(), Err: err.Error()}
+}
+
 // fill computes the figures of a round.
-func (r *record) fill(rep report, server info) {
+func (r *record) fill(rep report, server info, link delays) {
 	v := map[string]float64{}
 	r.Values = v
 	cycles, longest := 0.0, 0.0
@@ -53,6 +60,11 @@ func (r *record) fill(rep report, server info) {
 	}
 	v["in pings"] = v["handover median"] / v["ping median"]
 	v["in rested pings"] = v["handover median"] / v["rested ping median"]
+	if link != (delays{}) {
+		v["link"], v["link read"], v["link write"] = link.added, link.read, link.write
+		period := 1e6 / v["rate"]
+		v["in reads"], v["in writes"] = period/link.read, period/link.write
+	}
 	r.fillServer(server)
 	for name := range v {
 		if math.IsNaN(v[name]) || math.IsInf(v[name], 0) {
@@ -116,8 +128,11 @@ func (r record) write(w io.Writer) error {
 
 // String returns a line for the progress output.
 func (r record) String() string {
+	if r.Err != "" {
+		return failedCell + ": " + r.Err
+	}
 	var s strings.Builder
-	for _, c := range []column{rate, median, handover, longest, perCycle, renewals, heapEach, clientInstructions, serverInstructions} {
+	for _, c := range append([]column{rate, median, handover, longest, perCycle, renewals, heapEach, clientInstructions, serverInstructions}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
 		}
@@ -147,10 +162,44 @@ func load(dir string) (results, error) {
 			if all[r.Scenario] == nil {
 				all[r.Scenario] = map[string][]record{}
 			}
+			if r.Err != "" {
+				all[r.Scenario][r.Peer] = nil // the earlier rounds of a lock that has failed prove nothing
+			}
 			all[r.Scenario][r.Peer] = append(all[r.Scenario][r.Peer], r)
 		}
 	}
 	return all, nil
+}
+
+// failedCell stands in a table for the figure of a peer that has failed.
+const failedCell = "failed"
+
+func (a results) failed(scenario, peer string) bool {
+	records := a[scenario][peer]
+	return len(records) > 0 && records[0].Err != ""
+}
+
+// failures returns the errors of all peers in the scenarios, or nil.
+func (a results) failures(of []scenario) error {
+	var all []error
+	for _, sc := range of {
+		for _, peer := range sc.peers {
+			if a.failed(sc.name, peer) {
+				all = append(all, fmt.Errorf("%s, %s: %s", sc.name, peer, a[sc.name][peer][0].Err))
+			}
+		}
+	}
+	return errors.Join(all...)
+}
+
+// rounds returns the records of a scenario that have figures.
+func (a results) rounds(sc scenario) (all []record) {
+	for _, peer := range sc.peers {
+		if !a.failed(sc.name, peer) {
+			all = append(all, a[sc.name][peer]...)
+		}
+	}
+	return all
 }
 
 // values of one figure over the rounds that have it.

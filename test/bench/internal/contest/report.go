@@ -2,7 +2,6 @@ package contest
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -17,18 +16,21 @@ type column struct {
 }
 
 var (
-	rate       = column{head: "cycles/s", key: "rate", unit: 1}
-	perFloor   = column{head: "× floor", key: "rate", unit: 1, digits: 2, ratio: true}
-	clientTime = column{head: "client CPU a cycle, µs", key: "client cpu", unit: 1, digits: 1}
-	serverTime = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
-	roundTrips = column{head: "round trips a cycle", key: "round trips", unit: 1, digits: 1}
-	toLock     = column{head: "round trips to lock", key: "round trips to lock", unit: 1, digits: 1}
-	requests   = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
-	commands   = column{head: "commands a cycle", key: "commands", unit: 1, digits: 1}
-	allocs     = column{head: "allocations a cycle", key: "allocs", unit: 1, digits: 1}
-	allocBytes = column{head: "bytes a cycle", key: "alloc bytes", unit: 1}
-	jain       = column{head: "Jain", key: "jain", unit: 1, digits: 3}
-	longest    = column{head: "longest wait, ms", key: "longest", unit: 1000, digits: 1, worst: true}
+	rate        = column{head: "cycles/s", key: "rate", unit: 1}
+	perFloor    = column{head: "× floor", key: "rate", unit: 1, digits: 2, ratio: true}
+	clientTime  = column{head: "client CPU a cycle, µs", key: "client cpu", unit: 1, digits: 1}
+	serverTime  = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
+	roundTrips  = column{head: "round trips a cycle", key: "round trips", unit: 1, digits: 1}
+	toLock      = column{head: "round trips to lock", key: "round trips to lock", unit: 1, digits: 1}
+	serverReads = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
+	commands    = column{head: "commands a cycle", key: "commands", unit: 1, digits: 1}
+	allocs      = column{head: "allocations a cycle", key: "allocs", unit: 1, digits: 1}
+	allocBytes  = column{head: "bytes a cycle", key: "alloc bytes", unit: 1}
+	jain        = column{head: "Jain", key: "jain", unit: 1, digits: 3}
+	longest     = column{head: "longest wait, ms", key: "longest", unit: 1000, digits: 1, worst: true}
+
+	inReads  = column{head: "from grant to grant, in round trips", key: "in reads", unit: 1, digits: 1}
+	inWrites = column{head: "in writes", key: "in writes", unit: 1, digits: 1}
 
 	median        = column{head: "median, µs", key: "cycle median", unit: 1}
 	tail          = column{head: "99 %, µs", key: "cycle p99", unit: 1}
@@ -87,9 +89,13 @@ func (c column) cell(a results, sc scenario, peer string) string {
 // markdown is the tables of doc/performance.md and, for each scenario, a table.
 func markdown(a results) string {
 	var s strings.Builder
-	s.WriteString(overviewTable(a) + "\n" + instructionTable(a))
+	for _, section := range sections() {
+		if table := section.table(a); table != "" {
+			s.WriteString("\n" + table)
+		}
+	}
 	for _, sc := range scenarios {
-		if len(a[sc.name]) == 0 {
+		if len(a.peers(sc)) == 0 {
 			continue
 		}
 		fmt.Fprintf(&s, "\n### %s\n\n%s\n\n", sc.what, a.conditions(sc))
@@ -110,12 +116,9 @@ func markdown(a results) string {
 	return s.String()
 }
 
-// peers returns the peers that have results: the scenario's own, in order, and then the guests of
-// other binaries.
+// peers returns the peers of a scenario that have results.
 func (a results) peers(sc scenario) []string {
-	measured := slices.Sorted(maps.Keys(a[sc.name]))
-	known := slices.DeleteFunc(slices.Clone(sc.peers), func(p string) bool { return !slices.Contains(measured, p) })
-	return append(known, slices.DeleteFunc(measured, func(p string) bool { return slices.Contains(known, p) })...)
+	return slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return len(a[sc.name][peer]) == 0 })
 }
 
 func writeRow(s *strings.Builder, cells []string) {
@@ -138,6 +141,9 @@ func (a results) conditions(sc scenario) string {
 		for _, r := range a[sc.name][peer] {
 			loads = append(loads, number(r.Load))
 			lengths = append(lengths, r.Values["seconds"])
+		}
+		if a.failed(sc.name, peer) {
+			wrong = append(wrong, peer+": "+failedCell)
 		}
 		for _, what := range wrongs {
 			if n := sum(what); n > 0 {

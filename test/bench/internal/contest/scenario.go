@@ -1,12 +1,8 @@
 package contest
 
 import (
-	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -33,7 +29,7 @@ var (
 	counted    = []string{bare, redsyncPeer, redislockPeer, ours, oursNew} // rueidislock did not finish under valgrind
 
 	cycleColumns   = []column{rate, perFloor, commands, clientTime, serverTime, allocs, allocBytes}
-	contendColumns = []column{rate, perFloor, commands, requests, clientTime, serverTime, jain, longest}
+	contendColumns = []column{rate, perFloor, commands, serverReads, clientTime, serverTime, jain, longest}
 	nodeColumns    = []column{rate, perFloor, commands, clientTime, serverTime, median, tail, slowest, first}
 	sickColumns    = []column{rate, perFloor, median, inHealthy, tail, tailInHealthy, slowest, first}
 )
@@ -66,11 +62,13 @@ func (sc scenario) over(link time.Duration) scenario {
 	return sc
 }
 
-// pageScenarios are those of the overview.
-func pageScenarios() []scenario {
-	return slices.DeleteFunc(slices.Clone(scenarios), func(sc scenario) bool {
-		return !slices.ContainsFunc(overview, func(l line) bool { return l.scenario == sc.name })
-	})
+// find returns the scenario with a name.
+func find(name string) (sc scenario, found bool) {
+	i := slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == name })
+	if i < 0 {
+		return scenario{}, false
+	}
+	return scenarios[i], true
 }
 
 var scenarios = []scenario{
@@ -103,6 +101,12 @@ var scenarios = []scenario{
 	{name: "nodes-hold", what: "5 nodes, 64 clients in 16 processes, one key, 5 ms hold", peers: onNodes[1:], servers: 5, processes: 16, length: 4 * time.Second,
 		job: spec{Job: "cycles", Clients: 4, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
 
+	besideOwnLock(onPostgres, 1), besideOwnLock(onPostgres, 8),
+	besideOwnLock(onPostgres, 8).reading(1), besideOwnLock(onPostgres, 32).reading(1),
+	besideOwnLock(onPostgres, 8).reading(4), besideOwnLock(onPostgres, 32).reading(4),
+	besideOwnLock(onEtcd, 1), besideOwnLock(onEtcd, 8), besideOwnLock(onEtcd, 32),
+	{name: everyStore, what: "distmutex on every store, ms", peers: storeNames, columns: storeColumns},
+
 	{name: "all", what: "All of 100 free keys", peers: []string{ours}, servers: 1, processes: 1,
 		job: spec{Job: "all", Keys: 100}, columns: []column{toLock, roundTrips, median}},
 	{name: "semaphore", what: "a semaphore of 1,000 with one slot free", peers: []string{ours}, servers: 1, processes: 1,
@@ -129,112 +133,4 @@ func sickScenario(name, what string, fault func(*servers)) scenario {
 	sc := nodeScenario(name, what)
 	sc.fault, sc.columns = fault, sickColumns
 	return sc
-}
-
-// measure runs one scenario: the peers take turns, round by round.
-func measure(ctx context.Context, s settings, sc scenario) (err error) {
-	h := newHost()
-	defer h.end(&err)
-	raw, err := os.Create(filepath.Join(s.out, sc.name+".jsonl"))
-	if err != nil {
-		return err
-	}
-	defer raw.Close()
-
-	if sc.name == instructions {
-		return h.countInstructions(ctx, s, sc, raw)
-	}
-	fleets, err := h.enlist(ctx, s, sc)
-	if err != nil || len(fleets) == 0 {
-		return err
-	}
-	for n := range s.rounds + 1 { // number 0 warms up
-		if n == 1 && sc.fault != nil {
-			sc.fault(fleets[0].servers)
-		}
-		if err := turn(ctx, s, fleets, n, raw); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// enlist starts the servers and the processes of each requested peer. They end with the host.
-func (h *host) enlist(ctx context.Context, s settings, sc scenario) (fleets []*fleet, err error) {
-	var common *servers
-	for _, name := range sc.peers {
-		if !s.wants(name) {
-			continue
-		}
-		g := guest(name)
-		if g == nil && (common == nil || sc.apart) {
-			common = h.start(s.flavour, sc.servers)
-			if sc.fault != nil {
-				common.healthy = h.start(s.flavour, sc.servers)
-			}
-			if sc.link > 0 {
-				l := h.link(common.addrs[0], sc.link)
-				if common.added, err = l.calibrate(ctx); err != nil {
-					return nil, err
-				}
-				common.addrs = []string{l.addr}
-			}
-		}
-		own := common
-		if g != nil {
-			own = h.receive(g)
-		}
-		profile := ""
-		if s.profile {
-			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(name, "/", "-"))
-		}
-		switch f, err := h.launch(ctx, sc, name, profile, own); {
-		case err == nil:
-			h.Cleanup(f.stop)
-			fleets = append(fleets, f)
-		case isOurs(name):
-			return nil, err
-		default: // a peer that fails is no reason not to measure the others
-			fmt.Fprintf(s.log, "  %s is left out: %v\n", name, err)
-		}
-	}
-	return fleets, nil
-}
-
-// slowRounds is the number of rounds for a peer whose rounds take far too long. A few are enough to
-// judge it.
-const slowRounds = 2
-
-// turn is one round of each peer.
-func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw *os.File) error {
-	for i := range fleets {
-		f := fleets[(i+n)%len(fleets)] // nobody is always the first
-		if f.gone || f.slow && n > slowRounds {
-			continue
-		}
-		began := time.Now()
-		length := max(s.length, f.length)
-		if n == 0 {
-			length = min(s.length, time.Second/2)
-		}
-		r, err := f.take(ctx, n, length)
-		switch {
-		case err != nil && isOurs(f.peer):
-			return err
-		case err != nil:
-			fmt.Fprintf(s.log, "  %d %s ends here: %v\n", n, f.peer, err)
-			f.gone = true
-			continue
-		}
-		f.slow = f.slow || time.Since(began) > 3*length+time.Second
-		if n == 0 {
-			continue
-		}
-		r.Round, r.Machine = n, f.servers.version+", "+s.machine
-		if err := r.write(raw); err != nil {
-			return err
-		}
-		fmt.Fprintf(s.log, "  %d %-25s %s\n", n, f.peer, r)
-	}
-	return nil
 }

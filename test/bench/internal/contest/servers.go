@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// host stands in for a testing.TB in redistest, and collects the cleanups. A fatal error is a
+// host stands in for a testing.TB in the packages that start servers, and collects the cleanups. A fatal error is a
 // panic, which end turns into an error.
 type host struct {
 	testing.TB
@@ -69,7 +69,7 @@ type servers struct {
 	all     []*redistest.Server
 	addrs   []string
 	clients []*goredis.Client
-	added   float64 // to a round trip by the link, in microseconds
+	delays  delays // zero without a link
 	version string
 	healthy *servers // as many servers without faults; nil if these have none either
 }

@@ -9,6 +9,7 @@ import (
 type spec struct {
 	Job        string
 	Peer       string
+	Store      store
 	Addrs      []string
 	Clients    int // independent ones in this process, each with connections of its own
 	Goroutines int // for each client
@@ -16,6 +17,8 @@ type spec struct {
 	Keys       int // of All, or the slots of a semaphore
 	OwnKeys    bool
 	Distinct   bool // each cycle locks a new key
+	Readers    bool // all share the lock
+	Patient    bool // the end of a round cancels no Lock, which would cost a connection or leave work for the next round
 	Cycles     int  // of a tight loop; 0: as many as fit into the round
 	Hold       time.Duration
 	TTL        time.Duration

@@ -1,0 +1,80 @@
+package contest
+
+import (
+	"context"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+	"go.uber.org/zap"
+
+	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/test/internal/etcdtest"
+)
+
+// startEtcd starts one member. Several would share a disk and the servers' cores, as no cluster does.
+func (h *host) startEtcd() *servers {
+	c := etcdtest.Start(h, etcdtest.Options{Fsync: true})
+	return &servers{addrs: c.Endpoints(), version: c.Version}
+}
+
+func (h *host) etcdRequests(addr string) requests {
+	c := etcdtest.Connect(h, clientv3.Config{Endpoints: []string{addr}})
+	return requests{
+		read: func(ctx context.Context) error {
+			_, err := c.Get(ctx, "writes", clientv3.WithSerializable())
+			return err
+		},
+		write: func(ctx context.Context) error {
+			_, err := c.Put(ctx, "writes", "")
+			return err
+		},
+	}
+}
+
+func dialEtcd(s *spec) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: s.Addrs, Logger: zap.NewNop()})
+}
+
+func newOursOnEtcd(s *spec) (*session, error) {
+	c, err := dialEtcd(s)
+	if err != nil {
+		return nil, err
+	}
+	b, err := etcd.New(c, nil)
+	if err != nil {
+		return nil, err
+	}
+	return newSession(s, b, func() { b.Close(cancelled()); c.Close() })
+}
+
+// concurrencyClient takes etcd's own locks, all with one lease. They belong to its session, so it
+// serves one goroutine.
+type concurrencyClient struct{ session *concurrency.Session }
+
+func newConcurrency(s *spec) (concurrencyClient, error) {
+	c, err := dialEtcd(s)
+	if err != nil {
+		return concurrencyClient{}, err
+	}
+	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(s.ttl()/time.Second)))
+	return concurrencyClient{session}, err
+}
+
+// Close lets the lease expire, since the server is about to stop.
+func (c concurrencyClient) Close() {
+	c.session.Orphan()
+	c.session.Client().Close()
+}
+
+func (c concurrencyClient) Mutex(key string) Lock {
+	return concurrencyLock{concurrency.NewMutex(c.session, key)}
+}
+
+type concurrencyLock struct{ m *concurrency.Mutex }
+
+func (l concurrencyLock) Lock(ctx context.Context) error { return l.m.Lock(ctx) }
+func (l concurrencyLock) Unlock() error                  { return l.m.Unlock(context.Background()) }
+
+// Token is the revision at which the lock was acquired.
+func (l concurrencyLock) Token() int64 { return l.m.Header().Revision }

@@ -1,0 +1,67 @@
+package contest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+)
+
+// everyStore is the scenario that runs BenchmarkStores of test/stores. That is a program of its own,
+// so that the processes of the other scenarios don't carry the clients of all stores.
+const everyStore = "stores"
+
+// storeNames are the sub-benchmarks of BenchmarkStores.
+var storeNames = []string{"Redis", "quorum", "PostgreSQL", "MariaDB", "SQLite", "Kubernetes", "etcd", "MinIO"}
+
+// The keys of these columns are the units that BenchmarkStores reports.
+var storeColumns = []column{
+	{head: "a cycle", key: "cycle-ms", unit: 1, digits: 2},
+	{head: "a hand-over", key: "hand-over-ms", unit: 1, digits: 2},
+}
+
+func measureEveryStore(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
+	return measureOnce(s, sc, raw, func(store string) (map[string]float64, error) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		text, err := output(ctx, s.stores, "-test.run=^$", "-test.v", "-test.bench=^BenchmarkStores$/^"+store+"$")
+		if err != nil {
+			return nil, err
+		}
+		return storeFigures(text)
+	})
+}
+
+// output runs a program on all cores.
+func output(ctx context.Context, program string, args ...string) (string, error) {
+	var out bytes.Buffer
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	cmd.WaitDelay = time.Second
+	if err := startUnpinned(cmd); err != nil {
+		return "", err
+	}
+	if err := cmd.Wait(); err != nil {
+		return "", fmt.Errorf("%w\n%s", err, &out)
+	}
+	return out.String(), nil
+}
+
+// storeFigures reads the output of one benchmark. If that was skipped, the error has the reason.
+func storeFigures(text string) (map[string]float64, error) {
+	words := strings.Fields(text)
+	figures := map[string]float64{}
+	for _, c := range storeColumns {
+		unit := slices.Index(words, c.key)
+		if unit < 1 {
+			return nil, fmt.Errorf("the benchmark reported no %s:\n%s", c.key, text)
+		}
+		figures[c.key] = number(words[unit-1])
+	}
+	return figures, nil
+}

@@ -1,0 +1,151 @@
+package contest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// patience limits a step that takes seconds, so that a lock that hangs leaves time for the others.
+const patience = time.Minute
+
+// measure runs one scenario, and replaces its file of records. A peer that fails gets a record with
+// its error, and the others go on. So measure itself fails only if it can't write.
+func measure(ctx context.Context, s settings, sc scenario) error {
+	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return !s.wants(peer) })
+	if len(sc.peers) == 0 {
+		return nil
+	}
+	raw, err := os.Create(filepath.Join(s.out, sc.name+".jsonl"))
+	if err != nil {
+		return err
+	}
+	defer raw.Close()
+	cause := contend(ctx, s, sc, raw)
+	if cause == nil {
+		return nil
+	}
+	for _, peer := range sc.peers {
+		if err := s.keep(raw, failure(sc.name, peer, cause)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keep writes a record, and a line of progress.
+func (s settings) keep(raw io.Writer, r record) error {
+	r.Machine = s.machine
+	fmt.Fprintf(s.log, "  %d %-25s %s\n", r.Round, r.Peer, r)
+	return r.write(raw)
+}
+
+// contend lets the peers take turns, round by round. Its error concerns all of them.
+func contend(ctx context.Context, s settings, sc scenario, raw io.Writer) (err error) {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	h := newHost()
+	defer h.end(&err)
+	switch sc.name {
+	case instructions:
+		return h.countInstructions(ctx, s, sc, raw)
+	case everyStore:
+		return measureEveryStore(ctx, s, sc, raw)
+	}
+	fleets, err := h.enlist(ctx, s, sc, raw)
+	if err != nil || len(fleets) == 0 {
+		return err
+	}
+	for n := range s.rounds + 1 { // number 0 warms up
+		if n == 1 && sc.fault != nil {
+			sc.fault(fleets[0].servers)
+		}
+		if err := turn(ctx, s, fleets, n, raw); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measureOnce keeps the figures of each peer, for a scenario without rounds.
+func measureOnce(s settings, sc scenario, raw io.Writer, figures func(peer string) (map[string]float64, error)) error {
+	for _, peer := range sc.peers {
+		r := record{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage()}
+		var err error
+		if r.Values, err = figures(peer); err != nil {
+			r = failure(sc.name, peer, err)
+		}
+		if err := s.keep(raw, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// enlist starts the servers, and the processes of each peer. They end with the host.
+func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Writer) (fleets []*fleet, err error) {
+	var on *servers
+	for _, peer := range sc.peers {
+		if on == nil || sc.apart {
+			if on, err = h.serve(ctx, s.flavour, sc); err != nil {
+				return nil, err
+			}
+		}
+		profile := ""
+		if s.profile {
+			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(peer, "/", "-"))
+		}
+		f, err := h.launch(ctx, sc, peer, profile, on)
+		if err != nil {
+			if err := s.keep(raw, failure(sc.name, peer, err)); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		h.Cleanup(f.stop)
+		fleets = append(fleets, f)
+	}
+	return fleets, nil
+}
+
+// slowRounds is the number of rounds for a peer whose rounds take far too long. A few are enough to
+// judge it.
+const slowRounds = 2
+
+// turn is one round of each peer.
+func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw io.Writer) error {
+	for i := range fleets {
+		f := fleets[(i+n)%len(fleets)] // nobody is always the first
+		if f.gone || f.overlong >= slowRounds {
+			continue
+		}
+		began := time.Now()
+		length := max(s.length, f.length)
+		if n == 0 {
+			length = min(length, time.Second/2)
+		}
+		r, err := f.take(ctx, n, length)
+		switch {
+		case err != nil:
+			r = failure(f.scenario, f.peer, errors.Join(context.Cause(ctx), err))
+			f.gone = true
+		case n == 0:
+			continue
+		}
+		if time.Since(began) > 3*length+time.Second {
+			f.overlong++
+		}
+		r.Round = n
+		if err := s.keep(raw, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package contest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// readerHold is long enough that the lock limits the readers, and not the processors.
+const readerHold = 20 * time.Millisecond
+
+// besideOwnLock returns a scenario in which processes use one key of PostgreSQL or etcd.
+func besideOwnLock(on store, processes int) scenario {
+	sc := scenario{servers: 1, link: farLink, processes: processes, length: time.Second,
+		job:     spec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
+		columns: []column{rate, perFloor, inReads, inWrites, clientTime, jain, longest}}
+	who := fmt.Sprintf("%d processes, one key, over 1 ms", processes)
+	if processes == 1 {
+		who = "free key, over 1 ms"
+		sc.length = contendedRound
+	}
+	if on == onEtcd {
+		sc.name = "etcd-" + itoa(processes)
+		sc.what = "etcd, " + who
+		sc.peers = []string{concurrencyPeer, ours}
+	} else {
+		sc.name = "postgres-" + itoa(processes)
+		sc.what = "PostgreSQL, " + who
+		sc.peers = []string{advisoryPeer, ours, oursListening}
+	}
+	return sc
+}
+
+// reading returns the scenario with some readers in each process, and no writer.
+func (sc scenario) reading(goroutines int) scenario {
+	sc.name += "-readers-" + itoa(goroutines)
+	sc.what += fmt.Sprintf(": readers alone, %d in each process", goroutines)
+	sc.job.Readers = true
+	sc.job.Goroutines = goroutines
+	sc.job.Hold = readerHold
+	return sc
+}
+
+// ownLockLine is a line of the page's table of PostgreSQL and etcd.
+type ownLockLine struct {
+	what, scenario string
+	column         column
+	over           string // figures are multiples of those in this scenario; empty: they are absolute
+}
+
+var ownLockLines = []ownLockLine{
+	{what: "**PostgreSQL**, free key", scenario: "postgres-1", column: rate},
+	{what: "8 processes, one key", scenario: "postgres-8", column: rate},
+	{what: "– longest wait, ms", scenario: "postgres-8", column: longest},
+	{what: "readers alone: 8 processes of 1 goroutine", scenario: "postgres-8-readers-1", column: rate},
+	{what: "– 32 processes, × 8 processes", scenario: "postgres-32-readers-1", column: rate, over: "postgres-8-readers-1"},
+	{what: "readers alone: 8 processes of 4 goroutines", scenario: "postgres-8-readers-4", column: rate},
+	{what: "– 32 processes, × 8 processes", scenario: "postgres-32-readers-4", column: rate, over: "postgres-8-readers-4"},
+	{what: "**etcd**, free key", scenario: "etcd-1", column: rate},
+	{what: "8 processes, one key", scenario: "etcd-8", column: rate},
+	{what: "32 processes, one key", scenario: "etcd-32", column: rate},
+	{what: "– a hand-over, in round trips", scenario: "etcd-32", column: inReads},
+	{what: "– longest wait, ms", scenario: "etcd-32", column: longest},
+}
+
+// ownLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
+func ownLockTable(a results) string {
+	var rows strings.Builder
+	for _, l := range ownLockLines {
+		if len(a[l.scenario]) > 0 {
+			writeRow(&rows, l.cells(a))
+		}
+	}
+	if rows.Len() == 0 {
+		return ""
+	}
+	head := header("cycles/s, unless stated", []string{"the store's own lock", ours, "× own lock"})
+	return head + rows.String() + "\n" + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
+}
+
+func (l ownLockLine) cells(a results) []string {
+	sc, _ := find(l.scenario)
+	own := sc.peers[0]
+	var figures, multiples []string
+	for _, peer := range sc.peers[1:] {
+		figures = append(figures, l.figure(a, peer))
+		if l.column == rate && l.over == "" {
+			multiples = append(multiples, multiple(quantile(a.ratios(l.scenario, peer, own, rate.key), 0.5)))
+		}
+	}
+	return []string{l.what, l.figure(a, own), strings.Join(figures, " / "), strings.Join(multiples, " / ")}
+}
+
+func (l ownLockLine) figure(a results, peer string) string {
+	if l.over == "" || a.failed(l.scenario, peer) {
+		return a.figure(l.scenario, peer, l.column)
+	}
+	return multiple(a.median(l.scenario, peer, l.column) / a.median(l.over, peer, l.column))
+}
+
+// delaysOf says how long the cheapest requests to a store took. It is empty if none was measured.
+func (a results) delaysOf(on store) string {
+	var server string
+	var reads, writes []float64
+	for _, sc := range scenarios {
+		if sc.job.Store != on {
+			continue
+		}
+		for _, r := range a.rounds(sc) {
+			server = r.Server
+			reads = append(reads, r.Values["link read"]/1000)
+			writes = append(writes, r.Values["link write"]/1000)
+		}
+	}
+	if len(reads) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s: a round trip took %.1f to %.1f ms, and with a write %.1f to %.1f ms.\n",
+		server, slices.Min(reads), slices.Max(reads), slices.Min(writes), slices.Max(writes))
+}

@@ -1,0 +1,130 @@
+package contest
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func copyOfPage(t *testing.T) (path string) {
+	text, err := os.ReadFile("../../../../doc/performance.md")
+	path = filepath.Join(t.TempDir(), "page.md")
+	if err := errors.Join(err, os.WriteFile(path, text, 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func contents(t *testing.T, path string) string {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func wantParts(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("want %q in:\n%s", part, text)
+		}
+	}
+}
+
+// uniform returns results for the whole page, in which every figure is v.
+func uniform(v float64) results {
+	a := results{}
+	for _, sc := range pageScenarios() {
+		r := record{Round: 1, Values: map[string]float64{}}
+		for _, c := range sc.columns {
+			r.Values[c.key] = v * c.unit
+		}
+		a[sc.name] = map[string][]record{}
+		for _, peer := range sc.peers {
+			a[sc.name][peer] = []record{r}
+		}
+	}
+	return a
+}
+
+func TestPasteReplacesOnlyWholeTables(t *testing.T) {
+	path := copyOfPage(t)
+	partial := uniform(222e6)
+	delete(partial, "etcd-32")
+	if err := errors.Join(paste(uniform(111e6), path), paste(partial, path)); err != nil {
+		t.Fatal(err)
+	}
+	page := contents(t, path)
+	wantParts(t, page, "free key** | 222,000,000", "client | 222,000,000", "| a cycle | 222,000,000", "**etcd**, free key | 111,000,000")
+	if strings.Contains(page, "free key** | 111,000,000") {
+		t.Errorf("the page keeps a table that was replaced:\n%s", page)
+	}
+	wantParts(t, contents(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
+}
+
+func TestTableOfOwnLocks(t *testing.T) {
+	of := func(cycles int) []record {
+		var r record
+		round := report{Workers: []worker{{Cycles: cycles}}, Sums: map[string]float64{"seconds": 1}}
+		r.fill(round, info{}, delays{read: 2000, write: 4000})
+		return []record{r}
+	}
+	a := results{
+		"postgres-8-readers-1":  {advisoryPeer: of(100), ours: of(20), oursListening: of(50)},
+		"postgres-32-readers-1": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
+		"etcd-32":               {concurrencyPeer: of(100), ours: of(200)},
+	}
+	wantParts(t, ownLockTable(a),
+		"| readers alone: 8 processes of 1 goroutine | 100 | 20 / 50 | 0.20 / 0.50 |",
+		"| – 32 processes, × 8 processes | 4.00 | 0.50 / failed |  |",
+		"| – a hand-over, in round trips | 5 | 2.5 |  |",
+		"a round trip took 2.0 to 2.0 ms, and with a write 4.0 to 4.0 ms")
+}
+
+func TestFailedTuningDoesNotFlatterUs(t *testing.T) {
+	a := uniform(7)
+	a["free"][redislockPeer+duplex] = []record{{Err: "it hung"}}
+	wantParts(t, overviewTable(a), "| **64 goroutines, free keys** | 7 / 7 | – | 7 / 7 | 7 / failed | 7 | 7 |  |")
+}
+
+func TestPeerThatFailsLeavesTheOthers(t *testing.T) {
+	if _, err := openChecks(filepath.Join(t.TempDir(), "shared")); err != nil {
+		t.Skip("not checked: ", err)
+	}
+	sc, _ := find("memory")
+	sc.peers = []string{ours + "/unknown", channelPeer}
+	s := settings{rounds: 1, length: time.Millisecond, out: t.TempDir(), log: t.Output()}
+	if err := measure(t.Context(), s, sc); err != nil {
+		t.Fatal(err)
+	}
+	a, err := load(s.out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !a.failed(sc.name, sc.peers[0]) || len(a.values(sc.name, channelPeer, rate.key)) != 1 {
+		t.Errorf("got %v, want a failure of the first peer and a round of the second", a)
+	}
+}
+
+func TestRunAtItsLimitWritesThePageAndFails(t *testing.T) {
+	s := settings{scenarios: everyStore, limit: time.Nanosecond, out: t.TempDir(), page: copyOfPage(t), log: io.Discard}
+	if err := run(t.Context(), s, io.Discard); err == nil {
+		t.Error("the run has succeeded")
+	}
+	wantParts(t, contents(t, s.page), "| a cycle | failed | failed |")
+}
+
+func TestStoreFigures(t *testing.T) {
+	got, err := storeFigures("BenchmarkStores/etcd-2 \t 250\t 4800000 ns/op\t 4.7 cycle-ms\t 3.2 hand-over-ms\nPASS\n")
+	if err != nil || got["cycle-ms"] != 4.7 || got["hand-over-ms"] != 3.2 {
+		t.Errorf("got %v and %v, want 4.7 and 3.2", got, err)
+	}
+	if got, err := storeFigures("--- SKIP: BenchmarkStores/etcd\nPASS\n"); err == nil {
+		t.Errorf("a skipped benchmark gave %v", got)
+	}
+}
