@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -21,9 +20,9 @@ type Options struct {
 	// backend.ErrUnavailable. The default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows with the
-	// age of the hold to 50 times as much, or more if over 50 calls wait. It also grows with the
-	// waiter's place in the line, but never exceeds a second. The default is 5 ms.
+	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows by an
+	// eighth of the time for which it has seen the same hold, and with its place in the line, but never
+	// exceeds a second. The default is 5 ms.
 	Poll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
@@ -72,7 +71,6 @@ type Backend struct {
 	optional optional
 	trust    trust
 	sweeps   schedule
-	waiters  atomic.Int64 // the calls of Wait in progress
 }
 
 var (

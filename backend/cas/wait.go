@@ -45,8 +45,6 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		began:  time.Now(),
 	}
 	w.joiner = joinerOf(want, w.me)
-	b.waiters.Add(1)
-	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
 	for err == nil {
 		var got *backend.Lease
@@ -224,8 +222,7 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	default: // all poll, and they may be many
 		age = now.Sub(w.began)
 	}
-	slowest := time.Duration(max(50, w.waiters.Load())) * w.opts.Poll
-	ofFirst := min(w.opts.Poll+age/8, slowest)
+	ofFirst := w.opts.Poll + age/8
 	interval := min(ofFirst*time.Duration(ahead+1), maxPause)
 	return interval - rand.N(interval/4+1)
 }

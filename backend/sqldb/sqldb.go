@@ -66,8 +66,8 @@ type Options struct {
 	// Timeout limits each statement, including the wait for a connection. The default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The first waiter behind a
-	// long hold pauses 50 times as long. The default is 2 ms.
+	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows to a second
+	// during a long hold, as in [cas.Options]. The default is 2 ms.
 	Poll time.Duration
 
 	// Retain is how long the row of an unused key is kept, as in [cas.Options]. The default is 10

@@ -29,7 +29,7 @@ var knownMisses = []knownMiss{{
 	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
 	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
 }, {
-	`^(basic|cas that polls)`, `standbys`, figures{progress.Requests},
+	`^basic`, `standbys`, figures{progress.Requests},
 	"a waiter that can't be woken polls several times a second, however old the hold is",
 }, {
 	`^(quorum|move quorum to cas beside old)`, `standbys`, figures{progress.Requests},
