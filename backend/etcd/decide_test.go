@@ -158,6 +158,20 @@ func TestWaiterFollowsEvents(t *testing.T) {
 	}
 }
 
+func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
+	w := waiter{at: place{view: &view{own: &entry{key: "own"}}}}
+	for i := range front + 1 {
+		w.at.ahead = append(w.at.ahead, string(rune('a'+i)))
+	}
+	watched, _ := w.target()
+	w.at.ahead = w.at.ahead[:slices.Index(w.at.ahead, watched)] // it was released, as were all before it
+
+	// It needs three round trips to watch the queue, and each turn takes at least one.
+	if !w.at.atFront() || len(w.at.ahead) < 3 {
+		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.at.ahead), front)
+	}
+}
+
 func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
 	e := entry{created: 7, record: record{Offset: 100}}
 	a, v := new(attempt), &view{own: &e, offset: 100}

@@ -12,8 +12,8 @@ import (
 )
 
 // front is how many waiters watch the whole queue. They learn of their turn from its events, so a
-// hand-over needs no request. Each of the others watches the entry before its own, and reads its
-// place when that is deleted. That bounds the events that a release causes.
+// hand-over needs no request. Each of the others watches a single entry, and reads its place when
+// that is deleted. That bounds the events that a release causes.
 //
 // A reader is never at the front, since any number of them may wait for the same entry.
 const front = 8
@@ -183,11 +183,16 @@ func (w *waiter) renewEvery() time.Duration {
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
 }
 
+// target returns the key or the prefix to watch. Any entry ahead will do, since all of them have to go.
 func (w *waiter) target() (key string, isPrefix bool) {
-	if w.at.atFront() {
+	switch {
+	case w.at.atFront():
 		return w.keys.queue(), true
+	case w.at.own.isReader():
+		return w.at.ahead[0], false
+	default: // when this one is released, the waiter moves to the front while others have their turns
+		return w.at.ahead[front-1], false
 	}
-	return w.at.ahead[0], false
 }
 
 func (w *waiter) stopWatch() {
