@@ -45,10 +45,9 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		if !a.waits {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
-		c.callNext(ctx, s, "")
-		lineIsCalled := s.isFirst(s.next)
-		if missed.isSet() && lineIsCalled && !isRound(s.next) {
-			s.beginTurn(turnAfter(missed.length(), &s.reading, c.writes.likely(s.took)))
+		called, ok := c.callNext(ctx, s, "")
+		if ok && missed.isSet() && s.isFirst(called.number) {
+			s.beginTurn(turnAfter(missed.length(), called.needs))
 		}
 	case s.newTurn && s.marked(): // a foreign holder has left
 		c.callNext(ctx, s, "")

@@ -38,7 +38,8 @@ func ticketOf(l backend.Lease) ticket {
 // place is one waiter's entry in the line.
 type place struct {
 	ticket
-	until time.Time // by reading.now: the waiter is not called later
+	until time.Time     // by reading.now: the waiter is not called later
+	needs time.Duration // the shortest turn that it may get after a missed one
 }
 
 func (p place) lasts(at time.Time) bool { return p.until.After(at) }
@@ -58,14 +59,14 @@ func (l *line) find(id string) int {
 
 // findOrAdd returns the index of a waiter's place. A new place comes last, with a number of at least
 // next. It returns false if the line is full.
-func (l *line) findOrAdd(id string, next int64, passedOver bool) (i int, ok bool) {
+func (l *line) findOrAdd(id string, next int64) (i int, ok bool) {
 	if i := l.find(id); i >= 0 {
 		return i, true
 	}
 	if len(l.places) >= maxPlaces {
 		return 0, false
 	}
-	number := numberFrom(max(int64(l.Token)+1, next), passedOver)
+	number := max(int64(l.Token)+1, next)
 	l.Token = min(backend.Token(number), backend.MaxToken)
 	l.places = append(l.places, place{ticket: ticket{id, int64(l.Token)}})
 	return len(l.places) - 1, true
@@ -131,25 +132,26 @@ func (c *call) writeLine(ctx context.Context, l *line) error {
 }
 
 // callNext reads the line, and points the mark of a key without an owner at the first waiter other
-// than the one with the id gone. If there is none, it removes the mark. If the line can't be read, the
-// number of the mark is called unseen.
-func (c *call) callNext(ctx context.Context, s *state, gone string) {
+// than the one with the id gone, whose place it returns. If there is none, it removes the mark. If the
+// line can't be read, the number of the mark is called unseen.
+func (c *call) callNext(ctx context.Context, s *state, gone string) (called place, ok bool) {
 	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
 	}
 	l, err := c.readLine(ctx, s)
-	switch {
-	case err == nil:
-		l.callFirst(s, gone)
-	case s.next == 0: // nobody has ever had a place
+	if err == nil {
+		return l.callFirst(s, gone)
+	}
+	if s.next == 0 { // nobody has ever had a place
 		s.unmark()
 	}
+	return place{}, false
 }
 
 // callFirst is callNext for a line that was read already.
-func (l *line) callFirst(lock *state, gone string) {
+func (l *line) callFirst(lock *state, gone string) (called place, ok bool) {
 	if l.latest.After(lock.latest) {
 		lock.latest = l.latest // the turn counts from the later read
 	}
@@ -161,8 +163,9 @@ func (l *line) callFirst(lock *state, gone string) {
 	waiting := lasting(l.places, l.now.Add(l.writeTime))
 	if len(waiting) == 0 {
 		lock.unmark()
-		return
+		return place{}, false
 	}
 	lock.setMark(waiting[0].number)
 	lock.free()
+	return waiting[0], true
 }

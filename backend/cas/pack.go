@@ -107,9 +107,14 @@ func (n note) next() int64 {
 	return 0
 }
 
+// lineNote appends the turn that a waiter needs to its id, unless that is a full one. Clients that
+// know no short turns state none, and keep the ids of others as they are.
 func lineNote(all []place) note {
 	text := []byte("~line")
 	for _, p := range all {
+		if p.needs < turnLength {
+			p.id += fmt.Sprintf(":%x", p.needs.Milliseconds())
+		}
 		text = fmt.Appendf(text, " %v %x", p.ticket, p.until.UnixMicro())
 	}
 	return note(text)
@@ -117,8 +122,13 @@ func lineNote(all []place) note {
 
 func (n note) places() (all []place) {
 	for f := n.fields("line"); len(f) >= 3; f = f[3:] {
-		t := ticket{id: f[0], number: fromHex(f[1])}
-		all = append(all, place{ticket: t, until: time.UnixMicro(fromHex(f[2]))})
+		id, stated, _ := strings.Cut(f[0], ":")
+		needs := turnLength
+		if ms := fromHex(stated); ms > 0 && ms < turnLength.Milliseconds() {
+			needs = time.Duration(ms) * time.Millisecond
+		}
+		t := ticket{id: id, number: fromHex(f[1])}
+		all = append(all, place{ticket: t, until: time.UnixMicro(fromHex(f[2])), needs: needs})
 	}
 	return all
 }

@@ -26,8 +26,7 @@ type member struct {
 	full   bool  // the line had no room
 	fullAt int64 // the lock's next number at that time
 
-	passedOver bool // it has lost an earlier place
-	hasLeft    bool // it has removed its place
+	hasLeft bool // it has removed its place
 
 	failures int // requests for the line that have failed in a row
 	races        // in which others wrote the line or filled it first
@@ -35,8 +34,7 @@ type member struct {
 
 // keepPlace takes or renews a place if that is due, and reports whether it has.
 func (m *member) keepPlace(ctx context.Context, lock *state) bool {
-	if m.number > 0 && m.number < lock.next {
-		m.passedOver = true
+	if m.number > 0 && m.number < lock.next { // it was passed over
 		m.number = 0
 		m.due = time.Time{}
 	}
@@ -59,7 +57,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		m.retryLater(err, lock.took)
 		return false
 	}
-	i, ok := l.findOrAdd(m.id, lock.next, m.passedOver)
+	i, ok := l.findOrAdd(m.id, lock.next)
 	if !ok {
 		m.number = 0
 		m.full, m.fullAt = true, lock.next
@@ -70,6 +68,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	l.places[i].until = l.now.Add(life - time.Since(began))
+	l.places[i].needs = turnNeeded(&lock.reading, l.writeTime)
 	l.claims = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeLine(ctx, l); err != nil {

@@ -10,31 +10,18 @@ const (
 	shortestTurn = 50 * time.Millisecond // besides the time for requests
 )
 
-// turnAfter returns the length of the turn that follows a missed one. r is the caller's read of the
-// lock, and write the time that its writes take.
-func turnAfter(missed time.Duration, r *reading, write time.Duration) time.Duration {
+// turnNeeded returns the turn that a waiter needs after a missed one, which it states in its place.
+// r is its read of the lock, and write the time that its writes take.
+func turnNeeded(r *reading, write time.Duration) time.Duration {
 	// Without an exact clock, each waiter counts a turn from the read in which it first saw it.
 	lag := maxPause
 	if r.hasClock() {
 		lag = min(r.tick(), maxPause)
 	}
 	// The waiter may lose the race to begin the turn, and then has to read and write again.
-	needed := shortestTurn + lag + 4*(r.took+write)
-	return min(max(missed/4, needed), turnLength)
+	return min(shortestTurn+lag+4*(r.took+write), turnLength)
 }
 
-// A short turn may be too short for a waiter that is farther from the store than the others. So a
-// waiter that was passed over comes back with a round number, and the turn of such a number is never
-// short. Clients that don't know this rule get one by chance.
-const roundNumber = 64
-
-func isRound(number int64) bool { return number%roundNumber == 0 }
-
-// numberFrom returns the first number from lowest on that suits a waiter.
-func numberFrom(lowest int64, passedOver bool) int64 {
-	number := lowest
-	for isRound(number) != passedOver {
-		number++
-	}
-	return number
-}
+// turnAfter returns the length of the turn that follows a missed one. Turns shrink step by step, so a
+// brief stall does not cost the waiter behind a single dead one its place.
+func turnAfter(missed, needed time.Duration) time.Duration { return max(missed/4, needed) }

@@ -245,7 +245,17 @@ func TestDeadWaitersInARow(t *testing.T) {
 		s.unlock(served(s.T, first, 4*time.Second))
 		served(s.T, second, 0)
 	})
-	inScene(t, "cost a far waiter its place only once", func(s scene) {
+	inScene(t, "keep the order of a far waiter", func(s scene) {
+		s.dieInARow("dead", 4)
+		c := s.client()
+		c.setRoute(func(_ context.Context, r request) error { time.Sleep(200 * ms); r.apply(); return nil })
+		far := wait(s.Context(), c, "far")
+		time.Sleep(time.Second)
+		s.waiter("near")
+		s.release()
+		served(s.T, far, 4*time.Second)
+	})
+	inScene(t, "cost a waiter that has become slow its place only once", func(s scene) {
 		s.dieInARow("early", 4)
 		c := s.client()
 		far, near := wait(s.Context(), c, "far"), s.waiter("near")

@@ -175,6 +175,43 @@ func TestReleasedClientBesideReaders(t *testing.T) {
 	})
 }
 
+// The turns that follow a missed one are short, which a released waiter does not expect.
+func TestFarReleasedWaiterBehindDeadOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := &table{rows: map[string]cas.Entry{}}
+		far, err := released.New(releasedLink{link{db, 300 * ms}}, &released.Options{Retain: -1})
+		must(t, err)
+		near, err := cas.New(link{db, ms}, nil)
+		must(t, err)
+		want := func(owner string) backend.Lease { return backend.Lease{Key: "k", Owner: owner, TTL: time.Minute} }
+		held, err := near.Acquire(t.Context(), want("holder"))
+		must(t, err)
+
+		served := make(chan string, 2)
+		wait := func(ctx context.Context, b backend.Waiter, owner string) {
+			if got, _ := b.Wait(ctx, want(owner)); got.TTL > 0 {
+				served <- owner
+			}
+		}
+		for i := range 4 {
+			ctx, die := context.WithCancel(t.Context())
+			time.AfterFunc(100*ms, die)
+			wait(ctx, near, fmt.Sprint("dead", i))
+		}
+		go wait(t.Context(), far, "far")
+		time.Sleep(5 * time.Second)
+		go wait(t.Context(), near, "near")
+		time.Sleep(time.Second)
+
+		must(t, near.Release(t.Context(), held))
+		released := time.Now()
+		if first := <-served; first != "far" || time.Since(released) > 5*time.Second {
+			t.Errorf("the %s waiter was served after %v, want the far one within 5 s", first, time.Since(released))
+		}
+		<-served
+	})
+}
+
 // The last nReaders of today's clients read.
 func testFleet(t *testing.T, nReleased, nCurrent, nReaders int) {
 	db := &table{rows: map[string]cas.Entry{}}
