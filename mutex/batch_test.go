@@ -555,13 +555,15 @@ func TestNewcomerLeavesFreeSlotsToTheQueue(t *testing.T) {
 		store := memory.New(nil)
 		fill(t, store, 1000, 617)
 		defer hold(t, newMutexOf(t, store, "k#door")).Unlock(t.Context())
-		pool, passed := newSession(t, newBatcher(store), nil).Semaphore("k", 1000), 0
+		s := newSession(t, newBatcher(store), nil)
+		defer s.Close(t.Context())
+		pool, passed := s.Semaphore("k", 1000), 0
 		for range 10 { // each has a chance of 8 in 1,000
 			if pool.Do(within(t, 100*ms), 1, doNothing) == nil {
 				passed++
 			}
 		}
-		if time.Sleep(10 * ms); passed > 3 {
+		if passed > 3 {
 			t.Errorf("%d of 10 newcomers passed the queue", passed)
 		}
 	})

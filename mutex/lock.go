@@ -87,6 +87,11 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 	if err := c.ctx.Err(); err != nil {
 		return nil, c.callerError(err, acquire.Findings{}) // nothing is sent
 	}
+	defer func() {
+		if h == nil && c.s.gates.isDeserted(gateKey) { // the goroutine ahead may have left its place for this one
+			c.s.acquirer.Dismiss(gateKey, &c.opts.Policy)
+		}
+	}()
 	c.passage, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.waits)
 	outage := &c.passage.gate.outage
 	if err != nil {
@@ -139,6 +144,7 @@ func (c *lockCall) obtain() (*Hold, error) {
 		Begin:    c.begin,
 		Obstacle: c.overdueReaders,
 		Failed:   c.setback,
+		Followed: c.followed,
 		Starving: c.shutTurnstile,
 	})
 	return c.hold, err
@@ -190,6 +196,9 @@ func (c *lockCall) setback(err error) {
 		c.s.gates.failTries(c.passage.gate, err)
 	}
 }
+
+// followed reports whether a goroutine waits at the gate that can use this call's place in the store's queue.
+func (c *lockCall) followed() bool { return c.s.gates.hasWaiterLike(c.passage.gate, c.opts) }
 
 // shutTurnstile stops the new readers that pass a writer.
 func (c *lockCall) shutTurnstile(ctx context.Context) { c.turnstile.shut(ctx, c.s, &c.request) }

@@ -99,6 +99,7 @@ type Options struct {
 	//   - with AsyncUnlock, that a release has failed;
 	//   - that MinHold may end early, or has done so;
 	//   - that a call has bypassed a layer, with a wrong result (backend.Resolve);
+	//   - that the backend has panicked in a wait whose caller had given up;
 	//   - that another process uses another n for a Semaphore;
 	//   - whatever is given to a Reporter.
 	//

@@ -95,9 +95,11 @@ func (s *Session) acquireConfig() acquire.Config {
 		Stack:    s.stack,
 		Clock:    s.clock,
 		Pool:     s.leases,
+		Work:     &s.work,
 		Patience: s.opts.Patience,
 		Wait:     s.opts.Wait,
 		Closed:   s.checkOpen,
+		Closing:  s.open.Done(),
 		Report:   s.opts.Report,
 	}
 }

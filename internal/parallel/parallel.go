@@ -25,35 +25,52 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	aborted := make(chan error, 1)
+	ended := func(err error) {
+		if err == nil {
+			return
+		}
+		select {
+		case aborted <- err:
+		default: // the first one counts
+		}
+		cancel()
+	}
 	var all errgroup.Group
 	all.SetLimit(Limit)
 	for i := range n {
 		all.Go(func() error {
-			returned := false
-			defer func() {
-				if returned {
-					return
-				}
-				select {
-				case aborted <- abortOf(recover()):
-				default: // the first one counts
-				}
-				cancel()
-			}()
-			f(ctx, i)
-			returned = true
+			Catch(func() { f(ctx, i) }, ended)
 			return nil
 		})
 	}
 	_ = all.Wait()
 	select {
 	case err := <-aborted:
-		if err == errGoexit {
-			runtime.Goexit()
-		}
-		panic(err)
+		Raise(err)
 	default:
 	}
+}
+
+// Catch calls f and then ended, which gets an error if f has panicked or called runtime.Goexit.
+func Catch(f func(), ended func(aborted error)) {
+	returned := false
+	defer func() {
+		if returned {
+			ended(nil)
+		} else {
+			ended(abortOf(recover()))
+		}
+	}()
+	f()
+	returned = true
+}
+
+// Raise repeats on the caller's goroutine what Catch has caught.
+func Raise(aborted error) {
+	if aborted == errGoexit {
+		runtime.Goexit()
+	}
+	panic(aborted)
 }
 
 // abortOf turns what recover returned into an error that keeps the stack of the panic.

@@ -11,15 +11,6 @@ import (
 // knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
 // figures of these cells are checked as usual. Remove an entry together with its cause.
 var knownMisses = []knownMiss{{
-	`^(memory|cas|redis$|redis fenced|move beside|move quorum)`, `after a slow hold`, figures{progress.Share, progress.Requests},
-	"a session's place in the queue ends with the deadline of its oldest call",
-}, {
-	`^(redis$|redis fenced|move beside|move quorum to cas beside new)`, `slow writes`, figures{progress.Share},
-	"each call begins at the end of the queue, and the turn of some processes always comes too late",
-}, {
-	`^move quorum to cas beside old`, `slow writes`, figures{progress.Idle, progress.Requests},
-	"a grant in both stores takes so many writes that callers give up half-way",
-}, {
 	`^(basic|cas|move beside|move quorum)`, `1000 waiters`, figures{progress.Lost},
 	"renewals queue for a connection behind the requests of waiters",
 }, {

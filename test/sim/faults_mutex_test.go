@@ -127,7 +127,7 @@ var jobs = []fault{
 // attempts are faults in how an attempt is cleaned up.
 var attempts = []fault{
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
-		{mutexPkg.in("Run"), "c.place.abandon()", ""},
+		{mutexPkg.in("Run"), "c.leavePlace(hooks)", ""},
 	}},
 	{"an owner is used again after its release", sim.Protocol, 300, []edit{
 		{mutexPkg.in("wait"), "c.place.drawOwner()", ""},

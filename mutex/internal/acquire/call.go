@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -38,6 +39,7 @@ type Call struct {
 	route      Route       // may be nil
 	onRetry    func(error) // may be nil
 	shortWaits int         // Waits in a row that returned nearly at once
+	successor  bool        // the last call for this place has given up just now
 }
 
 // NewCall returns a call that has sent nothing yet. ctx is the caller's.
@@ -51,7 +53,7 @@ func (c *Client) NewCall(ctx context.Context, r Request) Call {
 }
 
 // Run returns nil when Hooks.Begin has taken a lease. After an error, the inherited lease and whatever the
-// backend may have granted are released in the background.
+// backend may have granted are released in the background, unless the next call gets the place.
 func (c *Call) Run(from Inheritance, hooks *Hooks) error {
 	defer c.place.discardUnused(c.patience.ctx) // also if the backend panics
 	if from.Lease != nil {
@@ -64,7 +66,7 @@ func (c *Call) Run(from Inheritance, hooks *Hooks) error {
 	}
 	err := c.askBackend(from.Yield, hooks)
 	if err != nil {
-		c.place.abandon()
+		c.leavePlace(hooks)
 	}
 	return err
 }
@@ -130,16 +132,77 @@ func (c *Call) askBackend(yield bool, hooks *Hooks) error {
 
 	// Only acquire releases an unused lease first, and only it ends an outage.
 	needsAcquire := c.place.unused != nil || client.outage.Failure() != nil
-	err := c.attempts(ctx, waitFirst && !needsAcquire, hooks)
+	waitFirst = waitFirst && !needsAcquire
+	c.place.startOver()
+	if c.takePlace() {
+		waitFirst = c.place.nextVerb() == waitVerb
+		if waitFirst { // the refusal that an earlier caller has got counts for this one too
+			c.place.contended = true
+			hooks.Failed(backend.ErrHeld)
+		}
+	}
+	err := c.attempts(ctx, waitFirst, hooks)
 	if err == nil && countsStreak && c.place.queued {
 		client.contention.put(key, streak+1)
 	}
 	return err
 }
 
+// takePlace takes the place that an earlier call has left, and reports whether there was one.
+func (c *Call) takePlace() bool {
+	if c.patience.waits != ForHolder {
+		return false
+	}
+	v := c.place.client.vacancies.take(idOf(c.place.key, c.place.policy))
+	if v == nil {
+		return false
+	}
+	c.successor = true
+	left, ok := <-v.place
+	if ok {
+		c.place.discardUnused(c.patience.ctx)
+		left.policy = c.place.policy
+		c.place = left
+	}
+	c.place.revisited = c.place.revisited || !v.followed
+	return ok
+}
+
+// leavePlace follows a call that has failed. It leaves the place to the next call, or gives it up.
+func (c *Call) leavePlace(hooks *Hooks) {
+	p := &c.place
+	if !c.wasCutShort() {
+		p.abandon()
+		return
+	}
+	v := &vacancy{followed: hooks.Followed(), place: make(chan place)}
+	if !c.comesBack() {
+		v.dismiss = make(chan struct{})
+	}
+	hasPlace := p.flight != nil || p.inQueue
+	wanted := v.followed || c.comesBack()
+	if hasPlace && wanted && p.client.cfg.Work.Join() {
+		go v.keep(c.patience.ctx, *p)
+	} else {
+		close(v.place)
+		p.abandon()
+	}
+	p.client.vacancies.put(idOf(p.key, p.policy), v)
+}
+
+// wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
+func (c *Call) wasCutShort() bool {
+	return c.patience.waits == ForHolder && c.patience.ctx.Err() != nil && c.patience.unavailable == nil
+}
+
+// comesBack reports whether the caller seems to call again after each deadline. A single call that fails
+// should leave nothing behind.
+func (c *Call) comesBack() bool {
+	return c.place.revisited && c.patience.ctx.Err() == context.DeadlineExceeded
+}
+
 // attempts asks the backend until the caller has a lease, or there is a reason to give up.
 func (c *Call) attempts(ctx *lazy.Context, waitFirst bool, hooks *Hooks) error {
-	c.place.startOver()
 	err := errAgain
 	if waitFirst {
 		err = c.wait(ctx, hooks)
@@ -198,15 +261,18 @@ func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
 	if timer := c.patience.watchCall(ctx); timer != nil {
 		defer timer.Stop()
 	}
-	if err := c.place.prepare(ctx); err != nil {
-		return err
+	inherited := c.place.flight != nil
+	if !inherited {
+		if err := c.place.prepare(ctx); err != nil {
+			return err
+		}
 	}
-	isResent := c.place.doubt == resent
+	isResent := inherited || c.place.doubt == resent
 	if !isResent {
 		c.patience.calledAt = c.place.want.Start.At // prepare may have waited for a release
 	}
 
-	got, again, err := c.send(ctx)
+	got, again, err := c.sendAcquire(ctx, hooks)
 	if err == nil || errors.Is(err, backend.ErrHeld) {
 		c.patience.answered()
 	}
@@ -227,14 +293,43 @@ func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
 	return err
 }
 
-// send sends the Acquire that the place has prepared. Its results are those of Route.Acquire.
-func (c *Call) send(ctx context.Context) (got backend.Lease, again bool, err error) {
-	want := c.place.want.Lease
+// sendAcquire sends the Acquire that the place has prepared. Its results are those of Route.Acquire.
+func (c *Call) sendAcquire(ctx context.Context, hooks *Hooks) (got backend.Lease, again bool, err error) {
 	if c.route != nil {
-		return c.route.Acquire(ctx, want, c.onRetry)
+		return c.route.Acquire(ctx, c.place.want.Lease, c.onRetry)
 	}
-	got, err = c.place.client.cfg.Backend.Acquire(ctx, want)
+	got, err = c.send(ctx, acquireVerb, hooks)
 	return got, false, err
+}
+
+// send makes a call of the backend, or waits for the one that came with the place. If the caller gives up,
+// the call may stay with the place, and looks like one that got no answer.
+func (c *Call) send(ctx context.Context, v verb, hooks *Hooks) (backend.Lease, error) {
+	p := &c.place
+	if p.flight == nil {
+		// A free lock should cost no goroutine. But where callers give up in turn, each may have less time
+		// left than an Acquire takes.
+		mayOutlive := (v == waitVerb || c.successor) && c.patience.ctx.Done() != nil
+		if !mayOutlive {
+			return p.client.send(ctx, v, p.want.Lease)
+		}
+		p.flight = p.client.launch(c.patience.ctx, v, p.want.Lease)
+	}
+	select {
+	case <-p.flight.done:
+	case <-ctx.Done():
+	}
+	wanted := c.wasCutShort() && (c.comesBack() || hooks.Followed())
+	stalled := v == acquireVerb && p.age() >= fail.SlowCall // its connection may be dead
+	if wanted && !stalled {
+		p.contended = p.contended || v == waitVerb
+		return backend.Lease{}, c.patience.ctx.Err()
+	}
+	f := p.land(ctx)
+	if f.aborted != nil {
+		parallel.Raise(f.aborted)
+	}
+	return f.got, f.err
 }
 
 // retrySplitVote reports whether a caller that only tries makes another attempt after the refusal err. When
@@ -264,13 +359,17 @@ func (c *Call) wait(ctx context.Context, hooks *Hooks) error {
 			return err
 		}
 	}
-	c.place.drawOwner()
+	if c.place.flight == nil {
+		c.place.drawOwner()
+		c.place.startTerm()
+	}
 	client := c.place.client
 	if client.waiter == nil {
 		return c.poll(ctx)
 	}
 
-	t, granted, err := c.place.wait(ctx)
+	got, err := c.send(ctx, waitVerb, hooks)
+	t, granted := c.place.waited(got, err)
 	c.patience.calledAt = c.place.want.Start.At
 	if err != nil {
 		return c.waitFailed(ctx, err)

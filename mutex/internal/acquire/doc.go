@@ -23,7 +23,9 @@
 // A Call has two parts, which know nothing of each other.
 //
 // Its place (place.go) is what the store may know of it: the owner of its attempt, its ticket in the
-// store's queue, and a lease that may have been granted. A place refers to no caller and keeps no context.
+// store's queue, and a lease that may have been granted.
+// It can outlive its caller. If another caller waits or is likely to come, the place stays in the Client for a
+// moment (vacancy.go), and the next call takes it, with the Wait or Acquire that is under way (flight.go).
 //
 // Its patience (patience.go) is the caller's own: the deadline, the failures so far, and the decision to
 // give up. It sends nothing.

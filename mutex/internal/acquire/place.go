@@ -1,12 +1,12 @@
 package acquire
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -20,9 +20,13 @@ type place struct {
 	policy *lease.Policy // only TTL and Reader reach the store
 
 	want    lease.Term    // the request of this attempt; it has no owner before the first one
+	flight  *flight       // has sent want, and its answer is not noted yet; or nil
+	spent   bool          // the owner of want was refused
 	doubt   doubt         // what Acquire may have left on a server
 	inQueue bool          // Wait may have left a ticket in the queue, or a grant; a release undoes both
 	unused  *lease.Keeper // a lease that no caller has; it is released before the next attempt
+
+	revisited bool // a caller came soon after the last had given up, so another is likely to come
 
 	// What the backend's answers have said.
 	shared    bool // the last grant was a shared lease, or readers have refused the last attempt
@@ -47,8 +51,11 @@ func (p *place) startOver() {
 	p.want.Lease = backend.Lease{Key: p.key, TTL: p.policy.TTL, Reader: p.policy.Reader}
 }
 
-// drawOwner begins a new attempt, which keeps the ticket. An owner that was refused is spent.
-func (p *place) drawOwner() { p.want.Lease.Owner = p.client.ownerFor(p.key) }
+// drawOwner begins a new attempt, which keeps the ticket.
+func (p *place) drawOwner() {
+	p.want.Lease.Owner = p.client.ownerFor(p.key)
+	p.spent = false
+}
 
 // startTerm sets the moment from which a grant counts: before anything is sent.
 func (p *place) startTerm() {
@@ -96,6 +103,7 @@ func (p *place) acquireFailed(got backend.Lease, err error) {
 	switch {
 	case errors.Is(err, backend.ErrHeld):
 		p.doubt = noDoubt
+		p.spent = true
 	case fail.IsInvalid(err), backend.Unsent(err):
 		// This request has changed nothing, but an earlier copy of it is still in doubt.
 	case p.doubt == noDoubt:
@@ -131,10 +139,8 @@ func (p *place) granted(got backend.Lease) lease.Term {
 	return t
 }
 
-// wait waits once in the store's queue. Without an error or a grant, it is time for an Acquire.
-func (p *place) wait(ctx context.Context) (_ lease.Term, granted bool, _ error) {
-	p.startTerm()
-	got, err := p.client.waiter.Wait(bypass.WithReport(ctx, p.client.cfg.Report), p.want.Lease)
+// waited notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
+func (p *place) waited(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
 		p.inQueue = true
 	}
@@ -142,15 +148,81 @@ func (p *place) wait(ctx context.Context) (_ lease.Term, granted bool, _ error) 
 	switch {
 	case err != nil:
 		p.contended = p.contended || sawOthers
-		return lease.Term{}, false, err
+		return lease.Term{}, false
 	case got.TTL <= 0: // a hint
 		p.queued = p.queued || sawOthers
 		p.unseen = got.Shared
 		p.want.Lease.Ticket = got.Ticket
-		return lease.Term{}, false, nil
+		return lease.Term{}, false
 	}
 	p.queued = true
-	return p.granted(got), true, nil
+	return p.granted(got), true
+}
+
+// nextVerb returns the call with which a place goes on that has changed hands.
+func (p *place) nextVerb() verb {
+	switch {
+	case p.flight != nil:
+		return p.flight.verb
+	case p.spent:
+		return waitVerb
+	}
+	return acquireVerb
+}
+
+// awaitsAnswer reports whether a flight is still under way.
+func (p *place) awaitsAnswer() bool {
+	if p.flight == nil {
+		return false
+	}
+	select {
+	case <-p.flight.done:
+		return false
+	default:
+		return true
+	}
+}
+
+// land ends the flight as ctx has ended, and returns it with its answer.
+func (p *place) land(ctx context.Context) *flight {
+	f := p.flight
+	p.flight = nil
+	f.ctx.endLike(ctx)
+	<-f.done
+	return f
+}
+
+// settle ends the flight, if there is one, of a place without a caller. It reports whether the place
+// still waits for its turn: it has got neither a grant nor a failure.
+func (p *place) settle() (waits bool) {
+	if p.flight == nil {
+		return p.doubt == noDoubt
+	}
+	f := p.land(context.Background())
+	if f.aborted != nil {
+		p.client.cfg.Report(p.key, f.aborted)
+	}
+	if f.verb == waitVerb {
+		_, granted := p.waited(f.got, f.err)
+		return f.err == nil && !granted
+	}
+	p.acquireFailed(f.got, cmp.Or(f.err, fail.ErrUnknown)) // a grant is released as if its reply was lost
+	return p.spent
+}
+
+// stayInQueue makes the next call for a place without a caller, since a hint need not mean that its turn
+// has come. It reports false if the place has to be given up.
+func (p *place) stayInQueue(ctx context.Context) bool {
+	if !p.settle() || p.client.waiter == nil {
+		return false
+	}
+	next := p.nextVerb()
+	if next == waitVerb {
+		p.drawOwner()
+	}
+	p.startTerm()
+	p.flight = p.client.launch(ctx, next, p.want.Lease)
+	return true
 }
 
 // starves reports, after a refusal, whether this is a writer that new readers could pass for ever.
@@ -169,6 +241,7 @@ func (p *place) keep(t lease.Term) {
 
 // abandon makes an unused lease of a request that may have been granted or queued, so that it is released.
 func (p *place) abandon() {
+	p.settle()
 	if p.doubt != noDoubt || p.inQueue {
 		p.keep(p.want)
 	}

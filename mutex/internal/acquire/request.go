@@ -17,7 +17,7 @@ type Request struct {
 	Outage *Outage // of this key; the calls that follow each other for it share one
 
 	// The rest may be nil.
-	Route     Route       // without one, Acquire goes straight to the backend
+	Route     Route       // without one, Acquire goes straight to the backend; not with ForHolder
 	OnAttempt func(error) // gets the error when the backend is unavailable, and nil when it answers
 	OnRetry   func(error) // gets the error of any other attempt that is repeated after a pause
 }
@@ -65,6 +65,9 @@ type Hooks struct {
 
 	// Failed gets the error of each attempt that the backend has refused or not answered.
 	Failed func(error)
+
+	// Followed reports whether another goroutine waits to make a call with the same key, TTL and mode.
+	Followed func() bool
 
 	// Starving says that readers have refused a writer for which the backend keeps no place. New readers
 	// could pass it for ever, unless the caller stops them in another way.

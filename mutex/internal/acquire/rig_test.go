@@ -54,13 +54,14 @@ func withRig(t *testing.T, test func(r *rig)) {
 			Backend:  b,
 			Stack:    backend.Resolve(b),
 			Clock:    clock.New(),
+			Work:     new(inflight.Counter),
 			Patience: patience,
 			Wait:     func() backoff.BackOff { return backoff.NewConstantBackOff(time.Second) },
 			Closed:   func() error { return nil },
 			Report:   func(_ string, err error) { t.Errorf("reported: %v", err) },
 		}
 		// Without sections, a pool needs no more than this.
-		cfg.Pool = lease.NewPool(lease.Config{Backend: b, Clock: cfg.Clock, Work: new(inflight.Counter)})
+		cfg.Pool = lease.NewPool(lease.Config{Backend: b, Clock: cfg.Clock, Work: cfg.Work})
 		r.client = acquire.NewClient(cfg)
 		defer time.Sleep(2 * ttl) // for the releases in the background
 		test(r)
@@ -74,6 +75,7 @@ func (r *rig) run(ctx context.Context, waits acquire.WaitFor) error {
 		Context:  func() *lazy.Context { return lazy.WithCancel(ctx) },
 		Obstacle: func() <-chan struct{} { return next(&r.obstacles) },
 		Failed:   func(error) {},
+		Followed: func() bool { return false },
 		Starving: func(context.Context) { r.Error("starving without readers") },
 		Begin: func(_ context.Context, k *lease.Keeper) error {
 			r.got = k

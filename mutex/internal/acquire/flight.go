@@ -1,0 +1,93 @@
+package acquire
+
+import (
+	"context"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/parallel"
+)
+
+// verb names a call of the backend that can grant a lease.
+type verb uint8
+
+const (
+	acquireVerb verb = iota
+	waitVerb
+)
+
+// send calls the backend.
+func (c *Client) send(ctx context.Context, v verb, want backend.Lease) (backend.Lease, error) {
+	if v == waitVerb {
+		return c.waiter.Wait(bypass.WithReport(ctx, c.cfg.Report), want)
+	}
+	return c.cfg.Backend.Acquire(ctx, want)
+}
+
+// flight is a call of the backend that can outlive its caller. Passing a ticket on would not do: a Wait that
+// is cancelled need not return one, and may have left the queue.
+type flight struct {
+	verb verb
+	ctx  flightContext
+	done chan struct{} // closed when the rest is set
+
+	got     backend.Lease
+	err     error
+	aborted error // from parallel.Catch, if the backend has panicked
+}
+
+// launch is send on a goroutine of its own. Only the values of ctx are used.
+func (c *Client) launch(ctx context.Context, v verb, want backend.Lease) *flight {
+	f := &flight{verb: v, done: make(chan struct{})}
+	f.ctx.Context = context.WithoutCancel(ctx)
+	f.ctx.life, f.ctx.cancel = context.WithCancel(context.Background())
+	go parallel.Catch(func() { f.got, f.err = c.send(&f.ctx, v, want) }, func(aborted error) {
+		if aborted != nil {
+			f.aborted = aborted
+			f.err = aborted
+		}
+		close(f.done)
+	})
+	return f
+}
+
+// flightContext has the values of a flight's first caller, and ends with the error and the cause of its
+// last one. So the backend and its layers can still tell a deadline from a cancellation.
+type flightContext struct {
+	context.Context
+	life   context.Context
+	cancel context.CancelFunc
+	ended  context.Context // says why; read only after life has ended
+}
+
+// endLike ends c as last has ended, or else cancels it.
+func (c *flightContext) endLike(last context.Context) {
+	c.ended = c.life
+	if last.Err() != nil {
+		c.ended = last
+	}
+	c.cancel()
+}
+
+func (c *flightContext) Done() <-chan struct{} { return c.life.Done() }
+
+func (c *flightContext) Err() error {
+	if c.life.Err() == nil {
+		return nil
+	}
+	return c.ended.Err()
+}
+
+func (c *flightContext) Value(key any) any {
+	value := c.Context.Value(key)
+	if value == nil && c.life.Err() != nil {
+		return c.ended.Value(key) // context.Cause finds the cause in this way
+	}
+	return value
+}
+
+// String keeps loggers and mocks that print a context from reading its fields.
+func (c *flightContext) String() string { return "acquire.flightContext" }
+
+// AfterFunc saves package context a goroutine for each derived context.
+func (c *flightContext) AfterFunc(f func()) func() bool { return context.AfterFunc(c.life, f) }

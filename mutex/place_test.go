@@ -1,0 +1,277 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// vacantFor is the time for which a session keeps a place in the store's queue without a caller.
+const vacantFor = 250 * ms
+
+// doFunc is Do or RDo.
+type doFunc func(context.Context, func(context.Context) error) error
+
+// doWithin takes a lock for no time, and waits at most d for it.
+func doWithin(t *testing.T, d time.Duration, do doFunc) error {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	return do(ctx, func(context.Context) error { return nil })
+}
+
+// leaveVacant gives up on a held lock twice, so that the session keeps its place for a third call.
+func leaveVacant(t *testing.T, do doFunc) {
+	t.Helper()
+	for range 2 {
+		wantErr(t, doWithin(t, 20*ms, do), context.DeadlineExceeded, mutex.ErrHeld)
+	}
+}
+
+// keepQueueBusy has three other processes hold "k" in turn, for 101 ms each, until the test ends.
+func keepQueueBusy(t *testing.T, b backend.Backend) {
+	var rivals sync.WaitGroup
+	t.Cleanup(rivals.Wait)
+	for range 3 {
+		m := newMutex(t, b, nil)
+		rivals.Go(func() {
+			for t.Context().Err() == nil {
+				_ = m.Do(t.Context(), func(ctx context.Context) error {
+					sleep.For(ctx, 101*ms)
+					return nil
+				})
+			}
+		})
+	}
+	synctest.Wait()
+}
+
+func wantInQueue(t *testing.T, b backend.Backend, want int) {
+	t.Helper()
+	synctest.Wait()
+	seen, err := backend.Resolve(b).Inspect(t.Context(), "k")
+	if err != nil || seen.Waiting != want {
+		t.Errorf("%d are in the store's queue (%v); want %d", seen.Waiting, err, want)
+	}
+}
+
+func forReadersAndWriters(t *testing.T, test func(t *testing.T, w backendtest.Waiting, do doFunc)) {
+	for _, mode := range []string{"reader", "writer"} {
+		t.Run(mode, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				w := backendtest.Waiting{Double: newNetwork()}
+				m := newSession(t, w, nil).RWMutex("k")
+				test(t, w, map[string]doFunc{"reader": m.RDo, "writer": m.Do}[mode])
+			})
+		})
+	}
+}
+
+func TestPlacePassesToTheNextGoroutine(t *testing.T) {
+	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
+		keepQueueBusy(t, w.Inner)
+		begin := time.Now()
+		go func() {
+			wantErr(t, doWithin(t, 250*ms, do), context.DeadlineExceeded, mutex.ErrHeld)
+			wantNow(t, begin, 250*ms)
+		}()
+		synctest.Wait()
+		wantNoErr(t, doWithin(t, time.Second, do))
+		wantNow(t, begin, 303*ms)
+		if got := w.Calls("wait"); len(got) != 1 {
+			t.Errorf("got %v; want one Wait for both", got)
+		}
+	})
+}
+
+func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
+	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
+		keepQueueBusy(t, w.Inner)
+		w.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			sleep.For(ctx, 10*ms) // longer than any call waits
+			return w.Inner.Acquire(ctx, l)
+		})
+		for begin := time.Now(); doWithin(t, 2*ms, do) != nil; time.Sleep(3 * ms) {
+			if time.Since(begin) > 310*ms {
+				t.Fatal("it has missed its turn")
+			}
+		}
+	})
+}
+
+func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
+	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
+		hold(t, newMutex(t, w.Inner, nil))
+		ctx, cancel := context.WithCancel(t.Context())
+		for range 20 {
+			own, stop := context.WithCancel(ctx)
+			defer stop()
+			go func() { wantErr(t, do(own, func(context.Context) error { return nil }), context.Canceled) }()
+		}
+		wantInQueue(t, w.Inner, 1)
+		cancel()
+		wantInQueue(t, w.Inner, 0)
+	})
+}
+
+func TestVacantPlaceEnds(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *mutex.Session){
+		"by itself": func(*testing.T, *mutex.Session) { time.Sleep(vacantFor) },
+		"with Close": func(t *testing.T, s *mutex.Session) {
+			defer wantNow(t, time.Now(), 7*ms) // that of the release
+			wantNoErr(t, s.Close(t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				w, _ := newWaiting(t)
+				slowRelease(w.Double, 7*ms)
+				m := newMutex(t, w, nil)
+				leaveVacant(t, m.Do)
+				wantInQueue(t, w.Inner, 1)
+				end(t, m.Session())
+				wantInQueue(t, w.Inner, 0)
+				time.Sleep(time.Second)
+				if got := w.Calls("release"); len(got) != 2 {
+					t.Errorf("got %v; want a release of each place", got)
+				}
+			})
+		})
+	}
+}
+
+func TestVacantPlacesDelayALockByABoundedTime(t *testing.T) {
+	for processes, want := range map[int]time.Duration{1: 5 * ms, 200: vacantFor} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			h := hold(t, newMutex(t, b, nil))
+			var all sync.WaitGroup
+			for range processes {
+				m := newMutex(t, b, nil)
+				all.Go(func() { leaveVacant(t, m.Do) })
+			}
+			all.Wait()
+			wantNoErr(t, h.Unlock(t.Context()))
+			begin := time.Now()
+			hold(t, newMutex(t, b, nil))
+			wantNow(t, begin, want)
+		})
+	}
+}
+
+func TestVacantPlaceOutlastsHints(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w, other := newWaiting(t)
+		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			sleep.For(ctx, 50*ms)
+			return backend.Lease{Ticket: l.Ticket + "+"}, ctx.Err()
+		})
+		m := newMutex(t, w, nil)
+		leaveVacant(t, m.Do)
+		time.Sleep(120 * ms)
+		wantNoErr(t, other.Unlock(t.Context()))
+		hold(t, m)
+		asked := w.Calls("acquire")
+		if got := asked[len(asked)-1].Lease.Ticket; got != "+++" {
+			t.Errorf("the ticket is %q; want that of three Waits in a row", got)
+		}
+	})
+}
+
+func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			sleep.For(ctx, 100*ms)
+			return n.Inner.Acquire(ctx, l)
+		})
+		m := newMutex(t, n, nil)
+		wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
+		asked := time.Now()
+		wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
+		if got, want := hold(t, m).Until(), asked.Add(validity); !got.Equal(want) {
+			t.Errorf("Until is %v; want %v", got, want)
+		}
+	})
+}
+
+func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(silentAcquire)
+		time.AfterFunc(150*ms, func() { n.OnAcquire(nil) })
+		m := newMutex(t, n, nil)
+		for begin := time.Now(); doWithin(t, 100*ms, m.Do) != nil; {
+			if time.Since(begin) > 1100*ms {
+				t.Fatal("no new request was sent")
+			}
+		}
+	})
+}
+
+func TestPlaceServesOnlyItsOwnModeAndTerm(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w, _ := newWaiting(t)
+		s := newSession(t, w, nil)
+		defer s.Close(t.Context())
+		leaveVacant(t, s.RWMutex("k").RDo)
+		leaveVacant(t, s.Mutex("k").Do)
+		leaveVacant(t, s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do)
+		wantErr(t, s.Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+		wantInQueue(t, w.Inner, 3)
+	})
+}
+
+func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
+	type traceKey struct{}
+	bubble(t, func(t *testing.T) {
+		w, _ := newWaiting(t)
+		var trace any
+		var ended error
+		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			<-ctx.Done()
+			trace = ctx.Value(traceKey{})
+			ended = ctx.Err()
+			return backend.Lease{}, ended
+		})
+		ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), traceKey{}, 7), time.Second)
+		defer cancel()
+		wantErr(t, newMutex(t, w, nil).Lock(ctx), context.DeadlineExceeded)
+		if trace != 7 || ended != context.DeadlineExceeded {
+			t.Errorf("Wait saw %v and %v; want 7 and the deadline", trace, ended)
+		}
+	})
+}
+
+func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		bug := errors.New("a bug")
+		w, _ := newWaiting(t)
+		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+			if sleep.For(ctx, 100*ms) {
+				panic(bug)
+			}
+			return backend.Lease{}, ctx.Err()
+		})
+		reports := make(chan error, 1)
+		m := newMutex(t, w, &mutex.Options{Report: func(_ string, err error) { reports <- err }})
+		leaveVacant(t, m.Do)
+		wantErr(t, <-reports, bug)
+
+		defer func() {
+			err, _ := recover().(error)
+			wantErr(t, err, bug)
+		}()
+		t.Errorf("it returned %v", m.Lock(t.Context()))
+	})
+}
