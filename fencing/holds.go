@@ -11,6 +11,14 @@ import (
 type holds struct {
 	mu sync.Mutex
 	m  map[holdID]*hold
+
+	readers map[string]sharedHold // by key
+}
+
+// sharedHold is a hold whose token later readers get too.
+type sharedHold struct {
+	*hold
+	inner Token // the backend's; it changes once the key has been free or has had a writer
 }
 
 type holdID struct{ key, owner string }
@@ -70,12 +78,34 @@ func (hs *holds) keep(l backend.Lease) bool {
 		h.timer = time.AfterFunc(until.Sub(now), func() { hs.expire(id, h) })
 		if hs.m == nil {
 			hs.m = make(map[holdID]*hold)
+			hs.readers = make(map[string]sharedHold)
 		}
 		hs.m[id] = h
 	}
 	h.token = l.Token
 	h.extend(l)
 	return true
+}
+
+// share offers the token of the kept hold l to later readers. inner is the backend's token for it.
+func (hs *holds) share(l backend.Lease, inner Token) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if h := hs.m[holdID{l.Key, l.Owner}]; h != nil {
+		hs.readers[l.Key] = sharedHold{h, inner}
+	}
+}
+
+// shared returns the layer's token for readers that have the backend's token inner. It returns false
+// unless a hold shows that the key has had no writer since that token was drawn.
+func (hs *holds) shared(key string, inner Token) (Token, bool) {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	h := hs.readers[key]
+	if inner == 0 || inner != h.inner || !time.Now().Before(h.until) {
+		return 0, false
+	}
+	return h.token, true
 }
 
 // park remembers the token of a known hold until its park of d is over: until then the backend
@@ -97,7 +127,7 @@ func (hs *holds) expire(id holdID, h *hold) {
 	case left > 0:
 		h.timer.Reset(left)
 	default:
-		delete(hs.m, id)
+		hs.remove(id, h)
 	}
 }
 
@@ -107,6 +137,14 @@ func (hs *holds) forget(l backend.Lease) {
 	id := holdID{l.Key, l.Owner}
 	if h := hs.m[id]; h != nil {
 		h.timer.Stop()
-		delete(hs.m, id)
+		hs.remove(id, h)
+	}
+}
+
+// remove expects mu locked.
+func (hs *holds) remove(id holdID, h *hold) {
+	delete(hs.m, id)
+	if hs.readers[id.key].hold == h {
+		delete(hs.readers, id.key)
 	}
 }

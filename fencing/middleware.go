@@ -19,7 +19,8 @@ import (
 //
 // The layer draws a token after the backend has granted the key, and returns it only if the lease
 // is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats the
-// call or releases. It offers batches if the backend does, and draws a token for each grant.
+// call or releases. It offers batches if the backend does, and draws a token for each grant. Only
+// readers that overlap get the same one, if the backend's tokens show that no writer came between them.
 //
 // # Why tokens increase
 //
@@ -173,7 +174,11 @@ func (l *layer) grant(ctx context.Context, op string, want, got backend.Lease) (
 	if got.Start.IsZero() {
 		got.Start = want.Start // Wait need not say when it granted
 	}
+	inner := got.Token
 	token, known := l.holds.known(got)
+	if !known && got.Shared {
+		token, known = l.holds.shared(got.Key, inner)
+	}
 	if !known || token < want.Token {
 		drawn, err := l.draw(ctx, got, want.Token)
 		if err != nil {
@@ -184,6 +189,9 @@ func (l *layer) grant(ctx context.Context, op string, want, got backend.Lease) (
 	got.Token, got.First = token, 0 // s does not say which tokens it issued before
 	if !l.holds.keep(got) {
 		return backend.Lease{}, fail(op, want.Key, errLate)
+	}
+	if !known && got.Shared {
+		l.holds.share(got, inner)
 	}
 	return got, nil
 }

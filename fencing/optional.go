@@ -7,25 +7,25 @@ import (
 )
 
 // Inspect implements backend.Inspector. The backend knows a token of the layer only from the
-// holder's description.
+// holder's description, and the layer knows that of its own readers.
 func (l *layer) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := l.stack.Inspect(ctx, key)
-	return described(seen), err
+	return l.translate(key, seen), err
 }
 
 // List implements backend.Lister, with the tokens of Inspect.
 func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	all, err := l.stack.List(ctx, prefix)
 	for i := range all {
-		all[i].Inspection = described(all[i].Inspection)
+		all[i].Inspection = l.translate(all[i].Key, all[i].Inspection)
 	}
 	return all, err
 }
 
-// described returns seen without its token, unless that comes from the holder's description.
-func described(seen backend.Inspection) backend.Inspection {
+// translate replaces the token of seen, unless that comes from the holder's description.
+func (l *layer) translate(key string, seen backend.Inspection) backend.Inspection {
 	if seen.Holder == nil {
-		seen.Token = 0
+		seen.Token, _ = l.holds.shared(key, seen.Token)
 	}
 	return seen
 }
