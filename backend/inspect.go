@@ -37,6 +37,10 @@ type Inspection struct {
 	// terms, and Holder is nil or one of them. Revoke with Token ends them all, also those that have
 	// joined since, at least while the oldest of them still reads.
 	Readers int
+
+	// WaitingReaders is the number of the waiters that are known to be readers. If it equals Waiting, no
+	// writer waits, and package mutex lets new readers join a shared lease without an Acquire.
+	WaitingReaders int
 }
 
 // Holder describes who holds a key. The holder supplies every field, and nothing verifies them.

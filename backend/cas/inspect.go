@@ -76,7 +76,13 @@ func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error
 		return seen, ctx.Err()
 	}
 	if l.exists() {
-		seen.Waiting += len(lasting(l.places, l.now)) - 1 // in place of the mark
+		seen.Waiting-- // the mark stands for the places
+	}
+	for _, p := range lasting(l.places, l.now) {
+		seen.Waiting++
+		if p.isReader() {
+			seen.WaitingReaders++
+		}
 	}
 	return seen, nil
 }

@@ -39,6 +39,7 @@ func merge(a, b backend.Inspection) backend.Inspection {
 	}
 	a.Endless = a.Endless || b.Endless
 	a.Leftovers += b.Leftovers
+	a.WaitingReaders += b.WaitingReaders
 	a.Readers = max(a.Readers, b.Readers)
 	if a.Waiting < 0 || b.Waiting < 0 {
 		a.Waiting = -1
