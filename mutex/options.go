@@ -46,6 +46,9 @@ type Options struct {
 	// one session keeps other processes waiting for at most HandOver and one more hold. A lease whose
 	// holder Session.Inspect names is not passed on, and none is passed to a lock with another TTL.
 	// Default 20 ms. Negative, or with MinHold: every Unlock releases the lease.
+	//
+	// It is also the time for which readers join the session's lease without a request, after the backend
+	// has said that no writer waits.
 	HandOver time.Duration
 
 	// Linger is the time for which the session keeps the lease after an Unlock if none of its

@@ -37,6 +37,8 @@ type cohort struct {
 	ttl     time.Duration // that its readers asked for
 	shared  bool          // the backend lets other readers have the key too
 	gone    chan struct{} // closed when all readers have unlocked, and the last has tried the release
+
+	clearance clearance // of a shared lease; only the goroutine that has passed the gate uses it
 }
 
 // newReader returns a reader's hold that has not begun, and the request with which a cohort begins it.

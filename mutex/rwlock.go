@@ -3,10 +3,7 @@ package mutex
 import (
 	"context"
 	"errors"
-	"math/bits"
-	"time"
 
-	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
@@ -61,13 +58,12 @@ func (c *readCall) obtain() (*Hold, error) {
 		return nil, err
 	}
 	older := c.s.gates.newestCohort(c.passage.gate, c.opts.TTL)
-	if older != nil && !older.shared && older.carrier.Err() == nil { // the backend would refuse a second lease
-		if h, err := c.joinExclusive(older); h != nil || err != nil {
+	if older != nil && older.carrier.Err() == nil {
+		if h, err := c.join(older); h != nil || err != nil {
 			return h, err
 		}
 	}
 
-	// Readers ask the backend even if the session has a shared lease, so that a waiting writer stops them.
 	carrier, err := c.lockCall.obtain()
 	if err != nil {
 		return nil, err
@@ -77,10 +73,9 @@ func (c *readCall) obtain() (*Hold, error) {
 		c.s.runs.granted(c.key, carrier.Token(), c.s.clock.Elapsed())
 	}
 
-	// If the readers can move under the older lease, the process takes only one entry in the store. A lease
-	// that is never renewed would give them less time than their own.
-	renewed := c.opts.RenewEvery >= 0
-	if shared && renewed && older != nil && older.confirmedBy(carrier.Token()) {
+	// If the readers can move under the older lease, the process takes only one entry in the store.
+	if shared && older != nil && older.confirmedBy(carrier.Token()) && c.renews() {
+		older.clearance.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
 			c.spare = carrier
 			return h, nil
@@ -92,6 +87,7 @@ func (c *readCall) obtain() (*Hold, error) {
 // beginCohort makes a cohort of the caller, whose hold it returns, and the readers behind it.
 func (c *readCall) beginCohort(carrier *Hold, shared bool) *Hold {
 	readers := &cohort{carrier: carrier, gate: c.passage.gate, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
+	readers.clearance.acquireAt = c.s.clock.Elapsed() + acquireEvery
 	c.s.gates.addCohort(readers)
 	h, first := newReader(c.s, c.opts)
 	readers.members.Begin(c.ctx, &carrier.section, readers, first)
@@ -157,55 +153,6 @@ func (c *readCall) giveBackSpare(h *Hold) {
 	}()
 	_ = c.spare.Unlock(ctx)
 	returned = true
-}
-
-const (
-	// firstDrain is the age at which an exclusive lease first stops admitting readers.
-	firstDrain = time.Second
-
-	// gapFor is the time for which a session leaves the key alone after such a lease has drained. Other
-	// processes may only poll, by default at most 250 ms apart.
-	gapFor = 100 * time.Millisecond
-)
-
-// drainLeft returns how much longer an exclusive lease of this age admits no readers, or zero. Nobody
-// can see whether another process waits for it. So it drains whenever its age has doubled, for an
-// eighth of that age: long enough for any readers in the end, but a reader that stays does not shut
-// out the others for good.
-func drainLeft(age time.Duration) time.Duration {
-	if age < firstDrain {
-		return 0
-	}
-	doublings := bits.Len64(uint64(age/firstDrain)) - 1
-	began := firstDrain << doublings // the age at which the latest drain began
-	ends := began + began/8
-	return max(ends-age, 0)
-}
-
-// joinExclusive joins a cohort whose lease is not shared. It returns nil and nil if the caller has to
-// ask the backend.
-func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
-	age := c.s.clock.Elapsed() - older.carrier.section.Status().Since
-	left := drainLeft(age)
-	if left == 0 {
-		return older.admit(c.opts), nil
-	}
-	if err := c.holdBack(); err != nil {
-		return nil, err
-	}
-	ctx := c.backendContext()
-	defer ctx.Cancel(nil)
-	timer := time.NewTimer(left)
-	defer timer.Stop()
-	select {
-	case <-timer.C: // a reader has outlasted the drain
-		return older.admit(c.opts), nil
-	case <-older.gone: // the lease has drained, so other processes get their chance
-		sleep.For(ctx, gapFor)
-	case <-older.carrier.Lost():
-	case <-ctx.Done():
-	}
-	return nil, c.cancelled()
 }
 
 // unlockReader is RUnlock.

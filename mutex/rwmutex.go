@@ -9,7 +9,8 @@ import (
 // writer. Its methods may be called concurrently.
 //
 // The writer is the ordinary lock of the key, so Session.Mutex waits for readers too. A writer that
-// waits stops new readers. When it has left, the readers that wait enter together.
+// waits stops new readers, in another session that reads already within Options.HandOver. When it has
+// left, the readers that wait enter together.
 //
 // A reader's Hold has no token, since a resource would refuse the earlier of two good readers. It
 // can't be exported, and MinHold and Linger do not apply to it. MaxHold counts for each reader.

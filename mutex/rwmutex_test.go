@@ -255,7 +255,7 @@ func TestReaderThatStaysDoesNotShutOutItsSession(t *testing.T) {
 		for time.Since(begin) < time.Minute {
 			asked := time.Now()
 			wantNoErr(t, rhold(t, m).Unlock(t.Context()))
-			if waited := time.Since(asked); waited > asked.Sub(begin)/8 {
+			if waited := time.Since(asked); waited > 0 {
 				t.Fatalf("after %v a reader waited for %v", asked.Sub(begin), waited)
 			}
 			time.Sleep(50 * ms)

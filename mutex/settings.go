@@ -97,7 +97,6 @@ func (o *settings) forReader() *settings {
 	reader.Reader = true
 	reader.MinHold = 0
 	reader.Linger = 0
-	reader.HandOver = -1
 	return &reader
 }
 

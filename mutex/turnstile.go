@@ -19,9 +19,8 @@ const (
 	turnstileEvery = time.Second
 
 	// Readers that overlap may have different tokens, as those of different processes do on etcd. So
-	// a session also looks after this many leases and this much time, whatever their tokens were.
+	// a session also looks after this many leases, whatever their tokens were.
 	blindLeases = 32
-	blindEvery  = 10 * time.Second
 
 	// maxRuns bounds the keys whose runs a session remembers.
 	maxRuns = 1024
@@ -117,10 +116,8 @@ func (r *readRuns) due(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.byKey[key]
-	since := now - run.looked
-	knownUnbroken := run.owed > 0 && since >= turnstileEvery
-	perhapsUnbroken := run.leases >= blindLeases && since >= blindEvery
-	return knownUnbroken || perhapsUnbroken
+	mayBeUnbroken := run.owed > 0 || run.leases >= blindLeases
+	return mayBeUnbroken && now-run.looked >= turnstileEvery
 }
 
 // looked notes that the turnstile was open.

@@ -14,9 +14,6 @@ var knownMisses = []knownMiss{{
 	`^(basic|cas|move beside|move quorum)`, `1000 waiters`, figures{progress.Lost},
 	"renewals queue for a connection behind the requests of waiters",
 }, {
-	`^basic`, `readers of one process`, figures{progress.Share},
-	"on an exclusive lease, a session stops its new readers for a writer that may not exist",
-}, {
 	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
 	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
 }, {

@@ -168,8 +168,8 @@ func (w *world) read() {
 		w.readTogether(live, patience)
 	}
 	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
-		if p.Source && !p.Waiters { // each reader has another token, so it looks at the turnstile only after 32 leases and 10 s
-			patience += max(32*p.TTL/6, 10*time.Second)
+		if p.Source && !p.Waiters { // each reader may have another token, so it looks at the turnstile only after 32 leases
+			patience += 32 * p.TTL / 6
 		}
 		w.writeAmongReaders(live, patience)
 	}

@@ -24,6 +24,7 @@ type Cohort struct {
 	readers map[*Section]*time.Timer // those that have not unlocked, each with the timer of its MaxHold
 	live    int                      // the number of them that have not ended
 	last    *Section                 // the reader that unlocked last; nil until all have
+	pinned  bool                     // the lease stays even without readers
 }
 
 // Reader asks for a place in a Cohort.
@@ -78,7 +79,7 @@ func (c *Cohort) Admit(r Reader) bool {
 	k.mu.Lock()
 	defer k.unlockAndReport(nil)
 	now := k.now()
-	if c.live == 0 || !c.carrier.lasts(now) {
+	if c.isEmpty() || !c.carrier.lasts(now) {
 		return false
 	}
 	if k.failures > 0 || !r.Policy.WorthHolding(k.term, now) {
@@ -87,6 +88,44 @@ func (c *Cohort) Admit(r Reader) bool {
 	c.add(r)
 	c.room.AdmitWaiters(c.add)
 	return true
+}
+
+// Pin keeps the lease for a caller that has to ask the backend before Admit, even if all readers unlock
+// meanwhile. It reports false if the lease has ended. Otherwise Unpin has to follow, before the next Pin.
+func (c *Cohort) Pin() bool {
+	k := c.keeper
+	k.mu.Lock()
+	defer k.unlockAndReport(nil)
+	c.pinned = !c.isEmpty() && c.carrier.lasts(k.now())
+	return c.pinned
+}
+
+// Unpin releases the lease if it has no readers. When ctx ends, that goes on in the background.
+func (c *Cohort) Unpin(ctx context.Context) {
+	k := c.keeper
+	k.mu.Lock()
+	defer k.unlockAndReport(nil)
+	c.pinned = false
+	if c.isEmpty() {
+		c.room.Emptied()
+		defer c.room.Gone()
+		c.carrier.provisional = true // no caller would repeat this Unlock
+		k.withoutLock(func() { _ = c.carrier.Unlock(ctx, time.Now()) })
+	}
+}
+
+func (c *Cohort) isEmpty() bool { return len(c.readers) == 0 && !c.pinned }
+
+// HasReaderSince reports whether a reader that began by the given time has not unlocked.
+func (c *Cohort) HasReaderSince(t time.Duration) bool {
+	c.keeper.mu.Lock()
+	defer c.keeper.mu.Unlock()
+	for s := range c.readers {
+		if s.since <= t {
+			return true
+		}
+	}
+	return false
 }
 
 // Nest adds r alone to the cohort of the reader s, within whose section it runs. It reports false if s has
@@ -146,7 +185,7 @@ func (c *Cohort) remove(s *Section) {
 		c.room.Returned(s)
 	}
 	delete(c.readers, s)
-	if len(c.readers) > 0 {
+	if !c.isEmpty() {
 		c.stopIfAllOverdue(now)
 		return
 	}
@@ -169,7 +208,7 @@ func (c *Cohort) endIfDue(s *Section, now clock.Moment) {
 // stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. It is not
 // released before they unlock, since they may still be at work.
 func (c *Cohort) stopIfAllOverdue(now clock.Moment) {
-	if c.live == 0 && c.carrier.lasts(now) {
+	if c.live == 0 && len(c.readers) > 0 && c.carrier.lasts(now) {
 		c.keeper.lose(now.At, maxHold, nil)
 	}
 }

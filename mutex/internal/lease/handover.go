@@ -47,7 +47,7 @@ func (k *Keeper) handOver(s *Section, now clock.Moment) bool {
 // mayHandOver reports whether the lease is good enough for another section.
 func (k *Keeper) mayHandOver(now clock.Moment) bool {
 	switch {
-	case k.policy.HandOver < 0, k.policy.MinHold > 0:
+	case k.policy.HandOver < 0, k.policy.MinHold > 0, k.policy.Reader:
 		return false
 	case k.calling: // the next holder's calls would overlap this one
 		return false

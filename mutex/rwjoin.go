@@ -1,0 +1,137 @@
+package mutex
+
+import (
+	"context"
+	"math/bits"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// This file decides whether a reader joins a lease that its session has, or makes way for writers.
+// Exclusion does not depend on it, since a cohort admits readers only while its lease is valid.
+
+// join returns a hold in the older cohort, or nil and nil if the caller has to ask for a lease.
+func (c *readCall) join(older *cohort) (*Hold, error) {
+	if older.shared {
+		return c.joinShared(older), nil
+	}
+	return c.joinExclusive(older) // the backend would refuse a second lease
+}
+
+// acquireEvery is the time after which a reader asks for a lease again, whatever Inspect says. Only Acquire
+// knows all reasons to stop readers, such as other processes that wait for room.
+const acquireEvery = 5 * time.Second
+
+// clearance is the evidence that a shared lease still exists, and that no writer waits for it.
+type clearance struct {
+	openUntil  time.Duration // readers join without a request before this time
+	acquireAt  time.Duration // from this time on, Inspect is not enough
+	blindUntil time.Duration // Inspect could not tell, and is not called before this time
+
+	// Inspect may show another token than the lease's: that of another reader, node or store. It stands for
+	// the lease too if a later grant has confirmed that.
+	lastSeen, confirmed backend.Token
+}
+
+// confirm notes that another grant has had the token of the lease.
+func (c *clearance) confirm(now, openFor time.Duration) {
+	c.openUntil = now + openFor
+	c.acquireAt = now + acquireEvery
+	c.confirmed = c.lastSeen
+}
+
+// renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
+func (c *readCall) renews() bool { return c.opts.RenewEvery >= 0 }
+
+// joinShared joins with at most one Inspect, where a second lease would cost two writes.
+func (c *readCall) joinShared(older *cohort) *Hold {
+	known := &older.clearance
+	now := c.s.clock.Elapsed()
+	if now < known.openUntil && !c.try() { // a try promises to fail if a writer waits
+		return older.admit(c.opts)
+	}
+	known.openUntil = 0
+	inspectWillDo := c.renews() && now >= known.blindUntil && now < known.acquireAt
+	if !inspectWillDo || !older.members.Pin() {
+		return nil
+	}
+	untilClosed := c.backendContext()
+	defer untilClosed.Cancel(nil)
+	ctx, cancel := context.WithTimeout(untilClosed, fail.SlowCall)
+	defer cancel()
+	defer older.members.Unpin(ctx)
+
+	seen, err := c.s.stack.Inspect(ctx, c.key)
+	now = c.s.clock.Elapsed()
+	if err != nil || seen.Waiting < 0 || seen.Token == 0 {
+		known.blindUntil = now + fail.SlowCall
+		return nil
+	}
+	known.lastSeen = seen.Token
+	sameReaders := seen.Token == older.carrier.Token() || seen.Token == known.confirmed
+	intact := sameReaders && seen.Readers > 0 && !seen.Revoked
+	writerMayWait := seen.Waiting > seen.WaitingReaders
+	if !intact || writerMayWait {
+		return nil
+	}
+	known.openUntil = now + c.opts.HandOver
+	c.s.runs.granted(c.key, older.carrier.Token(), now)
+	return older.admit(c.opts)
+}
+
+const (
+	// firstDrain is the age at which an exclusive lease first stops admitting readers.
+	firstDrain = time.Second
+
+	// maxGap bounds the time for which a session leaves the key alone after such a lease has drained. Other
+	// processes may only poll, by default about once a second if they have waited for long.
+	maxGap = time.Second
+)
+
+// drain returns the rest and the length of the time in which an exclusive lease admits no readers, or zeros.
+// Nobody can see whether another process waits for it. So it drains whenever its age has doubled, for an
+// eighth of that age, which in the end is long enough for any readers.
+func (c *cohort) drain(now time.Duration) (left, length time.Duration) {
+	granted := c.carrier.section.Status().Since
+	if now-granted < firstDrain {
+		return 0, 0
+	}
+	doublings := bits.Len64(uint64((now-granted)/firstDrain)) - 1
+	age := firstDrain << doublings // at which the latest drain began
+	began := granted + age
+	length = age / 8
+	left = began + length - now
+
+	// A reader that had already read for as long as the drain lasts would probably outlast it.
+	if left <= 0 || c.members.HasReaderSince(began-length) {
+		return 0, 0
+	}
+	return left, length
+}
+
+// joinExclusive joins a cohort whose lease is not shared.
+func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
+	left, length := older.drain(c.s.clock.Elapsed())
+	if left == 0 {
+		return older.admit(c.opts), nil
+	}
+	if err := c.holdBack(); err != nil {
+		return nil, err
+	}
+	ctx := c.backendContext()
+	defer ctx.Cancel(nil)
+	timer := time.NewTimer(left)
+	defer timer.Stop()
+	select {
+	case <-timer.C: // a reader has outlasted the drain
+		return older.admit(c.opts), nil
+	case <-older.gone: // the lease has drained, so other processes get their chance
+		sleep.For(ctx, min(length, maxGap))
+	case <-older.carrier.Lost():
+	case <-ctx.Done():
+	}
+	return nil, c.cancelled()
+}

@@ -1,0 +1,191 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// askedStore counts the questions of readers about "k", and can change the answers of Inspect.
+type askedStore struct {
+	*memory.Backend
+	acquires, inspects atomic.Int64
+	first              atomic.Pointer[backend.Lease]
+	onInspect          func(context.Context, *backend.Inspection) error // may be nil
+}
+
+func newAskedStore() *askedStore { return &askedStore{Backend: memory.New(nil)} }
+
+func (s *askedStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	s.acquires.Add(1)
+	s.first.CompareAndSwap(nil, &want)
+	return s.Backend.Acquire(ctx, want)
+}
+
+func (s *askedStore) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	seen, err := s.Backend.Inspect(ctx, key)
+	if key == "k" {
+		s.inspects.Add(1)
+		if s.onInspect != nil {
+			err = s.onInspect(ctx, &seen)
+		}
+	}
+	return seen, err
+}
+
+// onEachStack runs f in a bubble, with a store and a backend that leads to it.
+func onEachStack(t *testing.T, f func(*testing.T, *askedStore, backend.Backend)) {
+	for _, stack := range []string{"alone", "fenced", "move"} {
+		t.Run(stack, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				store := newAskedStore()
+				switch stack {
+				case "alone":
+					f(t, store, store)
+				case "fenced":
+					f(t, store, fencing.Middleware(fencing.NewCounter(1000))(store))
+				case "move":
+					// Inspect then shows a token that no grant has.
+					ahead, err := store.Backend.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "a", TTL: time.Second, Token: backend.MaxToken / 2})
+					wantNoErr(t, err)
+					wantNoErr(t, store.Release(t.Context(), ahead))
+					both, err := move.New(store, memory.New(nil))
+					wantNoErr(t, err)
+					f(t, store, both)
+				}
+			})
+		})
+	}
+}
+
+func TestReadersJoinWithoutWrites(t *testing.T) {
+	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+		m := newRW(t, b, nil)
+		for range 1200 {
+			rhold(t, m)
+			time.Sleep(10 * ms)
+		}
+		wantLeases(t, store, 1)
+		if acquires, inspects := store.acquires.Load(), store.inspects.Load(); acquires > 4 || inspects > 610 {
+			t.Errorf("got %d Acquires and %d Inspects in 12 s, want one in 5 s and one in 20 ms", acquires, inspects)
+		}
+	})
+}
+
+func TestReaderDoesNotTakeOtherReadersForItsLostLease(t *testing.T) {
+	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+		if _, moves := b.(*move.Backend); moves {
+			t.Skip("not checked: a move's grant has the smaller of two tokens, so only a renewal shows that the other store has lost the key")
+		}
+		m := newRW(t, b, nil)
+		older := rhold(t, m)
+		rhold(t, m)
+		wantNoErr(t, store.Release(t.Context(), *store.first.Load()))
+		time.Sleep(20 * ms)
+		rhold(t, newRW(t, store, nil))
+		later := rhold(t, m)
+		<-older.Lost()
+		wantNoErr(t, later.Err())
+	})
+}
+
+func TestJoiningReadersNoticeAWriter(t *testing.T) {
+	for name, c := range map[string]struct {
+		handOver, within time.Duration
+		waiting          int
+		err              error
+	}{
+		"Inspect sees it":       {waiting: 1, within: 20 * ms},
+		"without HandOver":      {waiting: 1, handOver: -1},
+		"Inspect does not know": {waiting: -1, within: 20 * ms},
+		"Inspect fails":         {err: errLink, within: 20 * ms},
+		"Inspect overlooks it":  {waiting: 0, within: 5*time.Second + 20*ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				store := newAskedStore()
+				store.onInspect = func(_ context.Context, seen *backend.Inspection) error {
+					seen.Waiting = min(seen.Waiting, c.waiting)
+					return c.err
+				}
+				m := newRW(t, store, &mutex.Options{HandOver: c.handOver})
+				rhold(t, m)
+				rhold(t, m)
+				beginCall(t.Context(), newRW(t, store, nil).Hold)
+				for begin := time.Now(); !beginCall(t.Context(), m.RHold).waits(); time.Sleep(10 * ms) {
+					if waited := time.Since(begin); waited >= c.within {
+						t.Fatalf("a reader got past a writer that had waited for %v", waited)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestTryRLockNoticesAWriterAtOnce(t *testing.T) {
+	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+		m := newRW(t, b, nil)
+		rhold(t, m)
+		rhold(t, m)
+		beginCall(t.Context(), newRW(t, store, nil).Hold)
+		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
+	})
+}
+
+func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
+	for _, then := range []string{"joins", "is cancelled", "is closed", "gets an error"} {
+		t.Run(then, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				store := newAskedStore()
+				store.onInspect = func(ctx context.Context, _ *backend.Inspection) error {
+					if sleep.For(ctx, 10*ms) && then == "gets an error" {
+						return errors.ErrUnsupported
+					}
+					return ctx.Err()
+				}
+				m, begin := newRW(t, store, nil), time.Now()
+				first := rhold(t, m)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				second := beginCall(ctx, m.RHold)
+				wantNoErr(t, first.Unlock(t.Context()))
+
+				wantAcquires := int64(1)
+				switch then {
+				case "is cancelled":
+					cancel()
+					<-second.done
+					wantErr(t, second.err, context.Canceled)
+					wantNow(t, begin, 0)
+				case "is closed":
+					wantNoErr(t, m.Session().Close(t.Context()))
+					<-second.done
+					wantErr(t, second.err, mutex.ErrClosed)
+					wantNow(t, begin, 0)
+				case "gets an error":
+					wantAcquires = 2
+					fallthrough
+				default:
+					h := second.held(t)
+					wantLeases(t, store.Backend, 1)
+					wantNoErr(t, h.Unlock(t.Context()))
+				}
+				synctest.Wait()
+				free(t, store.Backend)
+				if acquires, gates := store.acquires.Load(), m.Session().Gates(); acquires != wantAcquires || gates != 0 {
+					t.Errorf("got %d Acquires and %d gates, want %d and none", acquires, gates, wantAcquires)
+				}
+			})
+		})
+	}
+}

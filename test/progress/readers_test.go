@@ -1,0 +1,142 @@
+package progress
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// All readers of a cas store write one record, so they get in each other's way unless they write rarely.
+// The tests here have figures that the table of loads lacks: throughput and latency.
+
+// distantTable is a table at a round trip of about a millisecond.
+type distantTable struct{ *table }
+
+func travel() { time.Sleep(400*time.Microsecond + rand.N(200*time.Microsecond)) }
+
+func (d distantTable) Get(ctx context.Context, key string) (cas.Entry, error) {
+	travel()
+	defer travel()
+	return d.table.Get(ctx, key)
+}
+
+func (d distantTable) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
+	travel()
+	defer travel()
+	return d.table.Swap(ctx, key, version, data)
+}
+
+// newProcess returns the lock of a new session, which ends with the test.
+func (d distantTable) newProcess(t *testing.T, layers ...backend.Middleware) *mutex.RWMutex {
+	b, err := cas.New(d, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := mutex.NewSession(backend.Wrap(b, layers...), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = s.Close(context.Background())
+		shutDown(b)
+	})
+	return s.RWMutex("catalogue")
+}
+
+// readFleet has goroutines of each process read in a loop, each time for about length, until the test ends.
+// It tells done what the lock has cost each read.
+func readFleet(t *testing.T, open func() *mutex.RWMutex, processes, goroutines int, length time.Duration, done func(cost time.Duration)) {
+	var all sync.WaitGroup
+	for range processes {
+		m := open()
+		for range goroutines {
+			all.Go(func() {
+				for t.Context().Err() == nil {
+					began := time.Now()
+					work := length/2 + rand.N(length)
+					err := m.RDo(t.Context(), func(context.Context) error { time.Sleep(work); return nil })
+					if err == nil {
+						done(time.Since(began) - work)
+					} else if t.Context().Err() == nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+	}
+	t.Cleanup(all.Wait)
+}
+
+func readsPerSecond(t *testing.T, processes, goroutines int, length time.Duration) (n int64) {
+	synctest.Test(t, func(t *testing.T) {
+		db := distantTable{newTable()}
+		var reads atomic.Int64
+		open := func() *mutex.RWMutex { return db.newProcess(t) }
+		readFleet(t, open, processes, goroutines, length, func(time.Duration) { reads.Add(1) })
+		time.Sleep(2 * time.Second)
+		reads.Store(0)
+		time.Sleep(5 * time.Second)
+		n = reads.Load() / 5
+	})
+	return n
+}
+
+func TestMoreProcessesReadMore(t *testing.T) {
+	effort.Full(t, "a fleet of readers")
+	few := readsPerSecond(t, 8, 2, 10*time.Millisecond)
+	many := readsPerSecond(t, 32, 2, 10*time.Millisecond)
+	if many < 3*few {
+		t.Errorf("32 processes read %d times a second, and 8 processes %d times; want three times as many", many, few)
+	}
+}
+
+// After a writer, all processes wait in the store's queue. They must not keep each other there.
+func TestReadersRecoverFromAWriter(t *testing.T) {
+	effort.Full(t, "a fleet of readers")
+	for _, layers := range [][]backend.Middleware{nil, {fencing.Middleware(fencing.NewCounter(0))}} {
+		t.Run(fmt.Sprint("fenced: ", layers != nil), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				db := distantTable{newTable()}
+				open := func() *mutex.RWMutex { return db.newProcess(t, layers...) }
+				var mu sync.Mutex
+				var costs []time.Duration
+				recovered := time.Now().Add(6 * time.Second)
+				readFleet(t, open, 24, 4, 100*time.Millisecond, func(cost time.Duration) {
+					mu.Lock()
+					defer mu.Unlock()
+					if time.Now().After(recovered) {
+						costs = append(costs, cost)
+					}
+				})
+
+				time.Sleep(2 * time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				if err := open().Do(ctx, func(context.Context) error { return nil }); err != nil {
+					t.Fatal(err)
+				}
+
+				time.Sleep(time.Until(recovered) + 5*time.Second)
+				mu.Lock()
+				defer mu.Unlock()
+				slices.Sort(costs)
+				if got, want := costs[len(costs)*9/10], 5*time.Millisecond; got > want {
+					t.Errorf("a tenth of the read locks cost %v or more, want at most %v", got, want)
+				}
+			})
+		})
+	}
+}
