@@ -82,7 +82,8 @@ type Options struct {
 	// Wait paces the attempts of a Lock that finds the key held, where the
 	// backend does not offer a better way of waiting or that way fails. When it
 	// says stop, Lock returns ErrHeld. Default: full jitter, growing from 5 ms
-	// to 250 ms, for as long as Lock's context lasts.
+	// to 250 ms, for as long as Lock's context lasts. While one hold goes on, the
+	// default adds a tenth of the time waited for it, up to a second in all.
 	//
 	// All backends of this module offer a better way. So this does not bound the
 	// tries of a Lock there: its context does.

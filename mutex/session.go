@@ -97,7 +97,7 @@ func (s *Session) acquireConfig() acquire.Config {
 		Pool:     s.leases,
 		Work:     &s.work,
 		Patience: s.opts.Patience,
-		Wait:     s.opts.Wait,
+		Wait:     s.opts.given.Wait,
 		Closed:   s.checkOpen,
 		Closing:  s.open.Done(),
 		Report:   s.opts.Report,

@@ -7,17 +7,13 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
-	"github.com/distmutex/distmutex/retry"
 )
-
-var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 // settings are the options of a session or of one lock. They never change.
 type settings struct {
 	// These have their defaults.
 	lease.Policy
 	Patience time.Duration
-	Wait     retry.Policy
 	Report   func(key string, err error)
 
 	given      Options       // as the user set them
@@ -41,13 +37,9 @@ func newSettings(given Options, maxTTL time.Duration) *settings {
 			Label:      given.Label,
 		},
 		Patience: cmp.Or(given.Patience, 45*time.Second),
-		Wait:     given.Wait,
 		Report:   given.Report,
 		given:    given,
 		maxTTL:   maxTTL,
-	}
-	if o.Wait == nil {
-		o.Wait = defaultWait
 	}
 	if o.Report == nil {
 		o.Report = logReport

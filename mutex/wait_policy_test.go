@@ -8,6 +8,7 @@ import (
 
 	"github.com/cenkalti/backoff/v4"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/retry"
 )
@@ -40,6 +41,34 @@ func TestOnePolicyServesManyLocksAndTwice(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestDefaultPollSlowsDownForOneLongHold(t *testing.T) {
+	oneHold := func() backend.Token { return 7 }
+	manyHolds := func() backend.Token { return backend.Token(time.Now().UnixMilli()) }
+	for name, c := range map[string]struct {
+		wait              retry.Policy
+		holder            func() backend.Token
+		shortest, longest time.Duration
+	}{
+		"one hold":   {nil, oneHold, 750 * ms, time.Second},
+		"many holds": {nil, manyHolds, ms, 250 * ms},
+		"own policy": {retry.Constant(70 * ms), oneHold, 70 * ms, 70 * ms},
+	} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+				return backend.Lease{Token: c.holder()}, backend.ErrHeld
+			})
+			wantErr(t, newMutex(t, n, &mutex.Options{Wait: c.wait}).Lock(within(t, 30*time.Second)), mutex.ErrHeld)
+			calls := n.Calls("acquire")
+			for i := len(calls) - 20; i < len(calls); i++ {
+				if got := calls[i].At.Sub(calls[i-1].At); got < c.shortest || got > c.longest {
+					t.Errorf("%s: got a pause of %v; want %v to %v", name, got, c.shortest, c.longest)
+				}
+			}
+		})
+	}
 }
 
 func TestPolicyThatDoesNotRestIsNoBusyLoop(t *testing.T) {

@@ -32,7 +32,7 @@ func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 				begin := time.Now()
 				time.AfterFunc(10*time.Second, func() { other.Unlock(t.Context()) })
 				hold(t, newMutex(t, w, nil))
-				if d := time.Since(begin); d > 10*time.Second+250*ms {
+				if d := time.Since(begin); d > 11*time.Second {
 					t.Errorf("held %v after it was free", d-10*time.Second)
 				}
 				if got := len(w.Calls("acquire")); got > 500 {

@@ -17,9 +17,6 @@ var knownMisses = []knownMiss{{
 	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
 	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
 }, {
-	`^basic`, `standbys`, figures{progress.Requests},
-	"a waiter that can't be woken polls several times a second, however old the hold is",
-}, {
 	`^(quorum|move quorum to cas beside old)`, `standbys`, figures{progress.Requests},
 	"a quorum without queues makes a new attempt at least once a second",
 }, {

@@ -73,7 +73,9 @@ func (c *Call) Run(from Inheritance, hooks *Hooks) error {
 
 // Pause sleeps as the call does between two attempts for a held key. It is for a caller that has to poll
 // something else before Run. The error is ErrHeld if Config.Wait says stop, or else that of ctx.
-func (c *Call) Pause(ctx context.Context) error { return c.patience.pauseForHolder(ctx) }
+func (c *Call) Pause(ctx context.Context) error {
+	return c.patience.pauseForHolder(ctx, c.place.holder)
+}
 
 // Findings returns what the call has learned so far.
 func (c *Call) Findings() Findings {

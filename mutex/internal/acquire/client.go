@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// Config is all that a Client knows of its surroundings. Nothing in it may be nil.
+// Config is all that a Client knows of its surroundings. Only Wait may be nil.
 type Config struct {
 	Backend backend.Backend
 	Stack   *backend.Stack    // of Backend, for the optional calls

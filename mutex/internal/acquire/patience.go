@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/retry"
 )
 
 // lastCallTimeout limits one call when all of Config.Patience is over.
@@ -24,6 +25,12 @@ var (
 	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // calls are refused
 	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // calls time out
 )
+
+// Without Config.Wait, a pause is one of defaultWait, plus a tenth of the time for which the caller has waited
+// for the same hold. That is at most a second in all.
+var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
+
+const maxSlowDown = 750 * time.Millisecond
 
 // errPatience ends a call of the backend when Config.Patience is over.
 var errPatience = errors.New("the lock server did not answer in time")
@@ -45,6 +52,8 @@ type patience struct {
 	splits     int             // split votes that were retried
 	lateGrants int             // grants that came after their term
 	pace       backoff.BackOff // from Config.Wait; made by the first pause
+	holder     backend.Token   // at the last pause
+	heldSince  time.Time       // the first pause for that holder
 }
 
 // cancelled returns an error if nothing more may be sent for the caller.
@@ -181,11 +190,9 @@ func pauseLimit(n int, took, left time.Duration) time.Duration {
 }
 
 // pauseForHolder sleeps as Config.Wait says. If that says stop, the error is ErrHeld.
-func (p *patience) pauseForHolder(ctx context.Context) error {
-	if p.pace == nil {
-		p.pace = p.client.cfg.Wait()
-	}
-	pause := p.pace.NextBackOff()
+// holder is the token of the hold that is in the way, or zero if that is unknown.
+func (p *patience) pauseForHolder(ctx context.Context, holder backend.Token) error {
+	pause := p.nextPause(holder)
 	if pause == backoff.Stop {
 		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.ErrHeld}
 	}
@@ -193,6 +200,23 @@ func (p *patience) pauseForHolder(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return nil
+}
+
+func (p *patience) nextPause(holder backend.Token) time.Duration {
+	if p.pace == nil || holder != p.holder {
+		p.holder = holder
+		p.heldSince = time.Now()
+	}
+	policy := p.client.cfg.Wait
+	var slowDown time.Duration
+	if policy == nil {
+		policy = defaultWait
+		slowDown = min(time.Since(p.heldSince)/10, maxSlowDown)
+	}
+	if p.pace == nil {
+		p.pace = policy()
+	}
+	return p.pace.NextBackOff() + slowDown
 }
 
 // allowLateGrant counts a grant that came after its term, and reports whether it is worth another attempt.

@@ -29,10 +29,11 @@ type place struct {
 	revisited bool // a caller came soon after the last had given up, so another is likely to come
 
 	// What the backend's answers have said.
-	shared    bool // the last grant was a shared lease, or readers have refused the last attempt
-	contended bool // another owner was seen to hold the key
-	queued    bool // Wait has granted the key, or says that it has waited in a queue
-	unseen    bool // Wait says that new readers pass this place
+	holder    backend.Token // of the hold that has refused the last attempt; zero if unknown
+	shared    bool          // the last grant was a shared lease, or readers have refused the last attempt
+	contended bool          // another owner was seen to hold the key
+	queued    bool          // Wait has granted the key, or says that it has waited in a queue
+	unseen    bool          // Wait says that new readers pass this place
 }
 
 // doubt says whether the request of an attempt may have been granted without our knowledge.
@@ -104,6 +105,7 @@ func (p *place) acquireFailed(got backend.Lease, err error) {
 	case errors.Is(err, backend.ErrHeld):
 		p.doubt = noDoubt
 		p.spent = true
+		p.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
 		// This request has changed nothing, but an earlier copy of it is still in doubt.
 	case p.doubt == noDoubt:
