@@ -6,7 +6,7 @@
 
 -- before returns whether ticket a is ahead of b, which may be empty.
 local function before(a, b)
-  local x, y = tonumber(string.match(a, '^%d+')), tonumber(string.match(b, '^%d+'))
+  local x, y = tonumber(string.match(a, '^%d*')), tonumber(string.match(b, '^%d*'))
   if not y then
     return true
   end
