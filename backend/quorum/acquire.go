@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -14,10 +12,8 @@ import (
 
 // The steps of an Acquire, in the order in which they run:
 //
-//	start
-//	  chooseFirst      picks a majority of prompt nodes, beginning at a hash of the key
-//	  ask              asks those at once, and the others after hedgeDelay
-//	    askNode        skips a node that is set aside (health.go), and keeps requests in order (order.go)
+//	start              asks all nodes at once
+//	  askNode          skips a node that is set aside (health.go), and keeps requests in order (order.go)
 //	finish             (ballot.go)
 //	  advance          runs after each vote, until a majority has the same token or can't (verdict.go)
 //	    raise          asks the nodes that granted less than the largest token again, with that as the floor
@@ -51,8 +47,7 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return q.start(ctx, want, nil).finish()
 }
 
-// start begins a vote, and finish or end must follow. A majority is asked first for a new owner, and for
-// a waiter whose turn it is on a majority. Otherwise, and in a batch, all nodes are asked at once.
+// start begins a vote, and finish or end must follow.
 func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) *ballot {
 	ticket := want.Ticket
 	waited := ticket != ""
@@ -89,82 +84,12 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 		b.want.Token = 0
 	}
 
-	first, later := q.allNodes(), []int(nil)
-	switch {
-	case again || shared != nil: // any node may have granted a repeated call
-	case isNew && !q.tooFewUsable():
-		first, later = q.chooseFirst(want.Key)
-	case waited && want.Token == 0 && q.isUsableMajority(before.turn):
-		// The others keep the key reserved for the caller, until it asks them or releases.
-		first, later = before.turn, slices.DeleteFunc(first, func(i int) bool { return slices.Contains(before.turn, i) })
-	}
-	b.ask(first, later, shared)
-	return b
-}
-
-// chooseFirst returns the nodes to ask first: a majority of prompt ones, and slow ones that are
-// due for another try. The search begins at a hash of the key. So clients that want the same key
-// meet on the same nodes, if they list them in the same order, and the load is spread.
-func (q *Backend) chooseFirst(key string) (first, later []int) {
-	now, prompt := time.Now(), 0
-	first, later = make([]int, 0, len(q.nodes)), make([]int, 0, len(q.nodes))
-	begin := int(crc32.ChecksumIEEE([]byte(key)) % uint32(len(q.nodes)))
+	c.key.attempt.Lock()
+	defer c.key.attempt.Unlock()
 	for i := range q.nodes {
-		i = (begin + i) % len(q.nodes)
-		good, due := q.nodes[i].health.isPrompt(now)
-		switch {
-		case good && prompt < q.majority:
-			prompt++
-			first = append(first, i)
-		case due:
-			first = append(first, i)
-		default:
-			later = append(later, i)
-		}
-	}
-	if prompt < q.majority {
-		return q.allNodes(), nil
-	}
-	return first, later
-}
-
-// isUsableMajority reports whether the nodes are a majority, and the answers of all of them count.
-func (q *Backend) isUsableMajority(nodes []int) bool {
-	now := time.Now()
-	return len(nodes) >= q.majority && !slices.ContainsFunc(nodes, func(i int) bool { return !q.nodes[i].health.at(now).usable })
-}
-
-// ask asks the first nodes at once. It asks the others after hedgeDelay, unless the lease was
-// refused or released by then.
-func (b *ballot) ask(first, later []int, shared *batch) {
-	if b.later = later; len(later) > 0 {
-		b.q.inFlight.Join()
-		b.hedge = &hedge{ask: b.askOthers}
-		b.call.startHedge(b.hedge)
-	}
-	b.call.key.attempt.Lock()
-	defer b.call.key.attempt.Unlock()
-	for _, i := range first {
 		b.askNode(i, b.want, b.grantedBefore, shared)
 	}
-}
-
-// askOthers asks the nodes that ask has left out. It also wakes the collecting goroutine, which
-// watches the context from now on.
-func (b *ballot) askOthers() {
-	defer b.q.inFlight.End()
-	defer b.call.endHedge(b.hedge)
-	defer b.votes.markLate()
-	if !b.votes.won.Load() && b.ctx.Err() != nil {
-		return
-	}
-	for _, i := range b.later {
-		if b.votes.failed() || b.call.on(i).isReleased {
-			b.refuse(i)
-		} else {
-			b.askNode(i, b.want, false, nil)
-		}
-	}
+	return b
 }
 
 // askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if
@@ -193,7 +118,7 @@ func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 func (b *ballot) trySend(nr nodeRequest) bool {
 	if b.votes.failed() || !b.call.trySend(nr.index) {
 		nr.done()
-		b.refuse(nr.index)
+		b.votes.skip(nr.node, backend.ErrHeld)
 		return false
 	}
 	return true
@@ -207,13 +132,6 @@ func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
 	}
 	nr.done()
 	b.votes.cast(nr.index, got, err)
-}
-
-// refuse casts a refusal for a node that is not asked because the owner was released.
-func (b *ballot) refuse(i int) {
-	if !b.votes.won.Load() { // usually the vote is over, after a short hold
-		b.votes.skip(b.q.nodes[i], backend.ErrHeld)
-	}
 }
 
 // sendInOrder runs f in a goroutine, when the node has answered the requests ahead of this one.

@@ -16,15 +16,11 @@ type ballot struct {
 	want   backend.Lease // with the ticket that the nodes get
 	ticket string        // the caller's
 	votes  *votes[backend.Lease]
-	hedge  *hedge // asks the remaining nodes later; nil if there are none
 	standing
 }
 
 // finish collects the votes, and returns the result of Acquire.
 func (b *ballot) finish() (backend.Lease, error) {
-	if b.hedge == nil { // else the hedge does this
-		defer time.AfterFunc(hedgeDelay, b.votes.markLate).Stop()
-	}
 	return b.end(b.votes.collect(b.ctx, b.advance))
 }
 
@@ -39,19 +35,14 @@ func (b *ballot) advance() bool {
 			b.raise()
 		}
 	}
-	troubled := b.count(isFailed) > 0 // otherwise only the tokens matter
-	if troubled {
+	if b.count(isFailed) > 0 { // otherwise only the tokens matter
 		b.dropDuplicates()
 		now := time.Now()
 		b.aside = b.q.nodesWhere(func(n *node) bool {
 			return b.replies[n.index].has(isOpen) && n.health.at(now).aside
 		})
 	}
-	decided := b.verdict() != undecided
-	if !decided && troubled && b.hedge != nil && b.needsOthers() {
-		b.hedge.now()
-	}
-	return decided
+	return b.verdict() != undecided
 }
 
 // raise asks the nodes that granted a smaller token for the chosen one.
@@ -104,22 +95,4 @@ func (b *ballot) fail(v verdict) error {
 		b.q.releaseInBackground(b.ctx, b.call, spent, mayHaveGranted)
 	}
 	return failure
-}
-
-// hedgeDelay is the time that a majority may take to grant or release a lease before the
-// other nodes are asked as well. So a short lease touches only a majority, and a longer one
-// spreads to all nodes, of which a minority can then fail.
-const hedgeDelay = 2 * time.Millisecond
-
-// hedge asks the other nodes, once.
-type hedge struct {
-	timer *time.Timer
-	ask   func()
-}
-
-// now asks them at once, unless that has happened.
-func (h *hedge) now() {
-	if h.timer.Stop() {
-		h.ask()
-	}
 }

@@ -71,7 +71,6 @@ type batch struct {
 // collect counts the votes until each lease has its result. One goroutine does that for all ballots,
 // in their order, so that a simulation can be repeated exactly.
 func (s *batch) collect(ctx context.Context, results []backend.Result) {
-	s.markLate()
 	ended := s.await(ctx, func() bool {
 		for i, b := range s.ballots {
 			if b == nil || !b.votes.hasUnread() {

@@ -196,7 +196,6 @@ func (r *run) visit(q *quorum.Backend, owner string) {
 	defer func() { time.Sleep(r.within(10 * ms)) }()
 	l := backend.Lease{Key: "k", Owner: owner, TTL: time.Minute, Start: time.Now()}
 	if r.n(3) == 0 {
-		l.Ticket = "1" // so all nodes are asked
 	}
 	acquire := func(l backend.Lease) (got backend.Lease, err error) {
 		r.briefly(func(ctx context.Context) { got, err = q.Acquire(ctx, l) })
@@ -259,7 +258,7 @@ func TestLateRefusalIsNotReleased(t *testing.T) {
 				return fate{there: time.Millisecond, back: time.Duration(node) * 10 * time.Millisecond}
 			})
 			want := lease("waiter")
-			want.Ticket = "1" // it has waited, so all nodes are asked
+			want.Ticket = "1" // it has waited
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}

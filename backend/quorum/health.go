@@ -30,7 +30,6 @@ type health struct {
 	silentSince time.Time     // the start of the current wait for any answer; zero if no request waits
 	answeredAt  time.Time     // when the last answer came
 	latency     time.Duration // what that answer took, or half of the previous value if that is more
-	slow        bool          // the last answer took longer than hedgeDelay
 	pinging     bool          // a ping is running
 	pingedAt    time.Time     // when the last one was sent
 	lastErr     error         // the last failure
@@ -88,21 +87,6 @@ func (h *health) at(now time.Time) healthState {
 		answeredAt: h.answeredAt,
 		lastErr:    h.lastErr,
 	}
-}
-
-// isPrompt reports whether the node answers within hedgeDelay, and otherwise whether it is time to
-// try it again.
-func (h *health) isPrompt(now time.Time) (prompt, due bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.failures == 0 && !h.slow && h.usableLocked(now) && (h.silentSince.IsZero() || now.Sub(h.silentSince) < hedgeDelay) {
-		return true, false
-	}
-	due = now.Sub(h.pingedAt) >= h.interval
-	if due && !h.asideLocked(now) { // else startPing notes it
-		h.pingedAt = now
-	}
-	return false, due
 }
 
 // unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to be
@@ -193,7 +177,6 @@ func (h *health) noteAnswer(begun time.Time) {
 	h.answeredAt = now
 
 	took := now.Sub(begun)
-	h.slow = took > hedgeDelay
 	h.latency = max(took, h.latency/2) // one quick answer does not make a far node a near one
 	h.endSilenceLocked(now)
 	h.unlockAndReport(h.reportedAside && !h.countsLocked())

@@ -100,7 +100,6 @@ func TestReleaseIsOwedThoughOthersTried(t *testing.T) {
 		f.freeze(2)
 		for i := range 5 { // until it is set aside, and longer
 			other := lease(fmt.Sprint(i))
-			other.Ticket = "1" // so all nodes are asked
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}
@@ -168,7 +167,7 @@ func TestSplitVoteDoesNotWaitForAProbe(t *testing.T) {
 		q, f := frozenQuorum(t, c)
 		f.freeze(2)
 		first := lease("first")
-		first.Key, first.Ticket = "another", "1" // so all nodes are asked
+		first.Key = "another"
 		if _, err := q.Acquire(t.Context(), first); err != nil {
 			t.Fatal(err)
 		}

@@ -106,7 +106,6 @@ func TestSpentOwnerIsRefused(t *testing.T) {
 			return fate{there: ms}
 		})
 		want := lease("a")
-		want.Ticket = "1" // so all nodes are asked
 		for range 3 {
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 				t.Errorf("got %v, want ErrHeld", err)

@@ -21,7 +21,7 @@ const (
 	deaf                          // the request never arrives
 	mute                          // it is carried out, and the reply never arrives
 	fates                         // how many there are
-	hurried  = 2*ms + ms          // the others are asked after 2 ms at the latest, and answer
+	hurried  = ms                 // one round trip
 	deadline = time.Second + 4*ms // a node's time-out, and the ways
 )
 

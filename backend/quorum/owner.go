@@ -19,9 +19,7 @@ type ownerState struct {
 	owner    string
 	refs     int    // calls, their requests and pending releases that are not done
 	released bool   // Release was called, so nothing else is sent
-	hedge    *hedge // asks the remaining nodes later
 	ticket   string // the place in the queue that Wait took
-	turn     []int  // the nodes that said in the last Wait that it is the owner's turn
 
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
@@ -132,7 +130,6 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	s := c.owner
 	before = *s
 	again = time.Now().Before(s.ends)
-	s.turn = nil // a turn is good for one attempt
 
 	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
 	if isNew && firstSeen {
@@ -218,16 +215,15 @@ func (c *call) missingDescription(node int) *description {
 	return nil
 }
 
-// notePark records that the lease is being parked. It reports whether that happened before, and
-// returns the hedge that has yet to ask some nodes for the lease, if there is one.
-func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool, others *hedge) {
+// notePark records that the lease is being parked. It reports whether that happened before.
+func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
 	repeated = !s.parkEnds.IsZero()
 	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
-	return repeated, s.hedge
+	return repeated
 }
 
 // keepParked records that a node may have the key parked until then.
@@ -242,7 +238,8 @@ type ownerView struct {
 	ownerOnNode
 	askedAt, parkEnds time.Time
 	isReleased        bool // nothing but a release is to be sent to the node
-	needsRelease      bool // false if the attempt failed and never reached the node
+	isUntouched       bool // no request has reached the node
+	granted           bool // the caller was told of a grant
 }
 
 // on returns the owner's state on a node.
@@ -251,11 +248,12 @@ func (c *call) on(node int) ownerView {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	return ownerView{
-		ownerOnNode:  s.nodes[node],
-		askedAt:      s.askedAt,
-		parkEnds:     s.parkEnds,
-		isReleased:   s.isReleased(node),
-		needsRelease: s.granted || !s.isUntouched(node),
+		ownerOnNode: s.nodes[node],
+		askedAt:     s.askedAt,
+		parkEnds:    s.parkEnds,
+		isReleased:  s.isReleased(node),
+		isUntouched: s.isUntouched(node),
+		granted:     s.granted,
 	}
 }
 
@@ -332,9 +330,8 @@ func (c *call) noteReleaseOn(node int) {
 }
 
 // noteRelease records that Release was called, so that the owner's queued requests are not sent. It
-// returns the nodes that have nothing to release and never will, and the hedge that would have
-// asked them.
-func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
+// returns the nodes that have nothing to release and never will.
+func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
@@ -345,27 +342,7 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int, others *hedge) {
 			untouched = append(untouched, i)
 		}
 	}
-	return untouched, s.hedge
-}
-
-// startHedge starts the timer that asks the remaining nodes. endHedge must follow.
-func (c *call) startHedge(others *hedge) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.hedge = others
-	c.ref()
-	others.timer = time.AfterFunc(hedgeDelay, others.ask)
-}
-
-// endHedge drops the hedge. It refers to the caller's context and to all votes, which a long hold
-// should not keep alive.
-func (c *call) endHedge(others *hedge) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	if c.owner.hedge == others {
-		c.owner.hedge = nil
-	}
-	c.unref()
+	return untouched
 }
 
 // noteTicket records the owner's ticket, if it has one. Release gives up that place in the queue
@@ -375,13 +352,6 @@ func (c *call) noteTicket(ticket string) {
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
 	c.owner.keep(time.Now().Add(time.Minute)) // a caller that is silent for so long is gone
-}
-
-// noteTurn records the nodes on which it is the owner's turn.
-func (c *call) noteTurn(nodes []int) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	c.owner.turn = nodes
 }
 
 // takeTicket returns the ticket, and forgets it.

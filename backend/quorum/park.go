@@ -36,10 +36,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if len(q.nodes) > q.majority { // else a node that loses the park ends it
 		repair.Ask(ctx, q.repairEvery())
 	}
-	repeated, others := c.notePark(held, d)
-	if others != nil {
-		others.now() // the nodes that were not yet asked for the lease
-	}
+	repeated := c.notePark(held, d)
 
 	parkEnds := held.Start.Add(d - backend.Drift(d))
 	ask := func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }

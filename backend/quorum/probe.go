@@ -78,7 +78,7 @@ func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error
 }
 
 // stampOf returns the stamp of a key by the replies so far, and whether a majority agrees on it.
-// A node that was asked late may have granted another token, so a stamp that fewer report could
+// A node that a request reached late may have granted another token, so a stamp that fewer report could
 // change with the order of the replies.
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {

@@ -2,10 +2,9 @@
 // (Redis documentation, "Distributed locks with Redis"), and adds fencing tokens that strictly
 // increase.
 //
-// A lease is held while more than half of the configured nodes hold it. That many nodes are asked
-// first. The others are asked 2 ms later if the lease is still held, or as soon as the first ones
-// can't decide alone. A call returns as soon as a majority has agreed, or no longer can. The
-// remaining requests finish in the background, and reach each node in order.
+// A lease is held while more than half of the configured nodes hold it. All nodes are asked at once,
+// and a call returns as soon as a majority has agreed, or no longer can. The remaining requests finish
+// in the background, and reach each node in order.
 //
 // Only calls that begin, end or look for a park wait briefly for the remaining nodes: see
 // [Backend.Park] and [Backend.Inspect].

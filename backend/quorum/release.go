@@ -12,10 +12,9 @@ import (
 	"github.com/distmutex/distmutex/internal/receipt"
 )
 
-// Release gives up the lease on all nodes that were asked for it, after the requests that are still
-// running there. It succeeds when a majority of all nodes agrees. If the nodes that were asked
-// don't agree soon, it asks the others as well. A node that can't be reached gets the release when
-// it answers again, unless it can no longer have the lease.
+// Release gives up the lease on each node, after the requests that are still running there. It
+// succeeds when a majority of all nodes agrees. A node that can't be reached gets the release when
+// it answers again, unless it can't have the lease.
 //
 // A parked lease is released on the nodes that are set aside too, and Release waits briefly for the
 // remaining nodes, as Park does.
@@ -34,8 +33,10 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	defer c.end()
 	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
 	found := receipt.Begin(ctx)
-	v := q.release(ctx, c, held, q.allNodes())
-	err := v.settle(ctx, func() { q.sendRelease(ctx, c, held, v.untouched, v) })
+	v := newVotes[finding](q, "release", held.Key)
+	v.untouched = c.noteRelease(held)
+	q.sendRelease(ctx, c, held, q.allNodes(), v)
+	err := v.settle(ctx)
 	if err == nil && found != nil && wasGone(ctx, v) {
 		found.NoteGone()
 	}
@@ -66,10 +67,7 @@ func wasGone(ctx context.Context, v *votes[finding]) bool {
 		return r.value.gone || r.has(isOpen) && !slices.Contains(v.untouched, r.node)
 	}
 	decided := func() bool { return gone() > spare || v.countFunc(mayBeGone) <= spare }
-	if !decided() {
-		v.markLate()
-		_ = v.collect(ctx, decided) // the key is released in any case
-	}
+	_ = v.collect(ctx, decided) // the key is released in any case
 	return gone() > spare
 }
 
@@ -81,24 +79,13 @@ func sentAgain(err error) bool {
 	return ok && repeated.SentAgain()
 }
 
-// release sends the release to the nodes, except those that were never asked for the lease. They will
-// not be asked for it later either. The caller settles the votes.
-func (q *Backend) release(ctx context.Context, c *call, l backend.Lease, nodes []int) *votes[finding] {
-	v := newVotes[finding](q, "release", l.Key)
-	untouched, others := c.noteRelease(l)
-	v.untouched = untouched
-	if others != nil {
-		others.now() // the owner is released, so this sends nothing and ends the hedge
-	}
-	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
-	q.sendRelease(ctx, c, l, asked, v)
-	return v
-}
-
-// releaseInBackground is release for a call that has failed, and does not wait for the votes.
+// releaseInBackground undoes a call that has failed, on those of the nodes that were asked for the lease.
 func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Lease, nodes []int) {
-	v := q.release(ctx, c, l, nodes)
-	v.close(false)
+	untouched := c.noteRelease(l)
+	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
+	v := newVotes[finding](q, "release", l.Key)
+	v.close(false) // nobody waits for them
+	q.sendRelease(ctx, c, l, asked, v)
 }
 
 // sendRelease queues the release on each of the nodes, and has their votes cast.
@@ -114,11 +101,15 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
-			// A failed attempt leaves nothing on a node that has refused it, even after the verdict. That
-			// node would take a release for the end of the caller's wait, and wake the other waiters.
 			var err error
 			var found finding
-			if before := c.on(i); before.refusedIn != c {
+			switch before := c.on(i); {
+			case before.refusedIn == c:
+				// A failed attempt leaves nothing on a node that has refused it, even after the verdict. That
+				// node would take a release for the end of the caller's wait, and wake the other waiters.
+			case before.isUntouched && v.isClosed():
+				// Only its vote was of use. A far node would otherwise fall further behind with each short hold.
+			default:
 				onNode := receipt.New(ctx)
 				err = nr.release(onNode, l, c)
 				taken := errors.Is(err, backend.ErrLost) && !sentAgain(err)
@@ -143,9 +134,12 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 // missedRelease returns the vote of a node that a release did not reach, and remembers the release
 // if the node needs it.
 func (n *node) missedRelease(l backend.Lease, c *call, err error) error {
-	if l.Ticket == "" && !c.on(n.index).needsRelease {
-		return nil
+	state := c.on(n.index)
+	switch {
+	case l.Ticket != "" || !state.isUntouched:
+		n.pending.add(l, c)
+	case !state.granted:
+		return nil // the attempt has failed, and has left nothing there
 	}
-	n.pending.add(l, c)
 	return err
 }

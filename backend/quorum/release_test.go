@@ -1,8 +1,6 @@
 package quorum_test
 
 import (
-	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,59 +8,28 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Once hedgeDelay has passed, the nodes that were not asked for the lease are told of its
-// release. The first answer that makes a majority with theirs ends it.
-func TestLateReleaseEndsWithTheAnswerThatDecides(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var a asked
-		var first atomic.Pointer[[]int]
-		q := newCluster(0, 0, 0, 0, 0).client(t, nil, func(node int, op string, l backend.Lease) fate {
-			f := a.route(node, op, l)
-			if op == "release" {
-				f = fate{there: 3 * ms, lost: slices.Contains((*first.Load())[1:], node)}
-			}
-			return f
-		})
-		held := mustAcquire(t, q, "a")
-		nodes := a.of("acquire")
-		first.Store(&nodes)
-		begun := time.Now()
-		if err := q.Release(t.Context(), held); err != nil || time.Since(begun) > 5*ms {
-			t.Errorf("got %v after %v", err, time.Since(begun))
-		}
-	})
-}
-
-// A node that was not asked for the lease may still have another owner's key, so it does not count
-// as free before it answers. Otherwise two releases in a row, each slow on different nodes, would
-// leave too few free nodes for the next client.
+// A node that was never asked for the lease may still have another owner's key, so it does not count
+// as free before it answers. Its answer decides the release if another node is silent.
 func TestReleaseCountsNothingThatNobodyLookedAt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var a asked
-		c := newCluster(0, 0, 0, 0, 0)
-		mustAcquire(t, c.client(t, nil, a.route), "nobody") // shows which nodes are the first
-		first := a.of("acquire")
-		for _, s := range c {
-			s.wipe()
-		}
-		slow := func(nodes ...int) func(int, string, backend.Lease) fate {
-			return func(node int, op string, _ backend.Lease) fate {
-				if op == "release" && slices.Contains(nodes, node) {
-					return fate{there: 30 * ms}
-				}
-				return fate{there: ms / 4, back: ms / 4}
+		c := newCluster(0, 0, 0)
+		q := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+			switch {
+			case node == 2 && op == "release" && l.Owner == "one":
+				return fate{there: 30 * ms} // the next Acquire waits behind it, and is never sent
+			case node == 2 && op == "acquire" && l.Owner == "two":
+				t.Error("the slow node was asked for the second lease")
+			}
+			return fate{there: ms, lost: node == 1 && op == "release" && l.Owner == "two"}
+		})
+		begun := time.Now()
+		for _, owner := range []string{"one", "two"} {
+			if err := q.Release(t.Context(), mustAcquire(t, q, owner)); err != nil {
+				t.Fatal(err)
 			}
 		}
-		others := slices.DeleteFunc([]int{0, 1, 2, 3, 4}, func(i int) bool { return slices.Contains(first, i) })
-		one, two := c.client(t, nil, slow(others...)), c.client(t, nil, slow(first[1:]...))
-		held := mustAcquire(t, one, "one")
-		time.Sleep(5 * ms) // so all nodes have it
-		if err := one.Release(t.Context(), held); err != nil {
-			t.Fatal(err)
+		if took := time.Since(begun); took != 32*ms || c.keys() != 1 {
+			t.Errorf("after %v, %q hold the key; want 32 ms, and only the silent node", took, c.owners())
 		}
-		if err := two.Release(t.Context(), mustAcquire(t, two, "two")); err != nil {
-			t.Fatal(err)
-		}
-		mustAcquire(t, c.client(t, nil, nil), "three")
 	})
 }

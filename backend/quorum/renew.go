@@ -77,7 +77,7 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			}
 		})
 	}
-	return v.settle(ctx, nil)
+	return v.settle(ctx)
 }
 
 // admitHolder is admit for a call that extends a lease. A node that may be restarting is asked for as long

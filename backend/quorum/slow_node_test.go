@@ -185,7 +185,6 @@ func TestSlowNodeIsToldOfTheReleaseOfWhatItGranted(t *testing.T) {
 		time.Sleep(200 * ms)
 		for i := range 20 {
 			other := lease(fmt.Sprint(i))
-			other.Ticket = "1" // so all nodes are asked
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}

@@ -48,7 +48,7 @@ func TestLockJustReleasedIsNotTakenForHeld(t *testing.T) {
 			return fate{there: ms / 2, back: ms / 2, lost: node == 0}
 		})
 		other := lease("other")
-		other.Key, other.Ticket = "another", "1" // so all nodes are asked
+		other.Key = "another"
 		if _, err := q.Acquire(t.Context(), other); err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,6 @@ func TestEqualTokensOfSeveralAreASplitVote(t *testing.T) {
 					})
 					clients.Go(func() {
 						l := lease(fmt.Sprint(i))
-						l.Ticket = "1" // so all nodes are asked at once
 						if _, err := q.Acquire(t.Context(), l); !errors.Is(err, backend.ErrSplit) {
 							t.Errorf("client %d: got %v, want ErrSplit", i, err)
 						}

@@ -10,7 +10,7 @@ import (
 // Transfer, List or Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
-	v.markLate()
+	v.missing = 0 // any reply may decide
 	return v
 }
 

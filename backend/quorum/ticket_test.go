@@ -215,55 +215,6 @@ func TestHintHasTheKeyAfterAWaitInAQueue(t *testing.T) {
 	}
 }
 
-// A waiter first asks the majority on which it is its turn, and the other nodes if its hold lasts.
-// All nodes get the release, since all have its ticket.
-func TestWaiterAsksTheNodesOfItsTurnFirst(t *testing.T) {
-	for _, c := range []struct {
-		name  string
-		hints [5]time.Duration
-		hold  time.Duration
-		asked []int
-	}{
-		{"a short hold", [5]time.Duration{0, ms, 0, ms, ms}, ms, []int{1, 3, 4}},
-		{"a long hold", [5]time.Duration{0, ms, 0, ms, ms}, 3 * ms, []int{0, 1, 2, 3, 4}},
-		{"a minority", [5]time.Duration{0, ms, 0, ms, 0}, ms, []int{0, 1, 2, 3, 4}},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var nodes []*queueing
-			for _, d := range c.hints {
-				nodes = append(nodes, &queueing{hints: d})
-			}
-			q, want := queueOf(t, nodes...), lease("one")
-			hint, err := q.Wait(t.Context(), want)
-			if err != nil {
-				t.Fatal(err)
-			}
-			want.Ticket, want.Start = hint.Ticket, time.Now()
-			held, err := q.Acquire(t.Context(), want)
-			if err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(c.hold)
-			if err := q.Release(t.Context(), held); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(time.Second)
-			var asked []int
-			for i, n := range nodes {
-				if len(n.Calls("acquire")) > 0 {
-					asked = append(asked, i)
-				}
-				if gave := n.tickets("release"); !slices.Equal(gave, n.tickets("wait")) {
-					t.Errorf("%s: node %d got releases with %q, want one with its ticket", c.name, i, gave)
-				}
-			}
-			if !slices.Equal(asked, c.asked) {
-				t.Errorf("%s: nodes %v were asked, want %v", c.name, asked, c.asked)
-			}
-		})
-	}
-}
-
 // A majority of the nodes has to agree that it is the caller's turn. After a moment, one node is
 // enough.
 func TestMajoritySaysWhoseTurnItIs(t *testing.T) {

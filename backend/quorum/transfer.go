@@ -121,7 +121,8 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 		return nil
 	}
 	// Callers should choose among the same nodes, so those that are a little slower get time too.
-	s.collectFor(ctx, min(hedgeDelay+time.Since(begun), q.silenceLimit()), never)
+	const leastWait = 2 * time.Millisecond
+	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), never)
 
 	var first *node
 	var firstServer string

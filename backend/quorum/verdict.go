@@ -129,7 +129,6 @@ func isRefusalByReaders(r *grant) bool { return r.has(isHeld) && r.value.Shared 
 // lease, any majority will do.
 type standing struct {
 	*tally[backend.Lease]
-	later         []int // the nodes that the hedge asks
 	aside         []int // the nodes that are set aside
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
 	choice        choice
@@ -219,21 +218,6 @@ func (s *standing) seesHolder() bool {
 		contradicts := func(r *grant) bool { return r.has(isOK) && (r.value.Token == token || token == 0) }
 		return s.countFunc(supports) >= s.need && s.countFunc(contradicts) == 0
 	})
-}
-
-// needsOthers reports whether the nodes that were asked first can no longer decide alone.
-func (s *standing) needsOthers() bool {
-	mayGrant, mayRefuse := 0, 0
-	for i, r := range s.replies {
-		asked := r.has(isRaising) || r.has(isAwaited) && !slices.Contains(s.later, i)
-		if asked || r.has(isOK) {
-			mayGrant++
-		}
-		if asked || r.has(isHeld) {
-			mayRefuse++
-		}
-	}
-	return mayGrant < s.need && mayRefuse < s.need
 }
 
 // choose decides, once a majority has granted, whether the lease is shared, and what its token is.

@@ -118,15 +118,6 @@ func TestNextToken(t *testing.T) {
 	}
 }
 
-func TestOthersAreNeededWhenTheFirstCannotDecide(t *testing.T) {
-	for nodes, want := range map[string]bool{"? ? ?": false, "+ ? ?": false, "h ? ?": false, "+ ^ ?": false, "! ? ?": true, "+ h ?": true, "! + +": false} {
-		s := standing{tally: tallyOf(nodes), later: []int{2}}
-		if got := s.needsOthers(); got != want {
-			t.Errorf("%q: %v, want %v", nodes, got, want)
-		}
-	}
-}
-
 func TestLeaseLastsWhileAMajorityAtTheTokenHasIt(t *testing.T) {
 	start := time.Now()
 	s := standing{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -27,7 +26,6 @@ type round struct {
 	mu      sync.Mutex
 	missing int // the number of further votes that decide nothing if they agree
 	wakeUp  chan struct{}
-	late    atomic.Bool // see markLate
 
 	closed chan struct{} // closed when the call has ended
 	won    atomic.Bool   // set before closed is
@@ -97,20 +95,13 @@ func (v *votes[T]) hasUnread() bool {
 }
 
 // settle collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if a
-// majority agreed. It calls widen, which may be nil, once a node has failed or the round is late.
-func (v *votes[T]) settle(ctx context.Context, widen func()) (err error) {
+// majority agreed.
+func (v *votes[T]) settle(ctx context.Context) (err error) {
 	defer func() { v.close(err == nil) }()
 	if err := ctx.Err(); err != nil {
 		return v.q.wrap(v.op, v.key, err) // even if the answers have arrived already
 	}
-	defer time.AfterFunc(hedgeDelay, v.markLate).Stop()
-	err = v.collect(ctx, func() bool {
-		if widen != nil && (v.late.Load() || v.count(isFailed) > 0) {
-			widen()
-			widen = nil
-		}
-		return v.verdict() != undecided
-	})
+	err = v.collect(ctx, func() bool { return v.verdict() != undecided })
 	if err != nil || v.agreed() {
 		return err
 	}
@@ -129,18 +120,13 @@ func (v *votes[T]) failure() *backend.QuorumError {
 	return err
 }
 
-// await calls done now and after each wake-up, until it reports true or ctx has ended. It watches
-// the context only when the round is late: few are, and some contexts create their channel only on
-// demand. Votes that arrive after the end of the context don't count.
+// await calls done now and after each wake-up, until it reports true or ctx has ended.
+// Votes that arrive after the end of the context don't count.
 func (r *round) await(ctx context.Context, done func() bool) (err error) {
 	for err == nil && !done() {
-		var ended <-chan struct{}
-		if r.late.Load() {
-			ended = ctx.Done()
-		}
 		select {
 		case <-r.wakeUp:
-		case <-ended:
+		case <-ctx.Done():
 		}
 		err = ctx.Err()
 	}
@@ -153,16 +139,6 @@ func (r *round) wake() {
 	case r.wakeUp <- struct{}{}:
 	default:
 	}
-}
-
-// markLate ends the round's fast path, usually because hedgeDelay has passed. From now on each vote
-// wakes the collecting goroutine, and so does the end of its context.
-func (r *round) markLate() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.missing = 0
-	r.late.Store(true)
-	r.wake()
 }
 
 // close ends the call. Its remaining requests go on, and can see whether it has succeeded.

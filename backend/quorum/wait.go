@@ -47,7 +47,7 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	defer c.end()
 	defer c.noteTicket(t.forNodes)
 
-	hinted, held, granted := q.awaitHint(ctx, want, c, t)
+	_, held, granted := q.awaitHint(ctx, want, c, t)
 	contended := held > len(q.nodes)-q.majority
 	if !granted { // else others would wait for that node meanwhile
 		t.pause(ctx, want.Owner)
@@ -64,9 +64,6 @@ func (q *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	inQueue := t.forNodes != ""
 	if inQueue && contended {
 		hint.Key = want.Key
-	}
-	if inQueue && !granted {
-		c.noteTurn(hinted)
 	}
 	return hint, nil
 }

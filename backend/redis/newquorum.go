@@ -148,7 +148,7 @@ func (b *Backend) declare(ctx context.Context, step func(*guard.Guard, context.C
 	return err
 }
 
-// Acquire asks a majority of the servers; see quorum.Backend. While they are quarantined, the error
+// Acquire needs a majority of the servers; see quorum.Backend. While they are quarantined, the error
 // explains how to declare them new.
 func (q *Quorum) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := q.Backend.Acquire(ctx, want)

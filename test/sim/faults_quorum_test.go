@@ -50,7 +50,7 @@ var votes = []fault{
 		{quorumPkg, "return hint, nil", "want.Ticket, want.Token = t.String(), backend.Token(time.Now().UnixMicro())\nreturn want, nil"},
 	}},
 	{"the end of a context is not looked at", sim.Truth, 300, []edit{
-		{quorumPkg, "ended = ctx.Done()", ""},
+		{quorumPkg.in("await"), "case <-ctx.Done():", ""},
 	}},
 }
 

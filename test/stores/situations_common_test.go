@@ -196,7 +196,7 @@ func testLongUse(t *testing.T, s *site) {
 	}
 	first := cheapest(20)
 	cheapest(100)
-	// A quorum asks a majority or all nodes, whichever the machine's speed leads to.
+	// A node of a quorum that lags behind misses some cycles.
 	if last := cheapest(20); last > 2*first {
 		t.Errorf("a cycle takes %d bytes, and took %d at first", last, first)
 	}

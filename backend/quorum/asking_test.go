@@ -1,0 +1,120 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		roundTrips := []time.Duration{ms * 3 / 2, ms / 4, ms, ms / 2, ms / 4}
+		c := newCluster(0, 0, 0, 0, 0)
+		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate { return fate{back: roundTrips[node]} })
+		for i := range 10 {
+			want := lease(fmt.Sprint("owner ", i))
+			want.Key = fmt.Sprint("key ", i)
+			held, err := q.Acquire(t.Context(), want)
+			if err != nil || c.keys() != len(c) {
+				t.Fatalf("got %v and %d nodes, want all nodes", err, c.keys())
+			}
+			err = q.Release(t.Context(), held)
+			if took := time.Since(want.Start); err != nil || took != ms {
+				t.Errorf("%s: got %v after %v, want a cycle of 1 ms", want.Key, err, took)
+			}
+			time.Sleep(5 * ms)
+		}
+	})
+}
+
+// Requests for one key reach a node one at a time, so a far node has to miss most short holds.
+func TestFarNodeDoesNotFallBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		roundTrips := []time.Duration{3 * ms, 3 * ms, 70 * ms}
+		c := newCluster(0, 0, 0)
+		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate { return fate{there: roundTrips[node]} })
+		for i := range 100 {
+			if err := q.Release(t.Context(), mustAcquire(t, q, fmt.Sprint("owner ", i))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(2 * roundTrips[2])
+		if n := q.Remembered(); n != 0 || c.keys() != 0 {
+			t.Errorf("two round trips after the last hold, %d things are remembered and %q hold the key", n, c.owners())
+		}
+	})
+}
+
+// A repeated call that is refused releases the grants of the first one.
+func TestRepeatGivesBackWhatOtherNodesGranted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(0, 0, 0, 0, 0)
+		for _, s := range c[2:] {
+			s.giveTo("other", time.Hour)
+		}
+		var repeat atomic.Bool
+		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+			return fate{there: ms / 4, back: ms / 4, lost: repeat.Load() && op == "acquire" && node < 2}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), ms/10)
+		defer cancel()
+		want := lease("a")
+		if _, err := q.Acquire(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want the caller's deadline", err)
+		}
+		time.Sleep(ms)
+		repeat.Store(true)
+		if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("got %v, want ErrHeld", err)
+		}
+		time.Sleep(4 * time.Second) // the term is 8 s
+		if slices.Contains(c.owners(), "a") {
+			t.Errorf("what was granted is still there: %q", c.owners())
+		}
+	})
+}
+
+// A call may be repeated until after the end of the term. Then too all nodes are told of
+// the release, as any of them may still get the first call.
+func TestRepeatAfterTheTermIsReleasedEverywhere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var far atomic.Bool
+		c := newCluster(0, 0, 0, 0, 0)
+		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+			switch {
+			case !far.Load():
+				return fate{there: ms / 4, back: ms / 4}
+			case node < 3:
+				return fate{there: 5 * ms}
+			}
+			return fate{there: 300 * ms}
+		})
+		far.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 4*ms)
+		defer cancel()
+		want := lease("a")
+		want.TTL = 100 * ms
+		if _, err := q.Acquire(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want the caller's deadline", err)
+		}
+		far.Store(false)
+		time.Sleep(110 * ms)
+		got, err := q.Acquire(t.Context(), want)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = q.Release(t.Context(), got)
+		time.Sleep(200 * ms)
+		if owners := strings.Join(c.owners(), ","); strings.Contains(owners, "a") {
+			t.Errorf("it is still there: %s", owners)
+		}
+	})
+}
