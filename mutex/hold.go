@@ -84,6 +84,13 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 	return (&scope{hold: h, parts: []*Hold{h}}).context(ctx)
 }
 
+// Renew asks the store for a new term now, without waiting for the session's next renewal. Call it before a
+// step that should begin only if the store still has the lock. It does not move the end of MaxHold.
+//
+// The error is a *LostError if the hold is lost, and ErrNotLocked after Unlock or Export. After any other
+// error the hold goes on as before.
+func (h *Hold) Renew(ctx context.Context) error { return h.section.Renew(ctx) }
+
 // Unlock ends the hold and releases the lock, or passes it to another goroutine of the session
 // that waits for it (Options.HandOver).
 //

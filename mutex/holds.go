@@ -115,6 +115,15 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 	return (&scope{holds: hs, parts: hs.parts}).context(ctx)
 }
 
+// Renew renews all locks at once, as Hold.Renew does one.
+func (hs *Holds) Renew(ctx context.Context) error {
+	errs := make([]error, len(hs.parts))
+	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
+		errs[i] = hs.parts[i].section.Renew(ctx)
+	})
+	return cmp.Or(hs.Err(), fail.Summarize(errs))
+}
+
 // Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one. It can
 // be called again while the outcome for one of them is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {

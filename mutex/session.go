@@ -2,6 +2,7 @@ package mutex
 
 import (
 	"context"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
@@ -120,6 +121,9 @@ func (s *Session) finishReleases(ctx context.Context, c backend.Call) (backend.R
 // Mutex returns the mutex of key. It is cheap, and all mutexes of one key in one session are the
 // same mutex. If the key is not valid, Lock returns a *backend.InvalidError.
 func (s *Session) Mutex(key string) *Leased { return &Leased{s: s, key: key, opts: s.opts} }
+
+// TTL returns the term of the session's locks, and the longest that the backend allows in LockOptions.
+func (s *Session) TTL() (usual, longest time.Duration) { return s.opts.TTL, s.opts.maxTTL }
 
 // Close ends the session. Callers that wait for a lock get ErrClosed. Every hold is lost, with the
 // reason Closed, and released. Close waits for that, and for the releases that earlier calls have

@@ -77,6 +77,7 @@ var rows = []row{
 		r.do("Do", patient, shortWork, func(f func(context.Context) error) error { return r.s.Semaphore(pool, 2).Do(r.ctx, 2, f) })
 	}},
 
+	{name: "Renew", lock: single, prepare: holding(untilRenewalIsNear, renew)},
 	{name: "Export", lock: single, parks: true, prepare: holding(nil, export)},
 	{name: "Export-before-renewal", lock: single, parks: true, prepare: holding(untilRenewalIsNear, export)},
 	{name: "Export-during-renewal", lock: single, parks: true, prepare: holding(untilRenewal, export)},
@@ -239,6 +240,15 @@ func closeSession(r *run, h *mutex.Hold, c *claim) {
 	if r.call("Close", 0, func() error { return r.s.Close(r.ctx) }) == nil && h.Err() == nil {
 		r.failf("Close returned nil, but the hold goes on")
 	}
+}
+
+func renew(r *run, h *mutex.Hold, c *claim) {
+	before := h.Until()
+	err := r.call("Renew", 0, func() error { return h.Renew(r.ctx) })
+	if err == nil && !h.Until().After(before) && h.Err() == nil {
+		r.failf("Renew returned nil, but the hold has gained no validity")
+	}
+	unlock(r, h, c)
 }
 
 func export(r *run, h *mutex.Hold, c *claim) {

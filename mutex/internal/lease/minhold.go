@@ -24,7 +24,7 @@ func (k *Keeper) topUp(ctx context.Context) error {
 		if k.state != idle || k.policy.CoversMinHold(k.term, k.now()) {
 			break
 		}
-		_, err := k.extend(ctx, ctx, noPark)
+		_, err := k.extend(ctx, ctx, k.newRenewal(noPark))
 		switch {
 		case errors.Is(err, backend.ErrLost):
 			return fail.ErrLate
@@ -65,7 +65,7 @@ func (k *Keeper) secureMinHold(ctx, bound context.Context) error {
 			k.schedule(now)
 			return fail.Unanswered(ctx, "renew", k.key, err)
 		}
-		_, err = k.extend(ctx, bound, end-now.At)
+		_, err = k.extend(ctx, bound, k.newRenewal(end-now.At))
 		return err
 	})
 }
@@ -77,7 +77,7 @@ func (k *Keeper) renewMinHold(now clock.Moment) {
 	if now.At >= s.minHoldEnd || termSuffices {
 		return
 	}
-	_, err := k.extend(context.Background(), s.background(), s.minHoldEnd-now.At)
+	_, err := k.extend(context.Background(), s.background(), k.newRenewal(s.minHoldEnd-now.At))
 
 	// It is no fault if Close or the end of MinHold has cancelled the call.
 	beingReleased := k.state != minHolding && k.state != done

@@ -40,6 +40,8 @@ type renewal struct {
 	term Term          // for Renew; a park counts from its Start too
 	park time.Duration // for Park; zero in an ordinary renewal
 
+	unplanned bool // the holder has asked for it, by Renew or Export
+
 	err     error
 	parked  bool          // Park has succeeded
 	renewed bool          // Renew has; err is still set if a Park failed before it
@@ -71,13 +73,12 @@ const (
 // afterRenewal returns the standing of a lease after the attempt r, and what follows from it.
 func afterRenewal(s standing, n need, r renewal, now clock.Moment) (standing, verdict) {
 	lost := errors.Is(r.err, backend.ErrLost)
-	isExport := n.state == held && r.park > 0
 	switch {
 	case lost && n.state == held:
 		return s, loseSection
 	case lost && n.state == minHolding:
 		return s, letGo
-	case r.err != nil && isExport:
+	case r.err != nil && r.unplanned:
 		return s, leaveTimer // its failure must not put off the section's own renewals
 	}
 

@@ -47,7 +47,7 @@ func TestAfterRenewal(t *testing.T) {
 			want: setTimer, locked: 4142 * ms, from: 4010 * ms, to: 4020 * ms, failures: 1},
 		"taken": {need: holding, renewal: renewal{err: backend.ErrLost},
 			want: loseSection, locked: 10 * s},
-		"an Export has failed": {need: holding, renewal: renewal{park: time.Hour, err: errLinkDown},
+		"an Export has failed": {need: holding, renewal: renewal{park: time.Hour, unplanned: true, err: errLinkDown},
 			want: leaveTimer, locked: 10 * s},
 		"parked": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: 60 * s,
 			want: letGo, locked: 60 * s},

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -12,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// noPark makes extend an ordinary renewal.
+// noPark asks newRenewal for an ordinary renewal.
 const noPark time.Duration = 0
 
 // startRenewal has the renewal that is due made in the background.
@@ -33,30 +34,65 @@ func (k *Keeper) renew() {
 	s := k.section
 	defer k.unlockAndReport(s)
 	if k.renewAt != 0 {
-		return // Export or Unlock has extended the lease meanwhile, and planned the next renewal
+		return // a caller has extended the lease meanwhile, and planned the next renewal
 	}
 	now := k.now()
 	switch {
 	case k.state == held && s.lasts(now):
-		_, _ = k.extend(context.Background(), s.background(), noPark) // it acts on a failure itself
+		_, _ = k.extend(context.Background(), s.background(), k.newRenewal(noPark)) // it acts on a failure itself
 	case k.state == minHolding:
 		k.renewMinHold(now)
 	}
 }
 
+// Renew renews the section's lease at once. After an error that is no loss, the section goes on.
+func (s *Section) Renew(ctx context.Context) error {
+	s.keeper.mu.Lock()
+	defer s.keeper.unlockAndReport(s)
+	_, err := s.extendForCaller(ctx, "renew", noPark)
+	return err
+}
+
+// extendForCaller is extend for a caller who waits for the result. It fails if the section has ended, as it
+// may have during any wait.
+func (s *Section) extendForCaller(ctx context.Context, verb string, park time.Duration) (until time.Time, err error) {
+	k := s.keeper
+	ended := func() error {
+		if s.lasts(k.now()) {
+			return nil
+		}
+		return cmp.Or(s.lossError(), fail.WithKey(verb, k.key, k.pool.cfg.Errors.NotLocked))
+	}
+	if err := ended(); err != nil {
+		return until, err
+	}
+	err = k.withResends(ctx, func() (err error) {
+		if err := k.awaitTurn(ctx); err != nil {
+			return fail.Unanswered(ctx, verb, k.key, err)
+		}
+		if err := ended(); err != nil {
+			return err
+		}
+		r := k.newRenewal(park)
+		r.unplanned = true
+		until, err = k.extend(ctx, ctx, r)
+		return err
+	})
+	return until, cmp.Or(ended(), err)
+}
+
 // extend makes one attempt to keep the key locked, and plans the next one. It is the only way to renew or
 // park a lease, and no call may be in progress.
 //
-// With noPark it renews the lease for the policy's TTL. Otherwise it parks the lease for that long, or
+// Without r.park it renews the lease for the policy's TTL. Otherwise it parks the lease for that long, or
 // renews it for as much of that time as the backend allows. After a success, the key is certain to stay
 // locked before until.
-func (k *Keeper) extend(ctx, bound context.Context, park time.Duration) (until time.Time, err error) {
+func (k *Keeper) extend(ctx, bound context.Context, r renewal) (until time.Time, err error) {
 	before := k.need()
-	r := k.newRenewal(park)
 	start := r.term.Start
 
 	send := func(ctx context.Context) error { return k.pool.sendRenew(ctx, &r) }
-	if park > 0 {
+	if r.park > 0 {
 		by := k.description()
 		// MinHold needs no park while the process lives, so an ordinary term can bridge the time to the
 		// next try. A renewal for all of MinHold would make a Revoke wait for as long.

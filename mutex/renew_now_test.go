@@ -1,0 +1,86 @@
+package mutex_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func TestRenewAsksTheStoreAtOnce(t *testing.T) {
+	type handle interface {
+		Renew(context.Context) error
+		Unlock(context.Context) error
+		Until() time.Time
+	}
+	ctx := context.Background()
+	for name, lock := range map[string]func(*mutex.Session) (handle, error){
+		"writer": func(s *mutex.Session) (handle, error) { return s.Mutex("b").Hold(ctx) },
+		"reader": func(s *mutex.Session) (handle, error) { return s.RWMutex("b").RHold(ctx) },
+		"group":  func(s *mutex.Session) (handle, error) { return s.All("a", "b").Hold(ctx) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				n := newNetwork()
+				s := newSession(t, n, nil)
+				h, err := lock(s)
+				wantNoErr(t, err)
+				before := h.Until()
+				time.Sleep(time.Second)
+				wantNoErr(t, h.Renew(ctx))
+				if gained := h.Until().Sub(before); gained != time.Second {
+					t.Errorf("the hold has gained %v, want 1s", gained)
+				}
+				remove(t, n, "b")
+				wantErr(t, h.Renew(ctx), mutex.ErrLost)
+				wantErr(t, h.Unlock(ctx), mutex.ErrLost)
+
+				h, err = lock(s)
+				wantNoErr(t, err)
+				wantNoErr(t, h.Unlock(ctx))
+				wantErr(t, h.Renew(ctx), mutex.ErrNotLocked)
+			})
+		})
+	}
+}
+
+func TestImpatientRenewsDoNotCostTheLock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		h := hold(t, newMutex(t, n, nil))
+		n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
+			sleep.For(ctx, 50*ms)
+			return ctx.Err()
+		})
+		for range 1000 {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*ms)
+			wantErr(t, h.Renew(ctx), context.DeadlineExceeded)
+			cancel()
+			time.Sleep(ms)
+		}
+		wantNoErr(t, h.Unlock(t.Context()))
+	})
+}
+
+func ExampleHold_Renew() {
+	ctx := context.Background()
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	defer locks.Close(ctx)
+
+	h, _ := locks.Mutex("newsletter").Hold(ctx)
+	defer h.Unlock(ctx)
+	fmt.Println("composing")
+	if err := h.Renew(ctx); err != nil { // a mail can't be taken back
+		fmt.Println("not sent:", err)
+		return
+	}
+	fmt.Println("sending")
+	// Output:
+	// composing
+	// sending
+}
