@@ -36,7 +36,7 @@ func (l *Lock) Metadata() string { return l.metadata }
 func (l *Lock) FencingToken(key string) backend.Token { return l.hold.fencingToken(key) }
 
 // TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it is
-// at most the session's TTL, and grows with each renewal.
+// at most one term of the store.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	if l == nil {
 		return 0, ErrLockNotHeld

@@ -82,7 +82,9 @@ type hold interface {
 func New(client RedisClient) *Client { return &Client{server{client}} }
 
 // On keeps the locks in a session, and so gives them its store, fencing tokens, order and telemetry. A
-// lock still ends with its TTL, unless it is refreshed. It also ends with the session or the process.
+// lock still ends with its TTL, unless it is refreshed. It also ends when the session is closed. The store's
+// term is the TTL of Obtain, if it allows that. Any longer time is made up of renewals, so it does not
+// outlast an outage of a term.
 //
 // The store knows neither Token nor Metadata, so Options.Token fails with errors.ErrUnsupported.
 func On(s *mutex.Session) *Client { return &Client{&session{expiring.Source{Session: s}}} }

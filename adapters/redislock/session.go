@@ -39,18 +39,19 @@ type sessionHold struct{ lock *expiring.Lock }
 
 func (h sessionHold) fencingToken(key string) backend.Token { return h.lock.Token(key) }
 
-func (h sessionHold) ttl(context.Context) (time.Duration, error) {
+func (h sessionHold) ttl(ctx context.Context) (time.Duration, error) {
+	if err := h.lock.Confirm(ctx); err != nil && !errors.Is(err, mutex.ErrLost) {
+		return 0, err
+	}
 	return max(time.Until(h.lock.Until()), 0), nil
 }
 
 func (h sessionHold) refresh(ctx context.Context, ttl time.Duration) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if !h.lock.Extend(ttl) {
+	err := h.lock.Extend(ctx, ttl)
+	if errors.Is(err, mutex.ErrLost) {
 		return ErrNotObtained
 	}
-	return nil
+	return err
 }
 
 func (h sessionHold) release(ctx context.Context) error {

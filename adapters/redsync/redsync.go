@@ -50,7 +50,8 @@ type hold interface {
 func New(pools ...redis.Pool) *Redsync { return &Redsync{newServers(pools)} }
 
 // On keeps the locks in a session, and so gives them its store, tokens, order and telemetry. A lock
-// still ends with its expiry, unless it is extended. It also ends with the session or the process.
+// still ends with its expiry, unless it is extended. It also ends when the session is closed. An expiry
+// beyond the store's longest term is made up of renewals, so it does not outlast an outage of that length.
 //
 // The store does not know a lock's Value, so a mutex that has only [WithValue] fails with
 // errors.ErrUnsupported. The session's options replace those for drift and time-outs.

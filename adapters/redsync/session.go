@@ -64,12 +64,9 @@ func (h *sessionHold) unlock(ctx context.Context, _ *settings) (bool, error) {
 }
 
 func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
-	if err := ctx.Err(); err != nil {
-		return false, translate(err)
-	}
 	old := h.lock.Load()
-	if old.Extend(s.expiry) {
-		return true, nil
+	if err := old.Extend(ctx, s.expiry); !errors.Is(err, mutex.ErrLost) {
+		return err == nil, translate(err)
 	}
 	if !s.retake {
 		return false, translate(mutex.ErrHeld)
@@ -83,9 +80,9 @@ func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 	return true, nil
 }
 
-func (h *sessionHold) valid(context.Context, *settings) (bool, error) {
-	if time.Until(h.until()) > 0 {
-		return true, nil
+func (h *sessionHold) valid(ctx context.Context, _ *settings) (bool, error) {
+	if err := h.lock.Load().Confirm(ctx); !errors.Is(err, mutex.ErrLost) {
+		return err == nil, translate(err)
 	}
 	return false, translate(mutex.ErrHeld)
 }

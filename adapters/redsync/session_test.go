@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -45,6 +46,42 @@ func TestLossBeforeTheExpiryIsReported(t *testing.T) {
 			t.Errorf("got %d reports of a loss, want one, for the revoked lock", n)
 		}
 	})
+}
+
+func TestLockOnASessionOutlastsAnOutageWithinItsExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memory.New(nil)
+		link := backendtest.New(store)
+		m := mustLock(t, redsync.On(newSession(t, link)).NewMutex("k", redsync.WithExpiry(10*time.Minute)))
+
+		link.OnRequest(func(context.Context, backendtest.Call) error { return backend.ErrUnavailable })
+		if ok, err := m.Extend(); ok || !errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("Extend during the outage: got %v, %v, want %v", ok, err, backend.ErrUnavailable)
+		}
+		time.Sleep(9 * time.Minute)
+		if err := redsync.On(newSession(t, store)).NewMutex("k").TryLock(); err == nil {
+			t.Error("another process got the lock before its expiry")
+		}
+		link.OnRequest(nil)
+		mustUnlock(t, m)
+	})
+}
+
+func TestExtendAndValidOnASessionAskTheStore(t *testing.T) {
+	for name, ask := range map[string]func(*redsync.Mutex) (bool, error){
+		"Extend": (*redsync.Mutex).Extend,
+		"Valid":  (*redsync.Mutex).Valid,
+	} {
+		link := backendtest.New(memory.New(nil))
+		m := mustLock(t, redsync.On(newSession(t, link)).NewMutex("k", redsync.WithExpiry(time.Hour)))
+		if ok, err := ask(m); !ok {
+			t.Errorf("%s of a held lock: %v", name, err)
+		}
+		link.OnRenew(func(context.Context, backend.Lease) error { return backend.ErrLost })
+		if ok, _ := ask(m); ok {
+			t.Errorf("%s is true for a key that the store has lost", name)
+		}
+	}
 }
 
 func TestWhenALockOnASessionEnds(t *testing.T) {

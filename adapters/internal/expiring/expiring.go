@@ -36,7 +36,7 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 	case expiry <= 0:
 		return nil, &backend.InvalidError{Field: "expiry", Reason: "is not positive"}
 	}
-	holds, err := hold(ctx, s.group(keys), next)
+	holds, err := hold(ctx, s.group(keys, expiry), next)
 	if err != nil {
 		return nil, err
 	}
@@ -47,12 +47,15 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 	return l, nil
 }
 
-func (s *Source) group(keys []string) *mutex.Group {
+func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
 	group := s.Session.All(keys...)
 	if s.Renew {
 		return group
 	}
-	return group.With(mutex.LockOptions{MaxHold: mutex.Unlimited}) // the expiry ends a hold that hangs
+	// The program counts on its lock for the whole expiry, also through a pause or an outage.
+	usual, longest := s.Session.TTL()
+	term := min(max(expiry.Truncate(time.Millisecond), usual), longest)
+	return group.With(mutex.LockOptions{TTL: term, MaxHold: mutex.Unlimited}) // the expiry ends a hold that hangs
 }
 
 func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {

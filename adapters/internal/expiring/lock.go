@@ -20,7 +20,6 @@ type Lock struct {
 	mu       sync.Mutex
 	timer    *time.Timer // nil if the lock has no expiry
 	end      time.Time   // of the expiry
-	unlocked bool        // Unlock was called
 	answered bool        // an Unlock has had a definite answer
 }
 
@@ -62,21 +61,33 @@ func (l *Lock) Until() time.Time {
 	return valid
 }
 
-// Extend starts the expiry anew, and reports whether the lock still lasted.
-func (l *Lock) Extend(expiry time.Duration) bool {
-	lost := l.holds.Err() != nil
+// Confirm asks the store whether the lock still lasts, and returns mutex.ErrLost if not.
+func (l *Lock) Confirm(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	err := l.holds.Renew(ctx)
+	if !time.Now().Before(l.Until()) {
+		return mutex.ErrLost
+	}
+	return err
+}
+
+// Extend is Confirm, and starts the expiry anew.
+func (l *Lock) Extend(ctx context.Context, expiry time.Duration) error {
+	if err := l.Confirm(ctx); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case lost || l.unlocked || l.expired():
-		return false
 	case l.timer == nil:
-		return true
-	case !l.timer.Stop():
-		return false
+		return nil
+	case l.expired() || !l.timer.Stop():
+		return mutex.ErrLost
 	}
 	l.expireAfter(expiry)
-	return true
+	return nil
 }
 
 // Unlock returns mutex.ErrLost if the lock has expired, was lost, or was unlocked before. After any
@@ -84,7 +95,6 @@ func (l *Lock) Extend(expiry time.Duration) bool {
 func (l *Lock) Unlock(ctx context.Context) error {
 	l.mu.Lock()
 	expired := l.expired()
-	l.unlocked = true
 	if l.timer != nil {
 		l.timer.Stop()
 	}
