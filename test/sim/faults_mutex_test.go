@@ -204,7 +204,7 @@ var slips = []schedule{
 		{mutexPkg.in("Transfer"), "c.place.keep(", "got.Start = time.Now()\nc.place.keep("},
 	}},
 	{"Export does not wait for a renewal", "mutex", "TestExportAndRenewalsDoNotOverlap", "park overlaps", []edit{
-		{mutexPkg.in("Export"), "k.awaitTurn(ctx)", "ctx.Err()"},
+		{mutexPkg.in("extendForCaller"), "k.awaitTurn(ctx)", "ctx.Err()"},
 	}},
 	{"a renewal starts during Export", "mutex", "TestExportAndRenewalsDoNotOverlap", "renew overlaps", []edit{
 		{mutexPkg, "_ = k.awaitTurn(context.Background())", ""},
