@@ -104,7 +104,7 @@ func small(t *testing.T, name string, processes, goroutines int) scenario {
 		sc.job.TTL, sc.length = 2*time.Second, 1500*time.Millisecond
 		sc.peers = []string{ours}
 	}
-	if sc.job.Patient { // only cycles that end within a round count
+	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
 		sc.length = time.Second
 	}
 	if name == "dead1" { // half of a round is on healthy servers

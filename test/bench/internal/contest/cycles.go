@@ -55,12 +55,19 @@ func (j *cycles) round(o order, r *report) error {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(o.For, cancel).Stop()
+	waiting := ctx
+	if j.s.Patient {
+		// It can be cancelled, as that of a real caller, so no lock saves the cost of watching it.
+		var end context.CancelFunc
+		waiting, end = context.WithCancel(context.Background())
+		defer end()
+	}
 	began := time.Now()
 	var wg sync.WaitGroup
 	all := make([]runner, len(j.locks))
 	for i, l := range j.locks {
 		_, number := j.s.key(i)
-		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers}
+		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers, waiting: waiting}
 		if j.s.Samples || j.s.handsOver() {
 			all[i].samples = make([]float64, 0, 1<<16)
 		}
@@ -72,9 +79,9 @@ func (j *cycles) round(o order, r *report) error {
 			}
 		})
 	}
-	if j.s.Patient {
+	if j.s.drains() {
 		<-ctx.Done()
-		r.Sums["seconds"] = time.Since(began).Seconds() // later cycles don't count
+		r.Sums["seconds"] = time.Since(began).Seconds()
 	}
 	wg.Wait()
 	var err error
@@ -98,11 +105,12 @@ func (j *cycles) round(o order, r *report) error {
 
 // runner is one goroutine's part of a round.
 type runner struct {
-	j      *cycles
-	l      Lock
-	me     int64
-	check  *check
-	reader bool
+	j       *cycles
+	l       Lock
+	me      int64
+	check   *check
+	reader  bool
+	waiting context.Context // of each Lock
 
 	cycles, failures  int
 	violations, stale int
@@ -131,7 +139,7 @@ func (w *runner) run(ctx context.Context) {
 		if err := w.l.Unlock(); err != nil {
 			w.failed(err)
 		}
-		if w.j.s.Patient && ctx.Err() != nil {
+		if w.j.s.drains() && ctx.Err() != nil {
 			return // the cycle ended after its round
 		}
 		w.count()
@@ -144,12 +152,8 @@ func (w *runner) run(ctx context.Context) {
 // lock tries until it has the lock or the round is over, since some peers give up by themselves. A
 // wait that the round cuts off counts up to that moment.
 func (w *runner) lock(ctx context.Context, began time.Time) bool {
-	waiting := ctx
-	if w.j.s.Patient {
-		waiting = context.Background()
-	}
 	for {
-		err := w.l.Lock(waiting)
+		err := w.l.Lock(w.waiting)
 		w.longest = max(w.longest, time.Since(began))
 		if err == nil {
 			return true

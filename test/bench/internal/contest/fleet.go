@@ -42,6 +42,7 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 		return nil, err
 	}
 	each := sc.job
+	each.Processes = sc.processes
 	each.Peer, each.Shared, each.Profile, each.Addrs = peer, shared, profile, s.addrs
 	for i := range sc.processes {
 		each.First = i * each.Clients * each.Goroutines

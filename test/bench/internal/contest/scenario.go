@@ -48,9 +48,9 @@ const contendedRound = 250 * time.Millisecond
 
 var (
 	oneGoroutine = scenario{name: "one", what: "1 goroutine, free key", peers: onServer, servers: 1, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true, Patient: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
 	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(concurrent, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true}, columns: cycleColumns}
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true, Patient: true}, columns: cycleColumns}
 	eightProcesses = scenario{name: "processes", what: "8 processes, one key", peers: contending, servers: 1, processes: 8, length: contendedRound,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
 )
@@ -75,7 +75,7 @@ var scenarios = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
 	distinctKeys, distinctKeys.over(nearLink), distinctKeys.over(farLink),
 	{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat(allTunings(bare), concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true}, columns: cycleColumns},
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true, Patient: true}, columns: cycleColumns},
 	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrent), ours), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
 	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
@@ -126,11 +126,12 @@ var scenarios = []scenario{
 
 func nodeScenario(name, what string) scenario {
 	return scenario{name: name, what: what, peers: onNodes, servers: 5, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: nodeColumns}
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true, Patient: true}, columns: nodeColumns}
 }
 
 func sickScenario(name, what string, fault func(*servers)) scenario {
 	sc := nodeScenario(name, what)
 	sc.fault, sc.columns = fault, sickColumns
+	sc.job.Patient = false // a Lock may wait for a sick node for long
 	return sc
 }

@@ -11,6 +11,7 @@ type spec struct {
 	Peer       string
 	Store      store
 	Addrs      []string
+	Processes  int // of this peer
 	Clients    int // independent ones in this process, each with connections of its own
 	Goroutines int // for each client
 	First      int // number of this process's first goroutine among all
@@ -39,6 +40,10 @@ func (s *spec) key(goroutine int) (string, int) {
 
 // tuned says whether a library has a tuning instead of its defaults.
 func (s *spec) tuned() bool { return strings.Contains(s.Peer, tuned) }
+
+// drains says whether processes still take their turns after the end of a round. They finish at
+// different times, so neither those cycles nor their time count.
+func (s *spec) drains() bool { return s.Patient && s.Processes > 1 }
 
 // handsOver says whether the processes pass the lock to each other, and wait for it.
 func (s *spec) handsOver() bool { return s.Job == "handover" }
