@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
@@ -96,7 +97,7 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 		defer stop()
 	}
 
-	results, err := b.s.stack.AcquireBatch(ctx, wants)
+	results, err := b.acquire(ctx, wants)
 	for i, e := range joined {
 		if caller.Err() != nil {
 			<-e.ctx.Done() // or the call could take the caller's error for one of the backend
@@ -108,6 +109,20 @@ func (b *batch) send(caller context.Context, entries []batchEntry) {
 			e.result = &results[i]
 		}
 	}
+}
+
+// acquire calls AcquireBatch when the renewals leave room for it.
+func (b *batch) acquire(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	slot, err := b.s.leases.Requests.Enter(ctx, limit.Ordinary)
+	if err != nil {
+		results := make([]backend.Result, len(wants))
+		for i, want := range wants {
+			results[i].Err = &backend.Error{Op: "acquire", Key: want.Key, Err: err, Unsent: true}
+		}
+		return results, nil
+	}
+	defer slot.Leave()
+	return b.s.stack.AcquireBatch(ctx, wants)
 }
 
 // Acquire makes the first Acquire as a part of the batch, and later ones alone.

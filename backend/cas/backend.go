@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 // Options configure a Backend. Nil and zero values mean the defaults. The clients of one store may
@@ -46,6 +47,9 @@ type Options struct {
 
 const minRetain = time.Minute
 
+// maxDelay is the time for which a client's requests may queue in the store, ahead of its renewals.
+const maxDelay = 100 * time.Millisecond
+
 // The package is built in layers. From the bottom:
 //
 //	record.go, pack.go    the stored format
@@ -64,6 +68,7 @@ type Backend struct {
 	opts  Options
 
 	// The parts below have their own locks.
+	requests *limit.Limiter
 	seen     tracker
 	writes   writeTimes
 	late     lateCreates
@@ -102,7 +107,9 @@ func New(s Store, o *Options) (*Backend, error) {
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
-	return &Backend{store: s, opts: opts, guesser: newGuesser(s), trust: newTrust()}, nil
+	// A request that got its turn just before its time-out would load the store in vain.
+	requests := limit.Adaptive(maxDelay, opts.Timeout-opts.Timeout/4)
+	return &Backend{store: s, opts: opts, requests: requests, guesser: newGuesser(s), trust: newTrust()}, nil
 }
 
 // Store returns the store that was passed to New. Package conformance finds it by this method.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -111,9 +112,10 @@ func (c *call) swap(ctx context.Context, s *state) error {
 
 // read returns the state of the key. It is dirty if only a write can cancel an earlier Swap.
 func (c *call) read(ctx context.Context) (*state, error) {
-	asked := time.Now()
+	var asked time.Time
 	var e Entry
-	err := c.request(ctx, func(ctx context.Context) (err error) {
+	err := c.send(ctx, func(ctx context.Context) (err error) {
+		asked = time.Now()
 		e, err = c.store.Get(ctx, c.key)
 		return err
 	})
@@ -166,9 +168,13 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
+	if !s.guessed && limit.ClassOf(ctx) == limit.Ordinary {
+		// Its read has waited for both. In a queue the version would go stale, and a new term run out.
+		ctx = limit.WithClass(ctx, limit.Renewal)
+	}
 	var next string
 	began := time.Now()
-	err = c.request(ctx, func(ctx context.Context) (err error) {
+	err = c.send(ctx, func(ctx context.Context) (err error) {
 		c.sent = true
 		if s.guessed {
 			next, data, err = c.swapGuessed(ctx, s, data)
@@ -198,12 +204,36 @@ func (c *call) write(ctx context.Context, s *state) error {
 	return nil
 }
 
-// request calls the store within Options.Timeout.
+// send makes a request when the limiter has room for it. Options.Timeout includes that wait, except
+// for a poll, whose pause only gets longer.
+func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
+	began := time.Now()
+	class := limit.ClassOf(ctx)
+	slot, err := b.requests.Enter(ctx, class)
+	if err != nil {
+		return err
+	}
+	defer slot.Leave()
+	if class == limit.Poll {
+		began = time.Now()
+	}
+	err = b.requestSince(ctx, began, do)
+	if ignoreConflict(err) == nil {
+		slot.Answered()
+	}
+	return err
+}
+
+// request calls the store at once, within Options.Timeout. It is for scans and sweeps, which pace themselves.
 func (b *Backend) request(ctx context.Context, do func(context.Context) error) error {
+	return b.requestSince(ctx, time.Now(), do)
+}
+
+func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(context.Context) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, b.opts.Timeout)
+	limited, cancel := context.WithDeadline(ctx, began.Add(b.opts.Timeout))
 	defer cancel()
 	err := do(limited)
 	failed := err != nil && !errors.Is(err, ErrConflict)

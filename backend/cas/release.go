@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/receipt"
 )
@@ -15,6 +16,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
+	ctx = limit.WithClass(ctx, limit.Release)
 	r := release{
 		member:  member{call: b.urgentCall("release", held.Key), ticket: ticketOf(held)},
 		held:    held,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
@@ -17,6 +18,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	me := digest(held.Owner)
+	ctx = limit.WithClass(ctx, limit.Renewal)
 	return b.urgentCall("renew", held.Key).update(ctx, func(s *state) error {
 		switch {
 		case s.reads(me):
@@ -68,6 +70,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	}
 	me := digest(held.Owner)
 	var endsLate bool
+	ctx = limit.WithClass(ctx, limit.Renewal)
 	err := b.urgentCall("park", held.Key).update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
 			return s.lost(me, held.TTL)

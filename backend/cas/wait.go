@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -67,7 +68,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 // step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
-	s, err := w.readAtGate(ctx)
+	s, err := w.readAtGate(limit.WithClass(ctx, w.classOfRead()))
 	if err != nil {
 		return nil, err
 	}
@@ -100,6 +101,15 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		w.pause(ctx, s, joined, unchanged)
 	}
 	return nil, nil
+}
+
+// classOfRead keeps the many reads that are unlikely to find anything new from delaying the others.
+func (w *waiter) classOfRead() limit.Class {
+	holdIsOld := w.contended && time.Since(w.since) > maxPause
+	if holdIsOld && !w.woken {
+		return limit.Poll
+	}
+	return limit.Ordinary
 }
 
 // hasMoved reports whether a hold or a turn has begun between two reads, or a waiter has joined the

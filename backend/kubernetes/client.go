@@ -17,6 +17,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 // client sends requests for the Leases of a namespace. It uses client-go's REST client with a scheme
@@ -25,7 +26,7 @@ type client struct {
 	rest      *rest.RESTClient
 	namespace string
 	throttle  throttle
-	inFlight  chan struct{} // a semaphore
+	inFlight  *limit.Limiter
 	conns     *connrotation.ConnectionTracker
 	deadAfter time.Duration // of silence, the connections are replaced
 
@@ -49,7 +50,7 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	if err := errors.Join(coordinationv1.AddToScheme(scheme), authorizationv1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
-	c := &client{namespace: namespace, inFlight: make(chan struct{}, maxInFlight), conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
+	c := &client{namespace: namespace, inFlight: limit.Fixed(maxInFlight), conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
 
 	own := *config // rest.CopyConfig writes to the original's ExecProvider
 	own.APIPath = "/apis"
@@ -134,12 +135,11 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	select {
-	case c.inFlight <- struct{}{}:
-		defer func() { <-c.inFlight }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	slot, err := c.inFlight.Enter(ctx, limit.ClassOf(ctx))
+	if err != nil {
+		return nil, err
 	}
+	defer slot.Leave()
 	var header http.Header
 	done := make(chan error, 1)
 	started := c.start(func() {

@@ -12,11 +12,11 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 const (
-	// maxInFlight limits the requests, each of which takes a connection. Package mutex renews as many
-	// locks at a time, so a lower limit could lose locks on a distant bucket.
+	// maxInFlight limits the requests, each of which takes a connection.
 	maxInFlight = 256
 
 	// silenceLimit is the time after which a request without a reply makes connections suspect.
@@ -29,7 +29,7 @@ const (
 // renewal's time-out. So a request closes such a connection instead of using it. net/http then takes
 // the next one, since nothing was sent.
 type connections struct {
-	inFlight chan struct{} // a semaphore
+	inFlight *limit.Limiter
 
 	mu        sync.Mutex
 	lastReply time.Time
@@ -45,12 +45,11 @@ type watchedClient struct {
 
 func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
-	select {
-	case c.inFlight <- struct{}{}:
-		defer func() { <-c.inFlight }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	slot, err := c.inFlight.Enter(ctx, limit.ClassOf(ctx))
+	if err != nil {
+		return nil, err
 	}
+	defer slot.Leave()
 	var conn net.Conn // c.mu guards it
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		c.mu.Lock()

@@ -23,6 +23,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 // Options configure the backend. Nil and zero values mean the defaults.
@@ -106,7 +107,7 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		skew:    cmp.Or(opts.Skew, 2*time.Second),
 		report:  opts.Report,
 		retryer: newRetryer(),
-		conns:   connections{inFlight: make(chan struct{}, maxInFlight)},
+		conns:   connections{inFlight: limit.Fixed(maxInFlight)},
 
 		encryption: types.ServerSideEncryption(opts.Encryption),
 	}

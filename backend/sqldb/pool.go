@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 const (
@@ -42,9 +43,9 @@ var errClosed = errors.New("the backend is closed")
 type pool struct {
 	db      *sql.DB
 	dialect Dialect
-	slots   func() chan struct{} // a semaphore with a place for each connection
-	reached atomic.Bool          // the pool has given a connection
-	file    atomic.Pointer[file] // only of SQLite
+	slots   func() *limit.Limiter // with one for each connection
+	reached atomic.Bool           // the pool has given a connection
+	file    atomic.Pointer[file]  // only of SQLite
 	running inflight.Counter
 
 	mu         sync.Mutex
@@ -56,9 +57,9 @@ type pool struct {
 func newPool(db *sql.DB, d Dialect) *pool {
 	p := &pool{db: db, dialect: d, drained: make(chan struct{})}
 	close(p.drained)
-	// Statements queue here, in order. In the queue of database/sql, a wait would look like silence.
-	p.slots = sync.OnceValue(func() chan struct{} {
-		return make(chan struct{}, cmp.Or(db.Stats().MaxOpenConnections, maxStatements))
+	// Statements queue here, renewals first. In the queue of database/sql, a wait would look like silence.
+	p.slots = sync.OnceValue(func() *limit.Limiter {
+		return limit.Fixed(cmp.Or(db.Stats().MaxOpenConnections, maxStatements))
 	})
 	return p
 }
@@ -67,12 +68,12 @@ func newPool(db *sql.DB, d Dialect) *pool {
 // not every driver does. work must be safe to repeat.
 func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn) (T, error)) (T, error) {
 	var none, result T
-	generation, err := p.admit(ctx)
+	slot, generation, err := p.admit(ctx)
 	if err != nil {
 		return none, err
 	}
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	end := sync.OnceFunc(func() { cancel(); p.leave() })
+	end := sync.OnceFunc(func() { cancel(); slot.Leave() })
 	began, done := time.Now(), make(chan error, 1)
 	started := p.start(func() {
 		defer end()
@@ -106,27 +107,24 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	return none, ctx.Err()
 }
 
-// admit waits until a statement may ask for a connection. The statement calls leave when it ends.
-func (p *pool) admit(ctx context.Context) (generation int, _ error) {
+// admit waits until a statement may ask for a connection. The statement leaves its slot when it ends.
+func (p *pool) admit(ctx context.Context) (slot limit.Slot, generation int, err error) {
 	if err := ctx.Err(); err != nil {
-		return 0, err
+		return limit.Slot{}, 0, err
 	}
-	select {
-	case p.slots() <- struct{}{}:
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	slot, err = p.slots().Enter(ctx, limit.ClassOf(ctx))
+	if err != nil {
+		return limit.Slot{}, 0, err
 	}
 	generation, drained := p.current()
 	select {
 	case <-drained:
-		return generation, nil
+		return slot, generation, nil
 	case <-ctx.Done():
-		p.leave()
-		return 0, ctx.Err()
+		slot.Leave()
+		return limit.Slot{}, 0, ctx.Err()
 	}
 }
-
-func (p *pool) leave() { <-p.slots() }
 
 func (p *pool) current() (generation int, drained <-chan struct{}) {
 	p.mu.Lock()

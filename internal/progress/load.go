@@ -82,6 +82,8 @@ func Loads() []Load {
 		leader   = caller{work: forEver}
 		backup   = caller{work: forEver, reads: true}
 		standby  = caller{start: later, work: forEver}
+
+		narrow = network{roundTrip: 20 * ms, connections: 4} // 200 requests a second
 	)
 	return []Load{{
 		Name:   "no deadlines",
@@ -147,16 +149,22 @@ func Loads() []Load {
 		warmUp: 2 * time.Second, length: 20 * time.Second,
 		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
 	}, {
-		// The second process can send 200 requests a second, and has to renew ten locks meanwhile.
+		// The second process has to renew ten locks meanwhile.
 		Name:  "1000 waiters",
 		Heavy: true,
 		groups: []group{
 			processes(1, onKeys("taken", 1000, leader)...),
-			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).
-				over(network{roundTrip: 20 * ms, connections: 4}),
+			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).over(narrow),
 		},
 		warmUp: 10 * time.Second, length: 15 * time.Second,
 		bounds: Figures{Share: 1, Requests: idleRequests},
+	}, {
+		// The process can renew only a part of the locks that it asks for. The others have to wait.
+		Name:   "more locks than renewals",
+		Heavy:  true,
+		groups: []group{processes(1, onKeys("shard", 2000, leader)...).over(narrow)},
+		warmUp: time.Second, length: 30 * time.Second,
+		bounds: Figures{Idle: 1, Share: 1, Requests: idleRequests},
 	}}
 }
 

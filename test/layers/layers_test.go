@@ -25,19 +25,19 @@ type layer struct {
 var layers = map[string]layer{
 	"":                     {}, // the root package has only documentation
 	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
-	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask"}},
+	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask", "internal/limit"}},
 	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
-	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
+	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep", "internal/receipt"}},
 	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair", "internal/mask", "internal/receipt"}, libs: []string{"golang.org/x/sync"}},
 	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask", "internal/receipt"}, libs: []string{"github.com/redis/go-redis/v9"}},
-	"backend/s3":           {ours: []string{"backend", "backend/cas"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
-	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight"}},
+	"backend/s3":           {ours: []string{"backend", "backend/cas", "internal/limit"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
+	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight", "internal/limit"}},
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
@@ -61,12 +61,13 @@ var layers = map[string]layer{
 	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
 
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
+	"internal/limit":       {ours: []string{"backend"}},
 	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
-	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/inflight", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt"}},
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/inflight", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.

@@ -11,9 +11,6 @@ import (
 // knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
 // figures of these cells are checked as usual. Remove an entry together with its cause.
 var knownMisses = []knownMiss{{
-	`^(basic|cas|move beside|move quorum)`, `1000 waiters`, figures{progress.Lost},
-	"renewals queue for a connection behind the requests of waiters",
-}, {
 	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
 	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
 }, {

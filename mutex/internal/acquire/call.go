@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
@@ -263,6 +264,11 @@ func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
 	if timer := c.patience.watchCall(ctx); timer != nil {
 		defer timer.Stop()
 	}
+	slot, err := c.awaitSlot(ctx) // before the term starts
+	if err != nil {
+		return &backend.Error{Op: "acquire", Key: c.place.key, Err: err, Unsent: true}
+	}
+	defer slot.Leave()
 	inherited := c.place.flight != nil
 	if !inherited {
 		if err := c.place.prepare(ctx); err != nil {
@@ -276,6 +282,7 @@ func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
 
 	got, again, err := c.sendAcquire(ctx, hooks)
 	if err == nil || errors.Is(err, backend.ErrHeld) {
+		slot.Answered()
 		c.patience.answered()
 	}
 	if err != nil {
@@ -293,6 +300,18 @@ func (c *Call) acquire(ctx *lazy.Context, hooks *Hooks) error {
 		return fail.WithKey("acquire", c.place.key, temporary)
 	}
 	return err
+}
+
+// awaitSlot waits until the renewals leave room for an Acquire.
+func (c *Call) awaitSlot(ctx context.Context) (limit.Slot, error) {
+	requests := c.place.client.cfg.Pool.Requests
+	switch {
+	case c.route != nil, c.place.flight != nil: // a batch has one slot for all, and a flight was sent already
+		return limit.Slot{}, nil
+	case c.place.contended:
+		return requests.Enter(ctx, limit.Poll)
+	}
+	return requests.Enter(ctx, limit.Ordinary)
 }
 
 // sendAcquire sends the Acquire that the place has prepared. Its results are those of Route.Acquire.

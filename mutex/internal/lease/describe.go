@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -52,7 +53,10 @@ func (k *Keeper) startDescription() {
 	k.described = true
 	s := k.section
 	ctx := s.background()
-	k.pool.descriptions.Start(func() { s.Describe(ctx) })
+	k.pool.Requests.Go(limit.Poll, func() bool {
+		s.Describe(ctx)
+		return false // it may have sent nothing, so its time says nothing of the store
+	})
 }
 
 // Describe tells the backend now who has the section, which is no reader's. If it fails, only the

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
 )
 
@@ -15,13 +16,20 @@ import (
 // other calls.
 const maxRepairs = 32
 
+// maxQueued is the time after which an Acquire that has not got its turn fails, as if it had timed out.
+const maxQueued = 5 * time.Second
+
 // Pool has the leases of one backend. Its methods may be called concurrently.
 type Pool struct {
 	cfg Config
 
-	// Each kind of background work has a bounded queue of its own, so that no other kind delays a renewal.
-	renewals, releases, descriptions parallel.Queue
-	repairs                          parallel.Queue // repeats parks that were confirmed before
+	// Requests queues the renewals and descriptions. Each Acquire of a new lease has to pass it too, so
+	// that the pool gets no more leases than it can renew.
+	Requests *limit.Limiter
+
+	// Each other kind of background work has a bounded queue of its own.
+	releases parallel.Queue
+	repairs  parallel.Queue // repeats parks that were confirmed before
 
 	background     context.Context // ends when Close can wait no longer
 	stopBackground context.CancelFunc
@@ -39,6 +47,7 @@ type Pool struct {
 // NewPool returns an empty pool. It starts nothing.
 func NewPool(cfg Config) *Pool {
 	p := &Pool{cfg: cfg, keepers: make(map[*Keeper]struct{}), longestTTL: cfg.UsualTTL}
+	p.Requests = limit.Adaptive(cfg.UsualTTL/32, maxQueued)
 	p.repairs.Max = maxRepairs
 	p.background, p.stopBackground = context.WithCancel(context.Background())
 	p.leaps = leapWatch{clock: cfg.Clock, every: max(leapCheck, cfg.UsualTTL/40), onLeap: p.renewAll}

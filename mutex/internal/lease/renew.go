@@ -9,6 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/repair"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -21,28 +22,31 @@ func (k *Keeper) startRenewal(now clock.Moment) {
 	k.renewAt = 0
 	repeatsPark := k.state == minHolding && k.parkedUntil(now) >= k.section.minHoldEnd
 	if repeatsPark {
-		k.pool.repairs.Start(k.renew)
+		k.pool.repairs.Start(func() { k.renew() })
 	} else {
-		k.pool.renewals.Start(k.renew)
+		k.pool.Requests.Go(limit.Renewal, k.renew)
 	}
 }
 
 // renew makes the renewal that the timer has asked for, if it is still needed.
-func (k *Keeper) renew() {
+func (k *Keeper) renew() (confirmed bool) {
 	k.mu.Lock()
 	_ = k.awaitTurn(context.Background())
 	s := k.section
 	defer k.unlockAndReport(s)
 	if k.renewAt != 0 {
-		return // a caller has extended the lease meanwhile, and planned the next renewal
+		return false // a caller has extended the lease meanwhile, and planned the next renewal
 	}
 	now := k.now()
 	switch {
 	case k.state == held && s.lasts(now):
-		_, _ = k.extend(context.Background(), s.background(), k.newRenewal(noPark)) // it acts on a failure itself
+		_, err := k.extend(context.Background(), s.background(), k.newRenewal(noPark)) // it acts on a failure itself
+		return err == nil
 	case k.state == minHolding:
 		k.renewMinHold(now)
+		return k.renewErr == nil
 	}
+	return false
 }
 
 // Renew renews the section's lease at once. After an error that is no loss, the section goes on.

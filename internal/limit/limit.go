@@ -1,0 +1,232 @@
+// Package limit bounds the requests in flight to a store, and lets those of holders go first.
+//
+// A store serves requests in the order of their arrival, so a renewal can pass only those that are
+// still in the process. The limiter keeps the backlog there. That also bounds the locks of a process:
+// new ones get only the capacity that the renewals leave.
+package limit
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Class decides which of the queued requests is sent next.
+type Class uint8
+
+// Renewals go first, and releases second. The other two classes take turns, so that neither can
+// starve the other.
+const (
+	Ordinary Class = iota
+	Poll           // in no hurry, such as the read of a caller that waits for a holder
+	Release
+	Renewal
+	classes
+)
+
+type classKey struct{}
+
+// WithClass returns a context for requests of class c.
+func WithClass(ctx context.Context, c Class) context.Context {
+	return context.WithValue(ctx, classKey{}, c)
+}
+
+// ClassOf returns the class from WithClass, or else Ordinary.
+func ClassOf(ctx context.Context) Class {
+	c, _ := ctx.Value(classKey{}).(Class)
+	return c
+}
+
+// ErrBusy is the cause of the error of a request that has not got its turn.
+var ErrBusy = errors.New("not sent, since the store is behind with the requests of this process")
+
+// The bounds of an adaptive window.
+const (
+	burst     = 64 // the most requests that are sent without an answer in between
+	minWindow = 16
+)
+
+// Limiter queues the requests for which its window has no room. It is safe for concurrent use.
+type Limiter struct {
+	maxDelay, maxWait time.Duration // zero if the window is fixed
+
+	mu         sync.Mutex
+	window     int
+	inFlight   int
+	ofClass    [classes]int       // the parts of inFlight
+	queues     [classes]list.List // of func(Slot), which starts a request and does not block
+	pollIsNext bool
+	distance   time.Duration // the time of an answer that our other requests don't delay
+	lastAnswer time.Time
+}
+
+// Fixed returns a limiter for n connections.
+func Fixed(n int) *Limiter { return &Limiter{window: n} }
+
+// Adaptive returns a limiter for a store of unknown capacity. It sends as many requests as the store
+// answers without a delay of more than maxDelay. A request waits for its turn for at most maxWait, but a
+// Poll for as long as the store answers others. Both times must be positive.
+func Adaptive(maxDelay, maxWait time.Duration) *Limiter {
+	return &Limiter{window: burst, maxDelay: maxDelay, maxWait: maxWait}
+}
+
+func (l *Limiter) adapts() bool { return l.maxDelay > 0 }
+
+// Slot is the right to have one request in flight. The methods of the zero Slot do nothing.
+type Slot struct {
+	limiter *Limiter
+	class   Class
+	taken   time.Time
+	crowd   int // the requests in flight then, with this one
+}
+
+// Enter waits for a request's turn. Its error wraps ErrBusy, and either the error of ctx or
+// backend.ErrUnavailable.
+func (l *Limiter) Enter(ctx context.Context, c Class) (Slot, error) {
+	l.mu.Lock()
+	if l.hasRoom(c) {
+		defer l.mu.Unlock()
+		return l.take(c), nil
+	}
+	turn := make(chan Slot, 1)
+	place := l.queues[c].PushBack(func(s Slot) { turn <- s })
+	l.mu.Unlock()
+
+	slot, err := l.await(ctx, c, turn)
+	if err != nil {
+		l.mu.Lock()
+		l.queues[c].Remove(place)
+		l.mu.Unlock()
+		if len(turn) > 0 { // it came at the same moment
+			(<-turn).Leave()
+		}
+	}
+	return slot, err
+}
+
+func (l *Limiter) await(ctx context.Context, c Class, turn <-chan Slot) (Slot, error) {
+	overdue := time.Tick(l.maxWait) // nil for zero
+	for {
+		select {
+		case slot := <-turn:
+			return slot, nil
+		case <-ctx.Done():
+			return Slot{}, fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
+		case <-overdue:
+			if c != Poll || l.storeIsSilent() {
+				return Slot{}, backend.Unavailable(ErrBusy)
+			}
+		}
+	}
+}
+
+func (l *Limiter) storeIsSilent() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Since(l.lastAnswer) >= l.maxWait
+}
+
+// Go makes a request in the background, however late its turn comes. It has no goroutine until then.
+func (l *Limiter) Go(c Class, request func() (answered bool)) {
+	run := func(s Slot) {
+		defer s.Leave()
+		if request() {
+			s.Answered()
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.queues[c].PushBack(func(s Slot) { go run(s) })
+	l.dispatch()
+}
+
+// Answered tells an adaptive limiter that the store has just answered the request. A prompt answer
+// widens the window, and a delayed one narrows it. A failure does neither: if one server of a cluster
+// is silent, the answers of the others make up for the slots that it blocks.
+func (s Slot) Answered() {
+	if s.limiter == nil {
+		return
+	}
+	took := time.Since(s.taken)
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lastAnswer = s.taken.Add(took)
+	// If the store is slow for another reason, the window narrows until that shows here.
+	if s.crowd <= minWindow || took < l.distance {
+		l.distance = took
+	}
+	// One request may take two round trips where another takes one.
+	allowed := 2*l.distance + l.maxDelay
+
+	// The window has changed since the request was sent, and would swing if that were ignored.
+	withFullWindow := took * time.Duration(l.window) / time.Duration(s.crowd)
+	switch {
+	case max(took, withFullWindow) <= allowed:
+		l.window++
+	case min(took, withFullWindow) > allowed:
+		l.window = max(l.window-1, minWindow)
+	}
+	l.dispatch()
+}
+
+// Leave ends the request. It has to be called once.
+func (s Slot) Leave() {
+	if s.limiter == nil {
+		return
+	}
+	l := s.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.inFlight--
+	l.ofClass[s.class]--
+	l.dispatch()
+	if !l.adapts() {
+		return
+	}
+	l.window = min(l.window, l.inFlight+burst) // room that is not in use is not known to exist
+	if l.inFlight == 0 {
+		l.window = burst
+	}
+}
+
+// hasRoom reports whether a request of class c may be sent. If so, none of its class is queued.
+func (l *Limiter) hasRoom(c Class) bool {
+	if l.adapts() && (c == Renewal || c == Release) {
+		// No connection is known to be lacking, so these don't wait for other requests, which may hang.
+		return l.ofClass[c] < l.window
+	}
+	return l.inFlight < l.window
+}
+
+func (l *Limiter) take(c Class) Slot {
+	l.inFlight++
+	l.ofClass[c]++
+	if c == Ordinary || c == Poll {
+		l.pollIsNext = c == Ordinary
+	}
+	return Slot{limiter: l, class: c, taken: time.Now(), crowd: l.inFlight}
+}
+
+// dispatch starts queued requests while there is room.
+func (l *Limiter) dispatch() {
+	for {
+		order := [...]Class{Renewal, Release, Ordinary, Poll}
+		if l.pollIsNext {
+			order = [...]Class{Renewal, Release, Poll, Ordinary}
+		}
+		i := slices.IndexFunc(order[:], func(c Class) bool { return l.queues[c].Len() > 0 && l.hasRoom(c) })
+		if i < 0 {
+			return
+		}
+		queue := &l.queues[order[i]]
+		start := queue.Remove(queue.Front()).(func(Slot))
+		start(l.take(order[i]))
+	}
+}

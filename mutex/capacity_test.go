@@ -1,0 +1,67 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// As on SQL, a renewal costs twice as much as a grant. The store can renew 330 locks at the usual pace.
+func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const asked, perRequest = 1500, 5 * time.Millisecond
+		server := make(chan struct{}, 1)
+		narrow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			select {
+			case server <- struct{}{}:
+				defer func() { <-server }()
+			case <-ctx.Done():
+				return backend.Reply{}, ctx.Err()
+			}
+			time.Sleep(perRequest)
+			if c.Op == backend.OpRenew {
+				time.Sleep(perRequest)
+			}
+			return c.Next(ctx)
+		}})
+		s, err := mutex.NewSession(narrow(memory.New(nil)), &mutex.Options{Report: func(string, error) {}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close(t.Context())
+
+		var kept, lost, refused atomic.Int64
+		var all sync.WaitGroup
+		end := time.Now().Add(time.Minute)
+		for i := range asked {
+			all.Go(func() {
+				h, err := s.Mutex(strconv.Itoa(i)).Hold(t.Context())
+				time.Sleep(time.Until(end))
+				switch {
+				case errors.Is(err, backend.ErrUnavailable) && errors.Is(err, limit.ErrBusy):
+					refused.Add(1)
+				case err != nil:
+					t.Errorf("got %v, want an error that names the backlog", err)
+				case h.Err() != nil:
+					lost.Add(1)
+				default:
+					kept.Add(1)
+				}
+			})
+		}
+		all.Wait()
+		if lost.Load() > 0 || kept.Load() < 330 || refused.Load() == 0 {
+			t.Errorf("%d locks were kept, %d lost and %d refused; want at least 330, none and some", kept.Load(), lost.Load(), refused.Load())
+		}
+	})
+}
