@@ -37,7 +37,7 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		looks := !c.looked && lookIsDue(&s.draft, a.ttl)
 		if a.number > 0 || looks {
 			c.looked = true
-			c.callNext(ctx, s, "")
+			c.callNext(ctx, s)
 		}
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
@@ -45,12 +45,12 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		if !a.waits {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
-		called, ok := c.callNext(ctx, s, "")
-		if ok && missed.isSet() && s.isFirst(called.number) {
+		called, ok := c.callNext(ctx, s)
+		if ok && missed.isSet() && s.callsLine() {
 			s.beginTurn(turnAfter(missed.length(), called.needs))
 		}
 	case s.newTurn && s.marked(): // a foreign holder has left
-		c.callNext(ctx, s, "")
+		c.callNext(ctx, s)
 	}
 
 	if s.isFirst(a.number) {

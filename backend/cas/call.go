@@ -25,6 +25,7 @@ type call struct {
 
 	// The order of callers.
 	looked     bool    // it has read the line without a mark
+	leaver     string  // the id of a Release's ticket, whose place it must not call
 	line       *call   // see lineCall
 	joiner     *joiner // nil unless a reader asks for the key
 	groupRaces races   // for the record while readers held the key
@@ -85,9 +86,12 @@ var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write 
 
 // swap is write for a caller that reads again after a conflict. A conflict that leaves the version
 // unchanged is no contention. It may pass, as when another write is under way, so it is repeated
-// a few times, with pauses.
+// a few times, with pauses. A turn that the write has begun is confirmed.
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
+	if err == nil && s.newTurn {
+		c.confirmTurn(ctx, *s)
+	}
 	if !errors.Is(err, ErrConflict) {
 		c.refusals = 0
 		c.groupRaces = races{}

@@ -48,8 +48,6 @@ func (p place) lasts(at time.Time) bool { return p.until.After(at) }
 type line struct {
 	*state
 	places []place // by number, without those that were served or passed over
-
-	writeTime time.Duration // that this client is likely to need
 }
 
 // find returns the index of a waiter's place, or -1.
@@ -122,7 +120,7 @@ func (c *call) readLine(ctx context.Context, lock *state) (*line, error) {
 		longOver := p.until.Add(turnLength).Before(s.now)
 		return served || longOver
 	})
-	return &line{state: s, places: places, writeTime: c.writes.likely(s.took)}, nil
+	return &line{state: s, places: places}, nil
 }
 
 func (c *call) writeLine(ctx context.Context, l *line) error {
@@ -132,9 +130,9 @@ func (c *call) writeLine(ctx context.Context, l *line) error {
 }
 
 // callNext reads the line, and points the mark of a key without an owner at the first waiter other
-// than the one with the id gone, whose place it returns. If there is none, it removes the mark. If the
+// than the leaver, whose place it returns. If there is none, it removes the mark. If the
 // line can't be read, the number of the mark is called unseen.
-func (c *call) callNext(ctx context.Context, s *state, gone string) (called place, ok bool) {
+func (c *call) callNext(ctx context.Context, s *state) (called place, ok bool) {
 	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
@@ -142,7 +140,7 @@ func (c *call) callNext(ctx context.Context, s *state, gone string) (called plac
 	}
 	l, err := c.readLine(ctx, s)
 	if err == nil {
-		return l.callFirst(s, gone)
+		return l.callFirst(s, c.leaver)
 	}
 	if s.next == 0 { // nobody has ever had a place
 		s.unmark()
@@ -159,8 +157,7 @@ func (l *line) callFirst(lock *state, gone string) (called place, ok bool) {
 		lock.next = l.places[len(l.places)-1].number + 1
 	}
 	l.remove(gone)
-	// A waiter that gives up before this write has arrived would not see its turn, nor pass it on.
-	waiting := lasting(l.places, l.now.Add(l.writeTime))
+	waiting := lasting(l.places, l.now)
 	if len(waiting) == 0 {
 		lock.unmark()
 		return place{}, false

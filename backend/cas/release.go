@@ -23,6 +23,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		me:      digest(held.Owner),
 		receipt: receipt.Begin(ctx),
 	}
+	r.leaver = r.id
 	if done, err := r.freeUnread(ctx); done {
 		return err
 	}
@@ -66,7 +67,7 @@ func (r *release) freeUnread(ctx context.Context) (done bool, err error) {
 	s.keep(r.held.TTL)
 	r.passOn(ctx, &s)
 
-	err = r.write(ctx, &s)
+	err = r.swap(ctx, &s)
 	if errors.Is(err, ErrConflict) {
 		return false, nil
 	}
@@ -111,10 +112,11 @@ func (r *release) decide(ctx context.Context, s *state) error {
 }
 
 // passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
-// would then block the key for a whole term.
+// would then block the key for a whole term. The mark has the next number already, so that waiter need
+// not wait for a read of the line: confirmTurn makes it afterwards.
 func (r *release) passOn(ctx context.Context, s *state) {
 	s.free()
-	if s.marked() {
-		r.callNext(ctx, s, r.id)
+	if s.marked() && !s.callsLine() { // a client that knows no line comes first, and confirms nothing
+		r.callNext(ctx, s)
 	}
 }

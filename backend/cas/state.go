@@ -224,6 +224,9 @@ func (s *state) setReaders(g group) {
 func (s *state) marked() bool   { return slices.Contains(s.Queue, mark) }
 func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
 
+// callsLine reports whether the record has a turn, which is that of the number next.
+func (s *state) callsLine() bool { return s.Turn.isSet() && s.isFirst(s.next) }
+
 // isFirst reports whether the waiter with this number in the line is the first of all.
 func (s *state) isFirst(number int64) bool {
 	return len(s.Queue) > 0 && s.Queue[0] == mark && s.next == number

@@ -137,8 +137,8 @@ func TestWaitersWriteAHeldKeyOnce(t *testing.T) {
 			s.Errorf("20 waiters wrote the lock's record %d times", writes.Load())
 		}
 		s.waiting(0)
-		if n := s.holder.count(s.release); n != 4 {
-			s.Errorf("Release took %d requests, want a write that meets the mark, two reads and a write", n)
+		if n := s.holder.count(s.release); n != 5 {
+			s.Errorf("Release took %d requests, want a write that meets the mark, and a read and a write each to call the line and to unmark it", n)
 		}
 		acquire(s.T, c, lease("k", "next", time.Second))
 	})
@@ -180,40 +180,50 @@ func TestPlaceEndsByItself(t *testing.T) {
 	})
 }
 
-// slowWrites makes each write of c take d.
-func slowWrites(c *client, d time.Duration) {
-	c.setRoute(func(_ context.Context, r request) error {
-		if r.op == "swap" {
-			time.Sleep(d)
-		}
-		r.apply()
-		return nil
-	})
+// heldAfterAWait makes the hold of the scene one that has come from the line, and so has the mark.
+func (s *scene) heldAfterAWait() {
+	w := wait(s.Context(), s.holder, "waited")
+	s.release()
+	s.held = served(s.T, w, 0)
 }
 
-func TestReleaseAllowsForItsWrite(t *testing.T) {
-	inScene(t, "and calls no waiter that gives up meanwhile", func(s scene) {
-		ctx, cancel := context.WithTimeout(s.Context(), 250*ms)
-		defer cancel()
-		wait(ctx, s.client(), "impatient")
-		next := s.waiter("next")
-		slowWrites(s.holder, 100*ms)
-		for range 2 {
-			is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
+	inScene(t, "so the waiter does not wait for that", func(s scene) {
+		s.heldAfterAWait()
+		w := s.waiter("next")
+		read := s.holder.intercept(cas.LineKey("k"), "get", 0, func(_ context.Context, r request) error {
+			served(s.T, w, 0)
+			r.apply()
+			return nil
+		})
+		if n := s.holder.count(s.release); n != 2 || !read() {
+			s.Errorf("Release took %d requests, want a write and a read of the line", n)
 		}
+	})
+	inScene(t, "and passes over each waiter that has left meanwhile", func(s scene) {
+		s.heldAfterAWait()
+		s.dieInARow("gone", 3)
+		c, next, left := s.client(), s.waiter("next"), 0
+		s.holder.setRoute(func(ctx context.Context, r request) error {
+			if r.op == "swap" && left < 3 {
+				is(s.T, "Release", c.Release(ctx, lease("k", fmt.Sprint("gone", left), time.Minute)), nil)
+				left++
+			}
+			r.apply()
+			return nil
+		})
 		s.release()
 		served(s.T, next, 0)
 	})
-	inScene(t, "but not for a single stall", func(s scene) {
-		ctx, cancel := context.WithTimeout(s.Context(), 3*time.Second)
-		defer cancel()
-		first := wait(ctx, s.client(), "first")
-		s.waiter("second")
-		slowWrites(s.holder, 2*time.Second)
-		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
-		s.holder.setRoute(nil)
+	inScene(t, "and frees the key at the end of the line, in spite of a conflict", func(s scene) {
+		s.heldAfterAWait()
+		s.holder.intercept(cas.LineKey("k"), "get", 0, func(_ context.Context, r request) error {
+			s.with(func() { s.put("k", s.rows["k"].Data) })
+			r.apply()
+			return nil
+		})
 		s.release()
-		served(s.T, first, 0)
+		acquire(s.T, s.client(), lease("k", "next", time.Second))
 	})
 }
 
@@ -441,7 +451,7 @@ func TestWaiterThatJoinsDuringAReleaseIsNotLeftAsleep(t *testing.T) {
 		time.Sleep(time.Minute)
 		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
 		var w <-chan outcome
-		s.holder.intercept("k", "swap", 0, func(_ context.Context, r request) error { w = s.waiter("late"); r.apply(); return nil })
+		s.holder.intercept("k", "swap", 1, func(_ context.Context, r request) error { w = s.waiter("late"); r.apply(); return nil })
 		s.release()
 		served(s.T, w, 10*ms)
 	})
