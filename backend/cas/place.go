@@ -43,10 +43,6 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 	if began.Before(m.due) && !mayHaveRoom {
 		return false
 	}
-	life := m.lifeOfPlace(ctx, lock)
-	if life <= 3*lock.took { // it would end before it is written
-		return false
-	}
 	m.full = false
 	if !m.getPastGate(ctx) {
 		return false
@@ -67,7 +63,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		}
 		return false
 	}
-	l.places[i].until = l.now.Add(life - time.Since(began))
+	l.places[i].until = l.now.Add(placeLife)
 	l.places[i].needs = turnNeeded(&lock.reading, m.writes.likely(lock.took))
 	l.claims = true
 	m.sent = true // from now on, a caller that gives up has to release
@@ -76,27 +72,8 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	m.notePlace(l, i)
-	m.due = began.Add(renewAfter(life))
+	m.due = began.Add(placeLife*2/3 - rand.N(placeLife/6)) // waiters that came together must not renew together
 	return true
-}
-
-// lifeOfPlace returns the time for which a place should last. It ends by itself before the waiter's
-// deadline, early enough for the waiter to see its turn and take the key. So the key is not reserved
-// for a waiter that has gone, and only one that is cancelled has to write to leave.
-func (m *member) lifeOfPlace(ctx context.Context, lock *state) time.Duration {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return placeLife
-	}
-	return min(placeLife, time.Until(deadline)-m.opts.Poll-3*lock.took)
-}
-
-// renewAfter returns the time after which a place with the given life is renewed.
-func renewAfter(life time.Duration) time.Duration {
-	if life < placeLife { // it lasts for as long as it is of use
-		return life
-	}
-	return placeLife*2/3 - rand.N(placeLife/6) // waiters that came together must not renew together
 }
 
 // getPastGate reports whether the member may write the line. If not, it sets the next attempt.

@@ -171,9 +171,6 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	if w.watch(ctx, s, limit, unchanged) {
 		return
 	}
-	if deadline, ok := ctx.Deadline(); ok { // the waiters ahead may all give up
-		limit = min(limit, max(deadline.Sub(began)/4, w.opts.Poll, s.took))
-	}
 	sleep.For(ctx, min(w.pollInterval(s, began), limit)-time.Since(began))
 }
 

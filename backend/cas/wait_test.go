@@ -145,23 +145,6 @@ func TestWaitersWriteAHeldKeyOnce(t *testing.T) {
 }
 
 func TestPlaceEndsByItself(t *testing.T) {
-	inScene(t, "at the deadline, without a write", func(s scene) {
-		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
-		defer cancel()
-		c := s.client()
-		w := wait(ctx, c, "impatient")
-		s.waiting(1)
-		is(s.T, "Wait", (<-w).err, context.DeadlineExceeded)
-		s.waiting(0)
-		before := s.writes
-		is(s.T, "Release", c.Release(s.Context(), lease("k", "impatient", time.Minute)), nil)
-		if s.writes != before {
-			s.Error("its Release wrote a record")
-		}
-		next := s.waiter("next")
-		s.release()
-		served(s.T, next, 0)
-	})
 	inScene(t, "after 30 s, unless it is renewed", func(s scene) {
 		die(s.T, s.client(), "dead")
 		first := s.waiter("first")
