@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -184,6 +185,52 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 				free(t, store.Backend)
 				if acquires, gates := store.acquires.Load(), m.Session().Gates(); acquires != wantAcquires || gates != 0 {
 					t.Errorf("got %d Acquires and %d gates, want %d and none", acquires, gates, wantAcquires)
+				}
+			})
+		})
+	}
+}
+
+// After a slow write, each reader that passes the gate has less time left than one request takes.
+func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
+	distant := backend.NewLayer(backend.Hooks{
+		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if !sleep.For(ctx, 30*ms) {
+				return backend.Reply{}, ctx.Err()
+			}
+			return c.Next(ctx)
+		},
+	})
+	for name, writers := range map[string]func(backend.Backend) backend.Backend{
+		"writer queues": func(b backend.Backend) backend.Backend { return b },
+		"writer polls":  func(b backend.Backend) backend.Backend { return threeVerbs{b} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				store := memory.New(nil)
+				m, writer := newRW(t, distant(store), nil), newRW(t, writers(store), nil)
+				var all sync.WaitGroup
+				all.Go(func() {
+					time.Sleep(time.Second)
+					ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
+					defer cancel()
+					wantNoErr(t, writer.Do(ctx, func(ctx context.Context) error { time.Sleep(2 * time.Second); return ctx.Err() }))
+				})
+				var failed atomic.Int64
+				for begin := time.Now(); time.Since(begin) < 10*time.Second; time.Sleep(10 * ms) {
+					counts := time.Since(begin) >= 8*time.Second
+					all.Go(func() {
+						ctx, cancel := context.WithTimeout(t.Context(), 500*ms)
+						defer cancel()
+						err := m.RDo(ctx, func(context.Context) error { time.Sleep(100 * ms); return nil })
+						if err != nil && counts {
+							failed.Add(1)
+						}
+					})
+				}
+				all.Wait()
+				if n := failed.Load(); n > 0 {
+					t.Errorf("%d of the last 200 reads have failed", n)
 				}
 			})
 		})

@@ -2,7 +2,6 @@ package mutex
 
 import (
 	"context"
-	"errors"
 
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -102,43 +101,6 @@ func (c *readCall) holdBack() error {
 		return ErrHeld
 	}
 	return nil
-}
-
-// passTurnstile waits while a writer has the turnstile, if it is time to look.
-func (c *readCall) passTurnstile() error {
-	if !c.s.runs.due(c.key, c.s.clock.Elapsed()) {
-		return nil
-	}
-	ctx := c.backendContext()
-	defer ctx.Cancel(nil)
-	for c.turnstileIsShut(ctx) {
-		if err := c.holdBack(); err != nil {
-			return err
-		}
-		if err := c.call.Pause(ctx); err != nil {
-			return err
-		}
-	}
-	if err := c.cancelled(); err != nil {
-		return err // it has seen nothing
-	}
-	c.s.runs.looked(c.key, c.s.clock.Elapsed())
-	return nil
-}
-
-// turnstileIsShut inspects the turnstile, or reads under it if a layer hides Inspect.
-func (c *readCall) turnstileIsShut(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, fail.SlowCall)
-	defer cancel()
-	look := lockCall{request: atTurnstile(&c.request), s: c.s, ctx: ctx}
-	if seen, err := c.s.stack.Inspect(ctx, look.key); !errors.Is(err, errors.ErrUnsupported) {
-		return err == nil && seen.Held && seen.Readers == 0
-	}
-	h, err := look.run(look.key, look.obtain)
-	if err == nil {
-		_ = h.Unlock(ctx)
-	}
-	return errors.Is(err, ErrHeld)
 }
 
 // giveBackSpare waits for the release, so that the key is free when the last reader has unlocked.

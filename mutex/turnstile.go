@@ -2,11 +2,13 @@ package mutex
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // A writer whose backend has no Wait, or one that keeps no place for it, lets new readers pass.
@@ -68,6 +70,54 @@ func (t *turnstile) open(ctx context.Context) {
 	}
 }
 
+// passTurnstile waits while a writer has the turnstile, if it is time to look.
+func (c *readCall) passTurnstile() error {
+	s, r := c.s, c.request
+	if !s.runs.due(r.key, s.clock.Elapsed()) {
+		return nil
+	}
+	ctx := c.backendContext()
+	defer ctx.Cancel(nil)
+	for s.lookAtTurnstile(ctx, r) {
+		if err := c.holdBack(); err != nil {
+			return err
+		}
+		if err := c.call.Pause(ctx); err != nil {
+			return err
+		}
+	}
+
+	// When readers have piled up, none that passes the gate may have the time for a request.
+	err := c.cancelled()
+	if err != nil && s.runs.mayRepeatLook(r.key, s.clock.Elapsed()) && s.work.Begin() {
+		go func(ctx context.Context, r request) {
+			defer s.work.End()
+			s.lookAtTurnstile(ctx, r)
+		}(context.WithoutCancel(c.ctx), r)
+	}
+	return err
+}
+
+// lookAtTurnstile inspects the turnstile, or reads under it if a layer hides Inspect.
+func (s *Session) lookAtTurnstile(ctx context.Context, reader request) (shut bool) {
+	limited, cancel := context.WithTimeout(ctx, fail.SlowCall)
+	defer cancel()
+	look := lockCall{request: atTurnstile(&reader), s: s, ctx: limited}
+	seen, err := s.stack.Inspect(limited, look.key)
+	shut = err == nil && seen.Held && seen.Readers == 0
+	if errors.Is(err, errors.ErrUnsupported) {
+		h, err := look.run(look.key, look.obtain)
+		if err == nil {
+			_ = h.Unlock(limited)
+		}
+		shut = errors.Is(err, ErrHeld)
+	}
+	if !shut && ctx.Err() == nil {
+		s.runs.looked(reader.key, s.clock.Elapsed())
+	}
+	return shut
+}
+
 // readRuns remembers which keys are read without a break. Only those can starve a writer, so the
 // readers of other keys hardly ever look at the turnstile.
 type readRuns struct {
@@ -81,6 +131,8 @@ type readRun struct {
 	owed   int           // looks that are to come because two leases in a row had one token
 	looked time.Duration // when the turnstile was last seen open, or the key was first read
 	leases int           // since then
+
+	repeated time.Duration // when a look that was cut short was last repeated
 }
 
 // granted notes a shared lease.
@@ -118,6 +170,19 @@ func (r *readRuns) due(key string, now time.Duration) bool {
 	run := r.byKey[key]
 	mayBeUnbroken := run.owed > 0 || run.leases >= blindLeases
 	return mayBeUnbroken && now-run.looked >= turnstileEvery
+}
+
+// mayRepeatLook allows one look in the background in each turnstileEvery.
+func (r *readRuns) mayRepeatLook(key string, now time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	run, known := r.byKey[key]
+	if !known || now-run.repeated < turnstileEvery {
+		return false
+	}
+	run.repeated = now
+	r.byKey[key] = run
+	return true
 }
 
 // looked notes that the turnstile was open.
