@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -27,7 +28,10 @@ import (
 //
 // An optional call is supported if both stores support it, and there are tokens if both have them.
 // There are no batches.
-type Backend struct{ sides [2]side }
+type Backend struct {
+	sides   [2]side
+	wasDown [2]atomic.Bool // in the last survey
+}
 
 // side is one of the stores.
 type side struct {
@@ -58,7 +62,7 @@ func New(from, to backend.Backend) (*Backend, error) {
 	case absent.Is(to):
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
-	return &Backend{[2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
+	return &Backend{sides: [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or

@@ -30,17 +30,31 @@ type view struct {
 
 func (v view) busy() bool { return v.taken || v.waiting > 0 }
 
+// survey leaves the other store alone for as long as one is down, since nothing there would change
+// the result.
 func (b *Backend) survey(ctx context.Context, want backend.Lease) (s survey) {
+	for i := range b.sides {
+		if b.wasDown[i].Load() && b.look(ctx, i, want).down {
+			s[i].down = true
+			return s
+		}
+	}
+	b.both(func(i int, _ side) error {
+		s[i] = b.look(ctx, i, want)
+		return nil
+	})
+	return s
+}
+
+func (b *Backend) look(ctx context.Context, store int, want backend.Lease) view {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	all, errs := b.inspect(ctx, want.Key)
-	for i, seen := range all {
-		mayJoin := want.Reader && seen.Readers > 0
-		s[i].down = errors.Is(errs[i], backend.ErrUnavailable) || errors.Is(errs[i], context.DeadlineExceeded)
-		s[i].taken = seen.Held && !mayJoin
-		s[i].waiting = max(seen.Waiting, 0) // not every store can count them
-	}
-	return s
+	seen, err := b.sides[store].Inspect(ctx, want.Key)
+	down := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
+	b.wasDown[store].Store(down)
+	mayJoin := want.Reader && seen.Readers > 0
+	waiting := max(seen.Waiting, 0) // not every store can count them
+	return view{down: down, taken: seen.Held && !mayJoin, waiting: waiting}
 }
 
 // obstacle returns the store that is more likely to keep the caller out. A caller that asked the other

@@ -16,9 +16,6 @@ var knownMisses = []knownMiss{{
 }, {
 	`^(quorum|move quorum to cas beside old)`, `standbys`, figures{progress.Requests},
 	"a quorum without queues makes a new attempt at least once a second",
-}, {
-	`^move with`, `standbys`, figures{progress.Requests},
-	"each attempt during an outage inspects the healthy store too",
 }}
 
 type knownMiss struct {
