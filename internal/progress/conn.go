@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// RemoteDialer puts a link into the connections that dial returns, for a real client of a simulated
+// RemoteDialer puts a link into the connections that dial returns, for a real client of a simulated or real
 // server. Each Write of the client is one request, and takes as long as a write. The client has to keep
 // to the returned number of connections, unless that is zero.
 func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (net.Conn, error), connections int) {

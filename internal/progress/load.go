@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"slices"
 	"strconv"
 	"time"
 )
@@ -28,6 +29,7 @@ type group struct {
 type caller struct {
 	key      string
 	reads    bool
+	tries    bool // it does not wait, and is due no turns
 	pace     pace
 	every    time.Duration // the interval of a stream
 	start    time.Duration // of the first call
@@ -67,6 +69,12 @@ const (
 	busyRequests, idleRequests = 200, 2
 )
 
+// Named returns the load of that name, and panics if there is none.
+func Named(name string) Load {
+	all := Loads()
+	return all[slices.IndexFunc(all, func(l Load) bool { return l.Name == name })]
+}
+
 // Loads returns all loads. Unless one says otherwise, a round trip takes a millisecond.
 func Loads() []Load {
 	var (
@@ -76,6 +84,7 @@ func Loads() []Load {
 
 		writes     = caller{pace: stream, every: 25 * ms, start: later, work: ms, deadline: 500 * ms}
 		reads      = caller{pace: stream, every: 25 * ms, start: later, work: ms, deadline: 500 * ms, reads: true}
+		tries      = caller{pace: stream, every: 50 * ms, start: later, work: 50 * ms, tries: true}
 		overlapped = caller{pace: stream, every: 100 * ms, start: later, work: 150 * ms, deadline: 250 * ms, reads: true}
 
 		slowHold = caller{work: 2 * time.Second}
@@ -131,6 +140,11 @@ func Loads() []Load {
 	}, {
 		Name:   "readers and a writer",
 		groups: []group{processes(5, reader), processes(1, worker)},
+		warmUp: time.Second, length: 5 * time.Second,
+		bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+	}, {
+		Name:   "callers that only try",
+		groups: []group{processes(4, tries), processes(4, worker)},
 		warmUp: time.Second, length: 5 * time.Second,
 		bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
 	}, {

@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"time"
@@ -16,7 +17,7 @@ type meter struct {
 	locks    map[string]*usage
 	accounts []*account
 	lost     int
-	overlap  bool
+	err      error // makes the figures void
 }
 
 func newMeter() *meter { return &meter{locks: make(map[string]*usage)} }
@@ -85,6 +86,12 @@ func (m *meter) givesUp(a *account) {
 	a.failures++
 }
 
+func (m *meter) fail(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.err = cmp.Or(m.err, err)
+}
+
 func (m *meter) enters(a *account) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -92,7 +99,7 @@ func (m *meter) enters(a *account) {
 	a.addHolders(1)
 	a.turns++
 	if a.lock.writers > 0 && a.lock.writers+a.lock.readers > 1 {
-		m.overlap = true
+		m.err = ErrOverlap
 	}
 }
 
@@ -127,8 +134,8 @@ func (m *meter) reset() {
 func (m *meter) figures() (Figures, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.overlap {
-		return Figures{}, ErrOverlap
+	if m.err != nil {
+		return Figures{}, m.err
 	}
 	seconds := time.Since(m.began).Seconds()
 	f := Figures{Share: m.worstShare(), Lost: m.lost}
@@ -150,10 +157,12 @@ func (m *meter) figures() (Figures, error) {
 func (m *meter) worstShare() float64 {
 	worst := 1.0
 	var loops []*account
-	var loopTurns int
+	var loopTurns, triedTurns int
 	for _, a := range m.accounts {
 		switch {
 		case a.process.excused, a.process.isKilled():
+		case a.tries:
+			triedTurns += a.turns
 		case a.pace == loop:
 			loops = append(loops, a)
 			loopTurns += a.turns
@@ -161,6 +170,8 @@ func (m *meter) worstShare() float64 {
 			worst = min(worst, ratio(a.turns, a.turns+a.failures))
 		}
 	}
+	// Turns that callers take by trying are missed by those that wait.
+	loopTurns += triedTurns
 	for _, a := range loops {
 		worst = min(worst, ratio(a.turns*len(loops), loopTurns))
 	}

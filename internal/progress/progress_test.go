@@ -14,11 +14,6 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-func loadNamed(name string) progress.Load {
-	all := progress.Loads()
-	return all[slices.IndexFunc(all, func(l progress.Load) bool { return l.Name == name })]
-}
-
 // fault runs before each call of a process, and may fail it.
 type fault func(context.Context, *progress.Process, backend.Call) error
 
@@ -83,7 +78,7 @@ func TestEachFigureFindsItsFault(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				load := loadNamed(c.load)
+				load := progress.Named(c.load)
 				got, err := progress.Run(t.Context(), load, c.fault.open(memory.New(nil)))
 				if err != nil {
 					t.Fatal(err)
@@ -100,12 +95,15 @@ func TestEachFigureFindsItsFault(t *testing.T) {
 
 func TestRunFails(t *testing.T) {
 	errOpen := errors.New("no such store")
+	errScript := errors.New("a script has failed")
+	broken := fault(func(context.Context, *progress.Process, backend.Call) error { return errScript })
 	for want, open := range map[error]progress.Open{
+		errScript:           func(p *progress.Process) (backend.Backend, error) { return broken.open(memory.New(nil))(p) },
 		errOpen:             func(*progress.Process) (backend.Backend, error) { return nil, errOpen },
 		progress.ErrOverlap: func(*progress.Process) (backend.Backend, error) { return memory.New(nil), nil },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			if _, err := progress.Run(t.Context(), loadNamed("standbys"), open); !errors.Is(err, want) {
+			if _, err := progress.Run(t.Context(), progress.Named("standbys"), open); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		})

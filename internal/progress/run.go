@@ -8,6 +8,7 @@ package progress
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -29,8 +30,15 @@ const (
 )
 
 // Run measures one load. It takes minutes by the clock, so call it in a bubble of testing/synctest.
-// It fails if open does, if ctx ends, or if two holds overlap that should exclude each other.
+// It fails if open does, if ctx ends, if two holds overlap that should exclude each other, or if a call
+// gets an error that the load does not explain.
 func Run(ctx context.Context, load Load, open Open) (Figures, error) {
+	defer time.Sleep(windDown) // a bubble must not end before its goroutines
+	return RunInRealTime(ctx, load, open)
+}
+
+// RunInRealTime is Run for real servers. It takes up to half a minute.
+func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
 	r := &run{meter: newMeter()}
 	running, stop := context.WithCancel(ctx)
 	defer r.close(context.WithoutCancel(ctx))
@@ -85,7 +93,6 @@ func (r *run) close(ctx context.Context) {
 		r.goroutines.Go(func() { _ = c.session.Close(ctx) }) // it fails if a store is out of reach
 	}
 	r.goroutines.Wait()
-	time.Sleep(windDown)
 }
 
 // client is the program of one process.
@@ -138,6 +145,9 @@ func (c *client) call(ctx context.Context, caller caller, a *account) {
 	hold, err := c.lock(ctx, caller)
 	if err != nil {
 		c.meter.givesUp(a)
+		if ctx.Err() == nil && !c.expects(caller, err) {
+			c.meter.fail(fmt.Errorf("process %d: %w", c.process.Index, err))
+		}
 		return
 	}
 	c.meter.enters(a)
@@ -150,6 +160,14 @@ func (c *client) call(ctx context.Context, caller caller, a *account) {
 	_ = hold.Unlock(ctx) // a release that fails shows as idle time
 }
 
+// expects reports whether the load explains the error of a call.
+func (c *client) expects(caller caller, err error) bool {
+	cutOff := c.process.excused || c.process.isKilled()
+	timedOut := caller.deadline > 0 && errors.Is(err, context.DeadlineExceeded)
+	refused := caller.tries && errors.Is(err, mutex.ErrHeld)
+	return cutOff || timedOut || refused
+}
+
 func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
 	if caller.deadline > 0 {
 		var cancel context.CancelFunc
@@ -157,6 +175,9 @@ func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
 		defer cancel()
 	}
 	key := "progress/" + caller.key
+	if caller.tries {
+		return c.session.Mutex(key).TryHold(ctx)
+	}
 	if caller.reads {
 		return c.session.RWMutex(key).RHold(ctx)
 	}
