@@ -38,4 +38,9 @@ var laws = [...]law{
 	{name: "endings", text: "What a client starts ends with the client."},
 	{name: "input", text: "Good input is taken as it is, and bad input refused before anything is sent."},
 	{name: "sharing", text: "Readers hold a key together, each for its own term, and keep no writer out for ever.", feature: readersFeature},
+	{name: "no idle lock", text: "A lock for which a live caller waits is free only briefly.", beyond: measuredOnly},
+	{name: "turns", text: "Where waiters have an order, every process gets its turn.", beyond: measuredOnly},
+	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", beyond: measuredOnly},
 }
+
+const measuredOnly = "it depends on sessions too; with Harness.Around the report has figures, but no verdict"

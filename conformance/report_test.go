@@ -280,7 +280,7 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 	for _, l := range r.Laws {
 		cases += len(l.Cases)
 	}
-	if r.Backend != "*conformance_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 16 || cases != len(conformance.IDs()) {
+	if r.Backend != "*conformance_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 19 || cases != len(conformance.IDs()) {
 		t.Errorf("got %s", text)
 	}
 	if l := r.Laws[9]; l.Law != 10 || l.Result != "broken" {

@@ -65,7 +65,7 @@ func TestLawsAreThoseOfTheSuite(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^\t\{name: "([a-z ]+)", `).FindAllStringSubmatch(string(source), -1) {
 		suite = append(suite, m[1])
 	}
-	if laws := designLaws(t); len(laws) != 16 || !slices.Equal(laws, suite) {
+	if laws := designLaws(t); len(laws) != 19 || !slices.Equal(laws, suite) {
 		t.Errorf("the laws of doc/dev/design.md are %q, those of the suite %q", laws, suite)
 	}
 }
