@@ -18,7 +18,8 @@ func (l Lease) printed() printedLease {
 	return printedLease(l)
 }
 
-// String returns the fields of the lease, and hides its owner.
+// String returns the fields of the lease, and hides its owner. That covers the verbs that go vet
+// accepts. Lease has no Format, which would override the String of each type that embeds it.
 func (l Lease) String() string { return fmt.Sprintf("%+v", l.printed()) }
 
 // GoString hides the owner from the verb %#v.
@@ -33,6 +34,12 @@ func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }
 
 // GoString hides the owners from the verb %#v.
 func (c Call) GoString() string { return "backend.Call{" + c.String() + "}" }
+
+// Format hides the owners from verbs that do not call String, such as %d.
+func (c Call) Format(f fmt.State, verb rune) { formatText(f, verb, c.String, c.GoString) }
+
+// LogValue gives log/slog the text of String.
+func (c Call) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
 // String returns the error, the results or the lease, and never an owner.
 func (r Reply) String() string {
@@ -52,3 +59,14 @@ func (r Reply) GoString() string { return "backend.Reply{" + r.String() + "}" }
 
 // LogValue gives log/slog the text of String.
 func (r Reply) LogValue() slog.Value { return slog.StringValue(r.String()) }
+
+// Format hides the owners from verbs that do not call String, such as %d.
+func (r Reply) Format(f fmt.State, verb rune) { formatText(f, verb, r.String, r.GoString) }
+
+func formatText(f fmt.State, verb rune, text, goSyntax func() string) {
+	if verb == 'v' && f.Flag('#') {
+		fmt.Fprint(f, goSyntax())
+		return
+	}
+	fmt.Fprintf(f, fmt.FormatString(f, verb), text())
+}

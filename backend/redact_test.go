@@ -25,6 +25,9 @@ func TestWhatALayerLogsShowsNoOwner(t *testing.T) {
 				slog.New(slog.NewJSONHandler(&log, nil)).Info("call", "value", v)
 			}
 		}
+		for _, verb := range "tbcdoOUeEfFgG" {
+			fmt.Fprintf(&log, strings.Repeat("%"+string(verb)+"\n", 2), c, reply)
+		}
 		return reply, err
 	})(memory.New(nil))
 
@@ -38,7 +41,7 @@ func TestWhatALayerLogsShowsNoOwner(t *testing.T) {
 			t.Errorf("the owner is in %s", line)
 		}
 	}
-	for _, want := range []string{"Key:report", "Key:invoice", `"Key":"report"`} {
+	for _, want := range []string{"Key:report", "Key:invoice", `"Key":"report"`, `"value":"release [\"report\"]"`} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log lacks %s:\n%s", want, &log)
 		}
