@@ -127,3 +127,12 @@ func TestReleaseAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestBrokenConnectionNeedsNoOpError(t *testing.T) {
+	for errno, want := range map[syscall.Errno]bool{syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.EACCES: false} {
+		err := backend.WrapError(t.Context(), "renew", "k", "", os.NewSyscallError("write", errno))
+		if got := errors.Is(err, backend.ErrUnavailable); got != want {
+			t.Errorf("%v is ErrUnavailable: %v, want %v", err, got, want)
+		}
+	}
+}
