@@ -129,6 +129,9 @@ func Run(t *testing.T, h Harness) {
 	h = h.withDefaults()
 	h.deadline = deadlineOf(t)
 	t.Log(h.forecast())
+	if h.Dir != "" {
+		writeUnfinished(t, h)
+	}
 	r := &runner{h: h, report: newReport(t, h)}
 	r.runAll(t)
 	r.report.end(t, h)

@@ -45,6 +45,7 @@ func needsField(field string) finding {
 // The reasons for which a case is aborted.
 const (
 	outOfTime        = "go test's -timeout left no time"
+	unfinished       = "the run has not ended: it still goes on, has panicked, or was killed"
 	skippedByHarness = "skipped by the harness, which claims what it needs"
 	notMade          = "the harness could not make a client: New or Peer failed"
 	failedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"

@@ -175,6 +175,15 @@ func (r *report) shortfall() string {
 	return ""
 }
 
+// writeUnfinished replaces the report of an earlier run, which would outlive a panic of this one.
+func writeUnfinished(t *testing.T, h Harness) {
+	t.Helper()
+	r := &runner{report: newReport(t, h), halted: unfinished}
+	r.omit(h.cases()...)
+	r.report.sum(h.cases())
+	r.report.write(t, h.Dir)
+}
+
 func (r *report) write(tb testing.TB, dir string) {
 	tb.Helper()
 	text, err := json.MarshalIndent(r, "", "\t")

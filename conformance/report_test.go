@@ -40,6 +40,7 @@ var guests = map[string]conformance.Harness{
 	"polls":       {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
 	"no server":   {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
 	"skips some":  {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"panics":      {New: func(testing.TB) backend.Backend { panic("oops") }},
 	"skips all":   {New: skipping(func(string) bool { return true })},
 }
 
@@ -239,6 +240,25 @@ func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
 		}
+	}
+}
+
+func TestLawIsNotKeptIfFlagsLeaveACaseOut(t *testing.T) {
+	out, _ := guestCases(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
+	if !strings.Contains(out, "NOT CHECKED  16 sharing") || !strings.Contains(out, "7 of 12 cases checked") {
+		t.Errorf("want law 16 not checked, with 7 of 12 cases\n%s", out)
+	}
+}
+
+func TestPanicLeavesNoEarlierReport(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "TestGuest.txt")
+	if err := os.WriteFile(path, []byte("the contract is kept"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	guest(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
+	if text, err := os.ReadFile(path); !strings.Contains(string(text), "INCOMPLETE, nothing was checked: the run has not ended") {
+		t.Errorf("got the report %q (error: %v), want that of an unfinished run", text, err)
 	}
 }
 

@@ -83,7 +83,7 @@ func (v *verdict) sum(l law) {
 		v.Why = notOffered(l.feature).Why
 	case v.Result == notApplicable:
 		v.Says = saysNotOffered
-	case v.mostlyMissed(), slices.ContainsFunc(v.Cases, func(o *outcome) bool { return o.aborted }):
+	case v.mostlyMissed(), v.NotRun > 0, slices.ContainsFunc(v.Cases, func(o *outcome) bool { return o.aborted }):
 		v.Says = saysNotChecked
 	default:
 		v.Says = saysKept
