@@ -28,8 +28,8 @@ func (f LayerFault) String() string {
 // has to accept keys that begin with "conformance/". If it is meant to refuse keys, pass some as
 // refused: no call may then get them.
 //
-// It needs no test, and takes milliseconds unless the layer pauses or blocks. In a test call
-// [RunLayer], which checks more.
+// It needs no test, and takes milliseconds unless the layer pauses or blocks. It abandons a call
+// that has not returned after about half a minute. In a test call [RunLayer], which checks more.
 func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {
 	var faults []LayerFault
 	for _, m := range layerMethods {
@@ -38,8 +38,8 @@ func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {
 		case err == nil:
 		case errors.Is(err, errors.ErrUnsupported) && m.cost != "":
 			faults = append(faults, LayerFault{m.name, true, m.cost})
-		case m.name == "Acquire": // every other check begins with one
-			return []LayerFault{{m.name, false, err.Error()}}
+		case m.name == "Acquire", errors.Is(err, errDeadlock): // every later check would meet the same
+			return append(faults, LayerFault{m.name, false, err.Error()})
 		default:
 			faults = append(faults, LayerFault{m.name, false, err.Error()})
 		}
@@ -59,11 +59,11 @@ type layerMethod struct {
 }
 
 var layerMethods = []layerMethod{
-	{"Acquire", []layerCheck{layerTokens, layerAcquire, layerRefusal, layerKeysApart}, acquireCall, ""},
-	{"Renew", []layerCheck{layerRenew, layerEveryRenewal}, renewCall, ""},
+	{"Acquire", []layerCheck{layerTokens, layerAcquire, layerRefusal, layerKeysApart, layerReaders, layerOneAttempt, refusalsBlockNothing}, acquireCall, ""},
+	{"Renew", []layerCheck{layerRenew, layerEveryRenewal, queuedCallEnds}, renewCall, ""},
 	{"Release", []layerCheck{layerRelease}, releaseCall, ""},
 	{"Unwrap", []layerCheck{layerUnwrap}, nil, "the backend's largest term, its Close and its observer are hidden"},
-	{"Wait", []layerCheck{layerWait, waitBlocksNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
+	{"Wait", []layerCheck{layerWait, waitsBlockNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
 	{"AcquireBatch", []layerCheck{layerBatch}, batchCall, "groups and semaphores need a request for each key"},
 	{"Probe", []layerCheck{layerProbe}, nil, "large semaphores need a request for each slot"},
 	{"Park", []layerCheck{layerPark}, parkCall, "MinHold and Export end one term after the program does"},
@@ -80,7 +80,8 @@ func (m layerMethod) firstFailure(layer backend.Middleware, refused []string) er
 		all = slices.Concat(all, underFaults(m.call))
 	}
 	for _, check := range all {
-		if err := catchPanic(func() error { return runLayerCheck(layer, refused, check) }); err != nil {
+		link := new(layerLink)
+		if err := catchDeadlock(link, func() error { return runLayerCheck(layer, link, refused, check) }); err != nil {
 			return err
 		}
 	}

@@ -56,6 +56,48 @@ func layerRefusal(t *layerTrial) error {
 	return t.takes(t.peer.Acquire, nil)
 }
 
+// layerOneAttempt checks that a refusal is final. A later grant would count from the first attempt.
+func layerOneAttempt(t *layerTrial) error {
+	var refused, repeated atomic.Bool
+	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpAcquire && refused.Load() {
+			repeated.Store(true)
+		}
+		reply, err := c.Next(ctx)
+		if errors.Is(err, backend.ErrHeld) {
+			refused.Store(true)
+		}
+		return reply, err
+	})()
+	_, _ = t.peer.Acquire(t.ctx, layerLease(layerKey)) // layerRefusal judges the answer
+	return require(!repeated.Load(), nil, "it asks again after ErrHeld, so TryLock waits, and a grant may come when its term is over")
+}
+
+// layerReaders checks that readers exclude a writer, and each other unless their grants are shared.
+func layerReaders(t *layerTrial) error {
+	read := func(b backend.Backend, key string) (backend.Lease, error) {
+		want := layerLease(key)
+		want.Reader = true
+		return b.Acquire(t.ctx, want)
+	}
+	if _, err := read(t.peer, layerKey); err == nil {
+		return errors.New("a reader gets a key that a writer holds")
+	}
+	first, err := read(t.b, otherLayerKey)
+	if err != nil {
+		return nil // a layer may refuse readers
+	}
+	defer func() { _ = t.b.Release(t.ctx, first) }()
+	if second, err := read(t.peer, otherLayerKey); err == nil {
+		_ = t.peer.Release(t.ctx, second)
+		if !first.Shared || !second.Shared {
+			return errors.New("two readers hold a key, but their grants have lost Shared")
+		}
+	}
+	_, err = t.peer.Acquire(t.ctx, t.other)
+	return require(errors.Is(err, backend.ErrHeld), nil, "a writer gets the error %v for a key that a reader holds, not ErrHeld", err)
+}
+
 func layerKeysApart(t *layerTrial) error {
 	const stem = "conformance/odd"
 	for _, key := range oddKeys(stem) {

@@ -72,28 +72,6 @@ func endsWithContext(t *layerTrial, c layerCall) error {
 	return nil
 }
 
-// waitBlocksNothing renews a lease while another owner of the same process waits.
-func waitBlocksNothing(t *layerTrial) error {
-	ctx, cancel := context.WithCancel(t.ctx)
-	defer cancel()
-	pending, arrived := context.WithCancel(ctx)
-	defer t.link.divert(func(own context.Context, c backend.Call) (backend.Reply, error) {
-		if c.Wait {
-			return silence(ctx.Done(), arrived)(own, c)
-		}
-		return c.Next(own)
-	})()
-	waited := inBackground(func() error {
-		defer arrived()
-		return waitCall(t).send(ctx)
-	})
-	<-pending.Done()
-	renewed := answered(inBackground(func() error { return t.b.Renew(ctx, t.held) }))
-	cancel()
-	answered(waited)
-	return require(renewed, nil, "a Renew can't pass while it lasts, so a process that waits loses its other locks")
-}
-
 // inBackground starts a call that may block, and sends its error.
 func inBackground(call func() error) <-chan error {
 	answer := make(chan error, 1)

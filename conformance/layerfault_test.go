@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -126,7 +127,8 @@ var layerMistakes = []struct {
 			return c.Next(ctx)
 		})
 	}},
-	{"Wait is wrong: a Renew can't pass", func(b backend.Backend) backend.Backend {
+	{"Wait is wrong: a Renew can't pass", limited(1, func(backend.Call) string { return "" })},
+	{"Renew is wrong: it does not return when its context ends while another", func(b backend.Backend) backend.Backend {
 		turn := make(chan struct{}, 1)
 		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			turn <- struct{}{}
@@ -134,6 +136,84 @@ var layerMistakes = []struct {
 			return c.Next(ctx)
 		})
 	}},
+	{"Wait is wrong: a Renew can't pass while 33 calls wait", limited(32, func(backend.Call) string { return "" })},
+	{"Wait is wrong: a Renew can't pass", limited(1, func(c backend.Call) string { return c.Keys()[0] })},
+	{"Acquire is wrong: it asks again after ErrHeld", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		if got, err := next(ctx, l); !errors.Is(err, backend.ErrHeld) {
+			return got, err
+		}
+		return next(ctx, l)
+	}, backendtest.Acquire)},
+	{"Acquire is wrong: a reader gets a key that a writer holds", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		if l.Reader {
+			l.Key += ":read"
+		}
+		return next(ctx, l)
+	}, backendtest.Acquire)},
+	{"their grants have lost Shared", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
+		got, err := next(ctx, l)
+		got.Shared = false
+		return got, err
+	}, backendtest.Acquire)},
+}
+
+// limited lets n calls of each group pass at a time.
+func limited(n int, group func(backend.Call) string) backend.Middleware {
+	return func(b backend.Backend) backend.Backend {
+		var groups sync.Map
+		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			stored, _ := groups.LoadOrStore(group(c), make(chan struct{}, n))
+			slots := stored.(chan struct{})
+			select {
+			case slots <- struct{}{}:
+				defer func() { <-slots }()
+				return c.Next(ctx)
+			case <-ctx.Done():
+				return backend.Reply{}, ctx.Err()
+			}
+		})
+	}
+}
+
+func TestCheckLayerAcceptsSoundLimits(t *testing.T) {
+	for name, layer := range map[string]backend.Middleware{
+		"waits have slots of their own": limited(4, func(c backend.Call) string { return fmt.Sprint(c.Wait) }),
+		"slow calls": backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			time.Sleep(300 * time.Millisecond)
+			return c.Next(ctx)
+		}}),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if faults := conformance.CheckLayer(layer); len(faults) > 0 {
+				t.Errorf("%s: got %q, want no fault", name, faults)
+			}
+		})
+	}
+}
+
+func TestCheckLayerNamesADeadlock(t *testing.T) {
+	for _, size := range []int{1, 100} {
+		synctest.Test(t, func(t *testing.T) {
+			faults := conformance.CheckLayer(func(b backend.Backend) backend.Backend {
+				slots := make(chan struct{}, size)
+				return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+					select {
+					case slots <- struct{}{}:
+					case <-t.Context().Done():
+						return backend.Reply{}, t.Context().Err()
+					}
+					reply, err := c.Next(ctx)
+					if err == nil { // the mistake
+						<-slots
+					}
+					return reply, err
+				})
+			})
+			if len(faults) != 1 || !strings.Contains(faults[0].Detail, "a call blocks in the layer") {
+				t.Errorf("%d slots: got %q, want a call that blocks", size, faults)
+			}
+		})
+	}
 }
 
 func TestCheckLayerFindsOrdinaryMistakes(t *testing.T) {

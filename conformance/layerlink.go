@@ -16,10 +16,12 @@ type route func(context.Context, backend.Call) (backend.Reply, error)
 // layerLink lies between a layer and the memory backend, where a network would.
 type layerLink struct {
 	fault atomic.Pointer[route] // nil: calls pass
+	used  atomic.Bool           // each call sets it
 }
 
 func (l *layerLink) to(store backend.Backend) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		l.used.Store(true)
 		if fault := l.fault.Load(); fault != nil {
 			return (*fault)(ctx, c)
 		}

@@ -13,6 +13,9 @@ import (
 
 const layerKey, otherLayerKey = "conformance/a", "conformance/b"
 
+// layerBudget is the time after which the context of a check ends.
+const layerBudget = 30 * time.Second
+
 // layerTrial is one check on a store of its own. It begins with layerKey held through b.
 type layerTrial struct {
 	ctx     context.Context
@@ -20,17 +23,17 @@ type layerTrial struct {
 	store   *memory.Backend
 	b, peer backend.Backend
 	refused []string
-	link    layerLink
+	link    *layerLink
 
 	held   backend.Lease
 	stored string        // its key in the store
 	other  backend.Lease // an attempt at otherLayerKey
 }
 
-func runLayerCheck(layer backend.Middleware, refused []string, check layerCheck) (err error) {
-	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), 30*time.Second)
+func runLayerCheck(layer backend.Middleware, link *layerLink, refused []string, check layerCheck) (err error) {
+	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), layerBudget)
 	defer cancel()
-	t := &layerTrial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused}
+	t := &layerTrial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused, link: link}
 	t.other = layerLease(otherLayerKey)
 	t.b = layer(t.link.to(t.store))
 	t.peer = layer(t.link.to(t.store))

@@ -1,0 +1,116 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// layerCrowd is a number of calls that fills the usual limits on concurrent calls.
+const layerCrowd = 128
+
+var errDeadlock = errors.New("a call blocks in the layer: check that it frees its locks and slots on every path, also after an error")
+
+// catchDeadlock abandons a check that has outlasted its context, unless its calls still reach the link.
+func catchDeadlock(link *layerLink, check func() error) error {
+	answer := inBackground(check)
+	began := time.Now()
+	for {
+		select {
+		case err := <-answer:
+			return err
+		case <-time.After(soon):
+		}
+		moving := link.used.Swap(false)
+		if !moving && time.Since(began) > layerBudget+soon {
+			return errDeadlock
+		}
+	}
+}
+
+// crowd yields the numbers below layerCrowd. It stops early for a layer that paces its calls.
+func crowd(yield func(int) bool) {
+	began := time.Now()
+	for n := range layerCrowd {
+		if time.Since(began) >= soon || !yield(n) {
+			return
+		}
+	}
+}
+
+// refusalsBlockNothing finds a layer that loses a slot with each error.
+func refusalsBlockNothing(t *layerTrial) error {
+	for range crowd {
+		_, _ = t.b.Acquire(t.ctx, layerLease(layerKey)) // layerRefusal judges the answer
+	}
+	if t.ctx.Err() != nil {
+		return errDeadlock
+	}
+	return nil
+}
+
+// queuedCallEnds cancels a call while another waits for a silent store. Behind a sync.Mutex it can't return.
+func queuedCallEnds(t *layerTrial) error {
+	first, endFirst := context.WithCancel(t.ctx)
+	defer endFirst()
+	pending, arrived := context.WithCancel(first)
+	defer t.link.divert(silence(first.Done(), arrived))()
+	ahead := inBackground(func() error {
+		defer arrived()
+		_, err := t.b.Acquire(first, layerLease(layerKey))
+		return err
+	})
+	<-pending.Done()
+	second, cancel := context.WithTimeout(t.ctx, time.Millisecond)
+	defer cancel()
+	behind := inBackground(func() error { return t.b.Renew(second, t.held) })
+	ended := answered(behind)
+	endFirst()
+	<-ahead
+	<-behind
+	return require(ended, nil, "it does not return when its context ends while another call is on its way")
+}
+
+// waitsBlockNothing renews a lease while other owners of the same process wait, for its key and for others.
+func waitsBlockNothing(t *layerTrial) error {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	moved := make(chan struct{}, 1) // a Wait has reached the store, or has returned
+	move := func() {
+		select {
+		case moved <- struct{}{}:
+		default:
+		}
+	}
+	defer t.link.divert(func(own context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Wait {
+			return silence(ctx.Done(), move)(own, c)
+		}
+		return c.Next(own)
+	})()
+	var waits []<-chan error
+	for n := range crowd {
+		want := layerLease(layerKey)
+		if n > 0 {
+			want.Key += fmt.Sprint(n)
+		}
+		waits = append(waits, inBackground(func() error {
+			defer move()
+			_, _ = backend.Resolve(t.b).Waiter().Wait(ctx, want)
+			return t.b.Release(t.ctx, want)
+		}))
+		select {
+		case <-moved:
+		case <-time.After(soon):
+		}
+	}
+	renewed := answered(inBackground(func() error { return t.b.Renew(ctx, t.held) }))
+	cancel()
+	for _, ended := range waits {
+		<-ended
+	}
+	return require(renewed, nil, "a Renew can't pass while %d calls wait, so a process that waits loses its locks", len(waits))
+}
