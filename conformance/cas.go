@@ -43,6 +43,7 @@ type storeTrial struct {
 	*trial
 	mine, other cas.Store
 	token       int64 // of its records: the present time, so that no sweep removes them yet
+	reached     bool  // the store has answered
 }
 
 // ofStore returns a case of a store.
@@ -53,6 +54,7 @@ func ofStore(name string, law int, rule string, n needs, run func(*storeTrial)) 
 			t.harnessFailed("Harness.New returned a backend of package cas, but Peer did not")
 		}
 		s.token = max(time.Now().UnixMicro(), s.get(s.mine, t.key).Latest.UnixMicro())
+		s.reached = true
 		run(s)
 	}}
 }
@@ -102,6 +104,9 @@ func (t *storeTrial) get(s cas.Store, key string) (e cas.Entry) {
 		e, err = s.Get(t.ctx, key)
 		return err
 	})
+	if !t.reached && t.passes(err) {
+		t.eitherFailed("%s: the first Get fails with %.500q", checkServer, err)
+	}
 	if err != nil {
 		t.Fatalf("Get of %s: %v, want no error, whether there is a record or not", t.named(key), err)
 	}

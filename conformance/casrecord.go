@@ -34,7 +34,13 @@ func storeNewest(t *storeTrial) {
 	for i := range 10 {
 		t.get(t.other, t.key) // for a cache to keep
 		last = t.put([]cas.Store{t.mine, t.mine, t.other}[i%3], t.key, last, t.record(""))
-		t.expect("after a Swap", t.key, last)
+		seen := t.get(t.other, t.key)
+		if seen.Version == "" && t.h.Peer != nil {
+			t.seen.advice = checkPeer + ": it does not find a new record"
+		}
+		if d := difference(seen, last); d != "" {
+			t.Fatalf("Get of %s after a Swap: %s", t.named(t.key), d)
+		}
 	}
 }
 

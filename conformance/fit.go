@@ -21,6 +21,12 @@ var fitCheck = check{"harness", 1, "The harness describes its backend.", 0, func
 // longestLateness is the time after the end of a term at which a lease is taken to be endless.
 const longestLateness = 20 * time.Second
 
+// What to check if nothing works, or the two clients do not see each other.
+const (
+	checkServer = "check that the server runs, and that Harness.New connects to it"
+	checkPeer   = "check that Harness.Peer returns a client of the same store"
+)
+
 // tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the check.
 func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
 	want := t.lease(ttl)
@@ -42,31 +48,48 @@ func peerGets(t *trial, suffix string) bool {
 }
 
 func fitGrant(t *trial) {
-	got, granted := tryKey(t, t.b, ":held", long)
-	if !granted {
+	want := t.lease(long)
+	want.Key += ":held"
+	got, err := t.tryAcquire(t.b, want)
+	for t.unknown(err) && time.Since(want.Start) < soon { // the server may still be starting
+		time.Sleep(briefly)
+		got, err = t.tryAcquire(t.b, want)
+	}
+	if err != nil && !backend.IsDefinite(err) {
+		t.eitherFailed("%s: the first Acquire fails with %.500q", checkServer, err)
+	}
+	if err != nil {
 		return
 	}
 	if got.Token == 0 && !t.unfenced {
-		t.harnessFailed("set Harness.Unfenced if the backend is to have no tokens: a grant has none")
+		t.eitherFailed("set Harness.Unfenced if the backend is to have no tokens: a grant has none")
 	}
 	if t.h.Peer != nil && peerGets(t, ":held") && time.Now().Before(got.Until()) {
 		// A backend that excludes only within a process looks the same, so the cases still run.
-		t.seen.advice = "check that Harness.Peer returns a client of the same store: it got a key that was held"
+		t.seen.advice = checkPeer + ": it got a key that was held"
 	}
 }
 
 // fitExpiry lets three leases run out. The peer keeps asking for the last, and has not seen the
 // others when that one has ended.
 func fitExpiry(t *trial) {
+	if err := backend.ValidateTTL(t.short); err != nil {
+		t.harnessFailed("set Harness.Term to a valid term: %v", err)
+	}
 	tryKey(t, t.b, ":unseen", t.short)
 	tryKey(t, t.b, ":unseen-longer", t.short)
 	over, ended := lateness(t, ":watched", t.short)
 	unseenEnded := peerGets(t, ":unseen")
-	if !ended {
-		if !unseenEnded { // otherwise refusals prolong a lease, which is the backend's mistake
-			t.harnessFailed("set Harness.NoExpiry if leases are to end by Release alone, or else Harness.Late: one goes on %v after its term", longestLateness+t.late)
-		}
+	switch {
+	case !ended && unseenEnded: // refusals prolong a lease, which is the backend's mistake
 		return
+	case over > t.late+t.short && multipliesTerms(t, over, ended):
+		t.seen.advice = fmt.Sprintf("check the unit in which the backend passes a term to its store: one of %v went on %v after its end, and one of %v far less",
+			t.short, over.Round(time.Millisecond), backend.MinTTL)
+		return
+	case !ended:
+		t.eitherFailed("a lease goes on %v after its term: check the expiry that the backend stores; "+
+			"set Harness.NoExpiry if it is to have none, or Harness.Late if the store is that slow", longestLateness+t.late)
 	}
 	if !unseenEnded && !t.h.ObservedExpiry {
 		time.Sleep(soon + t.late) // a store need not end leases in their order
@@ -75,6 +98,21 @@ func fitExpiry(t *trial) {
 		}
 	}
 	fitLateness(t, over)
+}
+
+// multipliesTerms reports whether the shortest term ends far less late than the watched one, as when
+// milliseconds are taken for seconds. No field of the harness describes that.
+func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) bool {
+	want := t.lease(backend.MinTTL)
+	want.Key += ":shortest"
+	if _, err := t.tryAcquire(t.b, want); err != nil { // the term may be over before the answer comes
+		return false
+	}
+	over, ended := awaitEnd(t, ":shortest", want.TTL)
+	if watchedEnded {
+		return over < watchedOver/4
+	}
+	return ended && !peerGets(t, ":watched") // a store that sweeps now and then has ended both
 }
 
 // fitLateness tells a store that has a shortest term from one that ends every term late.
@@ -98,6 +136,11 @@ func fitLateness(t *trial, over time.Duration) {
 // refused. A stall can only shorten that.
 func lateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
+	return awaitEnd(t, suffix, term)
+}
+
+// awaitEnd is lateness for a key that was just taken.
+func awaitEnd(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
 	for over <= longestLateness+t.late {
 		asked := time.Now()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/effort"
@@ -16,8 +17,8 @@ import (
 var misfits = map[string]struct {
 	h     conformance.Harness
 	says  string
-	fails bool // without the field; otherwise less is checked
-	mend  func(*conformance.Harness)
+	fails bool                       // without the field; otherwise less is checked
+	mend  func(*conformance.Harness) // nil if the result is a harness that another test runs
 }{
 	"Unfenced": {
 		h: conformance.Harness{New: newUnfenced}, says: "set Harness.Unfenced", fails: true,
@@ -51,6 +52,20 @@ var misfits = map[string]struct {
 		h: edited(whole(), func(h *conformance.Harness) { h.Faults.NotApplicable = nil }), says: "Faults.NotApplicable",
 		mend: func(h *conformance.Harness) { h.Faults.NotApplicable = []string{"Minority"} },
 	},
+	"Term without a unit": {
+		h: conformance.Harness{New: newMemory, Term: 2}, says: "set Harness.Term to a valid term", fails: true,
+	},
+	"nil Peer": {
+		h:    conformance.Harness{New: newMemory, Peer: func(testing.TB, backend.Backend) backend.Backend { return nil }},
+		says: "New or Peer failed", fails: true,
+	},
+	"unreachable backend": {h: conformance.Harness{New: newUnreachable}, says: "check that the server runs", fails: true},
+	"unreachable store":   {h: conformance.Harness{New: emptyStore{backend.ErrUnavailable}.open}, says: "check that the server runs", fails: true},
+	"Disconnect": {
+		h: edited(whole(), func(h *conformance.Harness) {
+			h.Faults.Disconnect = func(testing.TB, backend.Backend) func() { return func() {} }
+		}), says: "Faults.Disconnect does nothing", fails: true,
+	},
 	"Pause": {
 		h: edited(whole(), func(h *conformance.Harness) {
 			h.Faults.Pause = func(testing.TB, backend.Backend) func() { return func() {} }
@@ -66,6 +81,34 @@ func withTerms(of func(time.Duration) time.Duration) conformance.Harness {
 func edited(h conformance.Harness, edit func(*conformance.Harness)) conformance.Harness {
 	edit(&h)
 	return h
+}
+
+func newUnreachable(testing.TB) backend.Backend {
+	return around(memory.New(nil), func(context.Context, backend.Call) (backend.Reply, error) {
+		return backend.Reply{}, backend.ErrUnavailable
+	})
+}
+
+// emptyStore shows no record, and returns err from each call.
+type emptyStore struct{ err error }
+
+func (s emptyStore) Get(context.Context, string) (cas.Entry, error) { return cas.Entry{}, s.err }
+
+func (s emptyStore) Swap(context.Context, string, string, []byte) (string, error) { return "1", s.err }
+
+func (s emptyStore) open(t testing.TB) backend.Backend {
+	b, err := cas.New(s, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func (s emptyStore) peer(t testing.TB, _ backend.Backend) backend.Backend { return s.open(t) }
+
+// timesTerms has a store that multiplies each term.
+func timesTerms(factor time.Duration) conformance.Harness {
+	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }
 
 // newSlowToWake has hand-overs that frequent polls could explain.
@@ -102,6 +145,9 @@ func TestFirstLinesNameTheFieldToSet(t *testing.T) {
 			if passed == m.fails || !strings.Contains(reportHead(out), m.says) || strings.Contains(out, "broken rule") {
 				t.Errorf("passed: %v, want %v, %q in the first lines, and no broken rule\n%s", passed, !m.fails, m.says, out)
 			}
+			if m.mend == nil {
+				return
+			}
 			out, passed = guest(t, field+" mended")
 			if head := reportHead(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
 				t.Errorf("the advice does not help\n%s", out)
@@ -111,8 +157,19 @@ func TestFirstLinesNameTheFieldToSet(t *testing.T) {
 }
 
 func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
-	out, _ := guestCases(t, "/^(harness|exclusion)$/^one-holder$", "stranger")
-	if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportHead(out), want) {
-		t.Errorf("it does not say %q\n%s", want, out)
+	for _, name := range []string{"stranger", "other store"} {
+		out, _ := guestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
+		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportHead(out), want) {
+			t.Errorf("it does not say %q\n%s", want, out)
+		}
+	}
+}
+
+func TestWrongUnitIsTheBackendsMistake(t *testing.T) {
+	for _, name := range []string{"times 30", "times 1000"} {
+		out, passed := guestCases(t, "/^(harness|term)$/^ends$", name)
+		if head := reportHead(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
+			t.Errorf("%s passed: %v, want a broken contract and advice on the unit\n%s", name, passed, out)
+		}
 	}
 }

@@ -52,7 +52,18 @@ func (r *referee) Fatalf(format string, args ...any) {
 // harnessFailed ends a case that has found a mistake of the harness. It does not blame the backend.
 func (r *referee) harnessFailed(format string, args ...any) {
 	r.Helper()
-	why := "wrong harness: " + fmt.Sprintf(format, args...)
+	r.abort("wrong harness: " + fmt.Sprintf(format, args...))
+}
+
+// eitherFailed ends a case that can't tell a mistake of the harness from one of the backend.
+func (r *referee) eitherFailed(format string, args ...any) {
+	r.Helper()
+	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
+}
+
+// abort fails the test without a broken rule.
+func (r *referee) abort(why string) {
+	r.Helper()
 	if !r.forgives("%s", why) {
 		r.TB.Errorf("%s", why)
 	}

@@ -115,6 +115,7 @@ func (r *report) sum(all []check) {
 		if r.Backend == "" && o.backend != nil { // -run has left out the set-up
 			r.identify(o.backend)
 		}
+		r.advice = cmp.Or(r.advice, o.seen.advice)
 		r.HandOver = cmp.Or(r.HandOver, o.seen.handOver.Seconds())
 		if o.seen.progress != nil {
 			r.Progress = append(r.Progress, *o.seen.progress)

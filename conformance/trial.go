@@ -80,7 +80,11 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t.b = &recorded{raw, "client", &t.history}
 	t.peer = t.b
 	if h.Peer != nil {
-		t.peer = &recorded{h.Peer(tb, raw), "peer", &t.history}
+		peer := h.Peer(tb, raw)
+		if peer == nil {
+			tb.Fatalf("Harness.Peer returned nil, want another client of the store")
+		}
+		t.peer = &recorded{peer, "peer", &t.history}
 	}
 	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
 	t.stall = func() time.Duration { return 0 }

@@ -26,6 +26,7 @@ func lostUnavailable(t *trial) {
 	t.note(asked)
 	t.note(waited)
 
+	t.faults.silence = "Disconnect"
 	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
 	for verb, call := range verbsOf(t.b) {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
@@ -35,6 +36,7 @@ func lostUnavailable(t *trial) {
 		switch {
 		case err == nil && verb == "Wait": // a hint
 		case err == nil, backend.IsDefinite(err):
+			t.faults.silences(t.b)
 			t.Errorf("%s of a client that is disconnected: %v, want an unknown outcome", verb, err)
 		case !waitedOut && !errors.Is(err, backend.ErrUnavailable):
 			t.Errorf("%s: %v: %s", verb, err, unmarked)
