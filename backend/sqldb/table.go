@@ -82,7 +82,7 @@ func (s *store) createTable(ctx context.Context) error {
 	case err != nil || exists:
 		return err
 	case schema == "":
-		return errors.New("search_path names no schema that this user may use; set Options.Table to schema.name")
+		return errors.New("search_path names no schema that this user may use, as after a file of pg_dump behind a pooler; set Options.Table to schema.name")
 	}
 	if _, err = s.execOn(ctx, t.in(schema), create, nil); err == nil {
 		t.schema.CompareAndSwap(nil, &schema)
@@ -137,6 +137,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 	var current, present, byDefault string
 	var astray bool      // connections without the SET would not find a table in current
 	var unambiguous bool // the present path chooses no table, and there is only one
+	var hidden bool      // a SET has emptied the path, so any table may be the right one
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
 	}
@@ -152,6 +153,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		wasSet := rows[0].path != rows[0].defaultPath
 		astray = wasSet && current != "" && !slices.Contains(path, current)
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
+		hidden = wasSet && rows[0].pathIsEmpty() && rows[0].tables > 0
 	}
 	switch {
 	case has(known):
@@ -164,6 +166,8 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		return byDefault, true, nil
 	case byDefault != "": // a tenant's own SET looks just like one that a pooler has passed on
 		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, byDefault)
+	case hidden:
+		return "", false, fmt.Errorf("%w: the path is empty; set Options.Table to schema.name", ErrSearchPath)
 	case astray && pooled:
 		return "", false, fmt.Errorf("%w from the pooler's other connections, if it is created in the schema %q; set Options.Table to schema.name", ErrSearchPath, current)
 	}

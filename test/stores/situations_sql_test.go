@@ -184,6 +184,12 @@ func testLeakedSearchPath(t *testing.T, s *site) {
 	trySQL(t, process("leaked"), "k", sqldb.ErrSearchPath)
 	trySQL(t, process("public.leaked"), "k", backend.ErrHeld)
 
+	// A table outside the default path must not read as one without locks.
+	trySQL(t, process("stranger.tenants"), "k", nil)
+	if seen, err := process("tenants").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
+		t.Errorf("Inspect: got Held %v and the error %v, want ErrSearchPath", seen.Held, err)
+	}
+
 	execute(t, s.sql.Open(t), "DROP TABLE public.leaked, stranger.leaked")
 	trySQL(t, finder, "k", nil)
 	hasSchemas(t, s, "leaked", "public")
