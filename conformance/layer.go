@@ -28,6 +28,8 @@ func (f LayerFault) String() string {
 // has to accept keys that begin with "conformance/". If it is meant to refuse keys, pass some as
 // refused: no call may then get them.
 //
+// Some calls overlap, as those of a session do.
+//
 // It needs no test, and takes milliseconds unless the layer pauses or blocks. It abandons a call
 // that has not returned after about half a minute. In a test call [RunLayer], which checks more.
 func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {

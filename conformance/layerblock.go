@@ -99,9 +99,10 @@ func waitsBlockNothing(t *layerTrial) error {
 		}
 		waits = append(waits, inBackground(func() error {
 			defer move()
-			_, _ = backend.Resolve(t.b).Waiter().Wait(ctx, want)
-			return t.b.Release(t.ctx, want)
+			_, err := backend.Resolve(t.b).Waiter().Wait(ctx, want)
+			return err
 		}))
+		defer func() { _ = t.b.Release(t.ctx, want) }()
 		select {
 		case <-moved:
 		case <-time.After(soon):
