@@ -107,6 +107,32 @@ func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
 	})
 }
 
+// When calls have piled up, each has less time left than the request for more tokens takes.
+func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		m := newMutex(t, n, nil)
+		first := hold(t, m)
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			if !sleep.For(ctx, 10*ms) {
+				return backend.Lease{}, ctx.Err()
+			}
+			return n.Inner.Acquire(ctx, l)
+		})
+		for _, d := range []time.Duration{4 * ms, 8 * ms} {
+			go func() { wantErr(t, doWithin(t, d, m.Do), context.DeadlineExceeded) }()
+			synctest.Wait()
+		}
+		begin := time.Now()
+		time.AfterFunc(ms, func() { wantNoErr(t, first.Unlock(t.Context())) })
+		last := hold(t, m)
+		wantNow(t, begin, 11*ms)
+		if last.Token() <= first.Token() || len(n.Calls("release")) > 0 {
+			t.Errorf("got token %d after %d, and %v; want a larger one of the same lease", last.Token(), first.Token(), n.Calls())
+		}
+	})
+}
+
 func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		hold(t, newMutex(t, w.Inner, nil))

@@ -57,6 +57,15 @@ func (c *Client) NewCall(ctx context.Context, r Request) Call {
 // backend may have granted are released in the background, unless the next call gets the place.
 func (c *Call) Run(from Inheritance, hooks *Hooks) error {
 	defer c.place.discardUnused(c.patience.ctx) // also if the backend panics
+	err := c.obtain(from, hooks)
+	if err != nil {
+		c.leavePlace(hooks)
+	}
+	return err
+}
+
+// obtain uses what earlier calls have left, and asks the backend if that is not enough.
+func (c *Call) obtain(from Inheritance, hooks *Hooks) error {
 	if from.Lease != nil {
 		if c.takeOver(from.Lease, hooks) {
 			return nil
@@ -65,11 +74,16 @@ func (c *Call) Run(from Inheritance, hooks *Hooks) error {
 			return err
 		}
 	}
-	err := c.askBackend(from.Yield, hooks)
-	if err != nil {
-		c.leavePlace(hooks)
+	c.takePlace()
+	if c.place.nextVerb() == reserveVerb {
+		if c.offerWithNewTokens(hooks) {
+			return nil
+		}
+		if err := c.patience.cancelled(); err != nil {
+			return err
+		}
 	}
-	return err
+	return c.askBackend(from.Yield, hooks)
 }
 
 // Pause sleeps as the call does between two attempts for a held key. It is for a caller that has to poll
@@ -96,20 +110,23 @@ func (c *Call) takeOver(k *lease.Keeper, hooks *Hooks) bool {
 	}
 	c.place.unused = k
 	err := c.offer(c.patience.ctx, hooks)
-	if err == lease.ErrNoToken && c.reserveTokens(k, hooks) {
-		err = c.offer(c.patience.ctx, hooks)
+	if err == lease.ErrNoToken {
+		c.place.startTerm() // for its age
+		return c.offerWithNewTokens(hooks)
 	}
 	return err == nil
 }
 
-// reserveTokens asks for more tokens with the same patience as for a grant.
-func (c *Call) reserveTokens(k *lease.Keeper, hooks *Hooks) bool {
+// offerWithNewTokens gets the unused lease more tokens, with the same patience as for a grant. It reports
+// whether the caller has taken the lease then.
+func (c *Call) offerWithNewTokens(hooks *Hooks) bool {
 	ctx := hooks.Context()
 	defer ctx.Cancel(nil)
 	if timer := c.patience.watchCall(ctx); timer != nil {
 		defer timer.Stop()
 	}
-	return k.ReserveTokens(ctx)
+	_, err := c.send(ctx, reserveVerb, hooks)
+	return err == nil && c.offer(c.patience.ctx, hooks) == nil
 }
 
 // askBackend decides when and how the attempts begin, and makes them.
@@ -136,72 +153,20 @@ func (c *Call) askBackend(yield bool, hooks *Hooks) error {
 	// Only acquire releases an unused lease first, and only it ends an outage.
 	needsAcquire := c.place.unused != nil || client.outage.Failure() != nil
 	waitFirst = waitFirst && !needsAcquire
-	c.place.startOver()
-	if c.takePlace() {
+	if c.place.isPending() {
 		waitFirst = c.place.nextVerb() == waitVerb
 		if waitFirst { // the refusal that an earlier caller has got counts for this one too
 			c.place.contended = true
 			hooks.Failed(backend.ErrHeld)
 		}
+	} else {
+		c.place.startOver()
 	}
 	err := c.attempts(ctx, waitFirst, hooks)
 	if err == nil && countsStreak && c.place.queued {
 		client.contention.put(key, streak+1)
 	}
 	return err
-}
-
-// takePlace takes the place that an earlier call has left, and reports whether there was one.
-func (c *Call) takePlace() bool {
-	if c.patience.waits != ForHolder {
-		return false
-	}
-	v := c.place.client.vacancies.take(idOf(c.place.key, c.place.policy))
-	if v == nil {
-		return false
-	}
-	c.successor = true
-	left, ok := <-v.place
-	if ok {
-		c.place.discardUnused(c.patience.ctx)
-		left.policy = c.place.policy
-		c.place = left
-	}
-	c.place.revisited = c.place.revisited || !v.followed
-	return ok
-}
-
-// leavePlace follows a call that has failed. It leaves the place to the next call, or gives it up.
-func (c *Call) leavePlace(hooks *Hooks) {
-	p := &c.place
-	if !c.wasCutShort() {
-		p.abandon()
-		return
-	}
-	v := &vacancy{followed: hooks.Followed(), place: make(chan place)}
-	if !c.comesBack() {
-		v.dismiss = make(chan struct{})
-	}
-	hasPlace := p.flight != nil || p.inQueue
-	wanted := v.followed || c.comesBack()
-	if hasPlace && wanted && p.client.cfg.Work.Join() {
-		go v.keep(c.patience.ctx, *p)
-	} else {
-		close(v.place)
-		p.abandon()
-	}
-	p.client.vacancies.put(idOf(p.key, p.policy), v)
-}
-
-// wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
-func (c *Call) wasCutShort() bool {
-	return c.patience.waits == ForHolder && c.patience.ctx.Err() != nil && c.patience.unavailable == nil
-}
-
-// comesBack reports whether the caller seems to call again after each deadline. A single call that fails
-// should leave nothing behind.
-func (c *Call) comesBack() bool {
-	return c.place.revisited && c.patience.ctx.Err() == context.DeadlineExceeded
 }
 
 // attempts asks the backend until the caller has a lease, or there is a reason to give up.
@@ -330,18 +295,18 @@ func (c *Call) send(ctx context.Context, v verb, hooks *Hooks) (backend.Lease, e
 	if p.flight == nil {
 		// A free lock should cost no goroutine. But where callers give up in turn, each may have less time
 		// left than an Acquire takes.
-		mayOutlive := (v == waitVerb || c.successor) && c.patience.ctx.Done() != nil
+		mayOutlive := (v != acquireVerb || c.successor) && c.patience.ctx.Done() != nil
 		if !mayOutlive {
-			return p.client.send(ctx, v, p.want.Lease)
+			return p.send(ctx, v)
 		}
-		p.flight = p.client.launch(c.patience.ctx, v, p.want.Lease)
+		p.launch(c.patience.ctx, v)
 	}
 	select {
 	case <-p.flight.done:
 	case <-ctx.Done():
 	}
 	wanted := c.wasCutShort() && (c.comesBack() || hooks.Followed())
-	stalled := v == acquireVerb && p.age() >= fail.SlowCall // its connection may be dead
+	stalled := v != waitVerb && p.age() >= fail.SlowCall // its connection may be dead
 	if wanted && !stalled {
 		p.contended = p.contended || v == waitVerb
 		return backend.Lease{}, c.patience.ctx.Err()

@@ -9,6 +9,7 @@
 //
 //	Call.Run       call.go
 //	  takeOver     reuses a lease that the last holder of this process has left; or else
+//	  takePlace    goes on where the last call has given up, if that was just now, and
 //	  attempts     repeats these three steps:
 //	    acquire    calls Backend.Acquire
 //	    wait       after ErrHeld, calls the backend's Wait, or pauses if there is none

@@ -8,20 +8,26 @@ import (
 	"github.com/distmutex/distmutex/internal/parallel"
 )
 
-// verb names a call of the backend that can grant a lease.
+// verb names a call of the backend that a place makes.
 type verb uint8
 
 const (
 	acquireVerb verb = iota
 	waitVerb
+	reserveVerb // Keeper.ReserveTokens, for the unused lease
 )
 
-// send calls the backend.
-func (c *Client) send(ctx context.Context, v verb, want backend.Lease) (backend.Lease, error) {
-	if v == waitVerb {
-		return c.waiter.Wait(bypass.WithReport(ctx, c.cfg.Report), want)
+// send calls the backend. It changes nothing in p.
+func (p *place) send(ctx context.Context, v verb) (backend.Lease, error) {
+	cfg := &p.client.cfg
+	switch v {
+	case waitVerb:
+		return p.client.waiter.Wait(bypass.WithReport(ctx, cfg.Report), p.want.Lease)
+	case reserveVerb:
+		p.unused.ReserveTokens(ctx) // Keeper.Begin shows whether it has failed
+		return backend.Lease{}, nil
 	}
-	return c.cfg.Backend.Acquire(ctx, want)
+	return cfg.Backend.Acquire(ctx, p.want.Lease)
 }
 
 // flight is a call of the backend that can outlive its caller. Passing a ticket on would not do: a Wait that
@@ -37,18 +43,19 @@ type flight struct {
 }
 
 // launch is send on a goroutine of its own. Only the values of ctx are used.
-func (c *Client) launch(ctx context.Context, v verb, want backend.Lease) *flight {
+func (p *place) launch(ctx context.Context, v verb) {
+	snapshot := *p // the place may change hands meanwhile
 	f := &flight{verb: v, done: make(chan struct{})}
 	f.ctx.Context = context.WithoutCancel(ctx)
 	f.ctx.life, f.ctx.cancel = context.WithCancel(context.Background())
-	go parallel.Catch(func() { f.got, f.err = c.send(&f.ctx, v, want) }, func(aborted error) {
+	go parallel.Catch(func() { f.got, f.err = snapshot.send(&f.ctx, v) }, func(aborted error) {
 		if aborted != nil {
 			f.aborted = aborted
 			f.err = aborted
 		}
 		close(f.done)
 	})
-	return f
+	p.flight = f
 }
 
 // flightContext has the values of a flight's first caller, and ends with the error and the cause of its

@@ -20,7 +20,7 @@ type place struct {
 	policy *lease.Policy // only TTL and Reader reach the store
 
 	want    lease.Term    // the request of this attempt; it has no owner before the first one
-	flight  *flight       // has sent want, and its answer is not noted yet; or nil
+	flight  *flight       // the call whose answer is not noted yet; or nil
 	spent   bool          // the owner of want was refused
 	doubt   doubt         // what Acquire may have left on a server
 	inQueue bool          // Wait may have left a ticket in the queue, or a grant; a release undoes both
@@ -161,6 +161,9 @@ func (p *place) waited(got backend.Lease, err error) (_ lease.Term, granted bool
 	return p.granted(got), true
 }
 
+// isPending reports whether the place is in the store's queue, or on its way there.
+func (p *place) isPending() bool { return p.flight != nil || p.inQueue }
+
 // nextVerb returns the call with which a place goes on that has changed hands.
 func (p *place) nextVerb() verb {
 	switch {
@@ -204,7 +207,10 @@ func (p *place) settle() (waits bool) {
 	if f.aborted != nil {
 		p.client.cfg.Report(p.key, f.aborted)
 	}
-	if f.verb == waitVerb {
+	switch f.verb {
+	case reserveVerb:
+		return false
+	case waitVerb:
 		_, granted := p.waited(f.got, f.err)
 		return f.err == nil && !granted
 	}
@@ -223,7 +229,7 @@ func (p *place) stayInQueue(ctx context.Context) bool {
 		p.drawOwner()
 	}
 	p.startTerm()
-	p.flight = p.client.launch(ctx, next, p.want.Lease)
+	p.launch(ctx, next)
 	return true
 }
 

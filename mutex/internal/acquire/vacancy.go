@@ -62,6 +62,58 @@ func (vs *vacancies) take(id placeID) *vacancy {
 	return v
 }
 
+// takePlace takes the place that an earlier call has left, if there is one.
+func (c *Call) takePlace() {
+	if c.patience.waits != ForHolder {
+		return
+	}
+	v := c.place.client.vacancies.take(idOf(c.place.key, c.place.policy))
+	if v == nil {
+		return
+	}
+	c.successor = true
+	left, ok := <-v.place
+	if ok {
+		c.place.discardUnused(c.patience.ctx)
+		left.policy = c.place.policy
+		c.place = left
+	}
+	c.place.revisited = c.place.revisited || !v.followed
+}
+
+// leavePlace follows a call that has failed. It leaves the place to the next call, or gives it up.
+func (c *Call) leavePlace(hooks *Hooks) {
+	p := &c.place
+	if !c.wasCutShort() {
+		p.abandon()
+		return
+	}
+	v := &vacancy{followed: hooks.Followed(), place: make(chan place)}
+	if !c.comesBack() {
+		v.dismiss = make(chan struct{})
+	}
+	wanted := v.followed || c.comesBack()
+	if p.isPending() && wanted && p.client.cfg.Work.Join() {
+		go v.keep(c.patience.ctx, *p)
+		p.unused = nil // it has gone with the place
+	} else {
+		close(v.place)
+		p.abandon()
+	}
+	p.client.vacancies.put(idOf(p.key, p.policy), v)
+}
+
+// wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
+func (c *Call) wasCutShort() bool {
+	return c.patience.waits == ForHolder && c.patience.ctx.Err() != nil && c.patience.unavailable == nil
+}
+
+// comesBack reports whether the caller seems to call again after each deadline. A single call that fails
+// should leave nothing behind.
+func (c *Call) comesBack() bool {
+	return c.place.revisited && c.patience.ctx.Err() == context.DeadlineExceeded
+}
+
 // Dismiss says that no goroutine waits for key any more. A place that was kept for one is given up.
 func (c *Client) Dismiss(key string, policy *lease.Policy) {
 	c.vacancies.mu.Lock()
