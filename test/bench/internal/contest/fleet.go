@@ -149,7 +149,8 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	if err != nil {
 		return r, err
 	}
-	defer f.bound(patience/2 + 10*length)()
+	inTime := f.bound(patience/2 + 10*length)
+	defer inTime()
 	o := order{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.all))*time.Millisecond/2), For: length}
 	for _, p := range f.all {
 		if err := p.enc.Encode(&o); err != nil {
@@ -164,6 +165,9 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	for _, p := range f.all {
 		var one report
 		if err := p.dec.Decode(&one); err != nil {
+			if !inTime() {
+				return r, errors.New("a process hung, and was killed")
+			}
 			return r, fmt.Errorf("a process ended: %w", err)
 		}
 		if one.Err != "" {

@@ -102,6 +102,9 @@ func newRueidis(s *spec) (*rueidisClient, error) {
 		KeyMajority:    1,
 		NoLoopTracking: true,
 		KeyValidity:    s.ttl(),
+
+		// By default it gives up a request after 20 ms, and may then wait for a free key for ever.
+		TryNextAfter: s.ttl(),
 	})
 	return &rueidisClient{l}, err
 }
