@@ -63,7 +63,7 @@ bench:
 	@mkdir -p .cache
 	@go build -o .cache/bench-run ./test/bench
 	@go test -c -vet=off -o .cache/bench-stores ./test/stores || true # only its own table needs it
-	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -limit 11m $(BENCHFLAGS)
+	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -limit 10m30s $(BENCHFLAGS)
 	@go test -count=1 -vet=off -v -run='Quorum|Queue' ./test/bench/internal/contest -waiters=10000 | sed -n 's/^ *virtual_test.go:[0-9]*: /virtual time: /p'
 
 micro:

@@ -62,12 +62,12 @@ func (j *cycles) round(o order, r *report) error {
 		waiting, end = context.WithCancel(context.Background())
 		defer end()
 	}
-	began := time.Now()
+	steady := time.Now().Add(o.For / 4)
 	var wg sync.WaitGroup
 	all := make([]runner, len(j.locks))
 	for i, l := range j.locks {
 		_, number := j.s.key(i)
-		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers, waiting: waiting}
+		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers, waiting: waiting, steady: steady}
 		if j.s.Samples || j.s.handsOver() {
 			all[i].samples = make([]float64, 0, 1<<16)
 		}
@@ -79,9 +79,9 @@ func (j *cycles) round(o order, r *report) error {
 			}
 		})
 	}
-	if j.s.drains() {
+	if j.s.queues() {
 		<-ctx.Done()
-		r.Sums["seconds"] = time.Since(began).Seconds()
+		r.Sums["seconds"] = time.Since(steady).Seconds()
 	}
 	wg.Wait()
 	var err error
@@ -111,6 +111,7 @@ type runner struct {
 	check   *check
 	reader  bool
 	waiting context.Context // of each Lock
+	steady  time.Time       // from which cycles count, if the processes queue
 
 	cycles, failures  int
 	violations, stale int
@@ -139,8 +140,8 @@ func (w *runner) run(ctx context.Context) {
 		if err := w.l.Unlock(); err != nil {
 			w.failed(err)
 		}
-		if w.j.s.drains() && ctx.Err() != nil {
-			return // the cycle ended after its round
+		if w.j.s.queues() && (ctx.Err() != nil || time.Now().Before(w.steady)) {
+			continue
 		}
 		w.count()
 		if w.samples != nil {

@@ -14,7 +14,7 @@ const readerHold = 20 * time.Millisecond
 func besideOwnLock(on store, processes int) scenario {
 	sc := scenario{servers: 1, link: farLink, processes: processes, length: time.Second,
 		job:     spec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
-		columns: []column{rate, perFloor, inReads, inWrites, clientTime, jain, longest}}
+		columns: []column{rate, perFloor, inReads, inWrites, jain, longest}}
 	who := fmt.Sprintf("%d processes, one key, over 1 ms", processes)
 	if processes == 1 {
 		who = "free key, over 1 ms"
@@ -24,6 +24,7 @@ func besideOwnLock(on store, processes int) scenario {
 		sc.name = "etcd-" + itoa(processes)
 		sc.what = "etcd, " + who
 		sc.peers = []string{concurrencyPeer, ours}
+		sc.length *= 2 // etcd serves a new watch of the past only every 100 ms
 	} else {
 		sc.name = "postgres-" + itoa(processes)
 		sc.what = "PostgreSQL, " + who

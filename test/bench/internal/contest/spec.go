@@ -41,9 +41,9 @@ func (s *spec) key(goroutine int) (string, int) {
 // tuned says whether a library has a tuning instead of its defaults.
 func (s *spec) tuned() bool { return strings.Contains(s.Peer, tuned) }
 
-// drains says whether processes still take their turns after the end of a round. They finish at
-// different times, so neither those cycles nor their time count.
-func (s *spec) drains() bool { return s.Patient && s.Processes > 1 }
+// queues says whether processes form a queue when a round begins, and finish one by one after its end.
+// Only the cycles in between count, since they show the steady state.
+func (s *spec) queues() bool { return s.Patient && s.Processes > 1 }
 
 // handsOver says whether the processes pass the lock to each other, and wait for it.
 func (s *spec) handsOver() bool { return s.Job == "handover" }
