@@ -27,7 +27,7 @@ func parseTicket(text string) ticket {
 	}
 	waited, forNodes, _ := strings.Cut(text, " ")
 	n, _ := strconv.Atoi(waited) // zero if it is no number
-	return ticket{n, forNodes}
+	return ticket{max(n, 0), forNodes}
 }
 
 func (t ticket) String() string {
@@ -52,14 +52,16 @@ type Queuer interface {
 	Queues() bool
 }
 
-// spread returns the range of the random pause of waiters that are woken together.
-func (t ticket) spread() time.Duration { return firstSpread << min(t.waited, maxDoublings) }
+// spreads has the ranges of a waiter's random pauses, one for each wait. After the last it begins
+// anew, or it would always be slower than a newcomer.
+var spreads = [...]time.Duration{0, time.Millisecond, 2 * time.Millisecond, 4 * time.Millisecond, 8 * time.Millisecond, 16 * time.Millisecond}
 
 // pause separates the caller from those that were woken with it. In a queue it is woken alone, and
 // does not pause.
 func (t ticket) pause(ctx context.Context, owner string) {
-	if t.waited > 0 && t.forNodes == "" {
-		sleep.For(ctx, jitter.Of(owner, 2*t.waited, t.spread()))
+	spread := spreads[t.waited%len(spreads)]
+	if spread > 0 && t.forNodes == "" {
+		sleep.For(ctx, jitter.Of(owner, 2*t.waited, spread))
 	}
 }
 

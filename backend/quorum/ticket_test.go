@@ -225,10 +225,10 @@ func TestMajoritySaysWhoseTurnItIs(t *testing.T) {
 	}{
 		{"all at once", [5]time.Duration{ms, ms, ms, ms, ms}, ms, ms},
 		{"a majority", [5]time.Duration{10 * ms, 0, 10*ms + 300*time.Microsecond, 0, 10*ms + 500*time.Microsecond}, 10*ms + 500*time.Microsecond, 10*ms + 500*time.Microsecond},
-		{"a minority", [5]time.Duration{10 * ms, 0, 10*ms + 300*time.Microsecond}, 11 * ms, 11*ms + 500*time.Microsecond},
-		{"one", [5]time.Duration{3: 10 * ms}, 11 * ms, 11*ms + 500*time.Microsecond},
+		{"a minority", [5]time.Duration{10 * ms, 0, 10*ms + 300*time.Microsecond}, 11 * ms, 12 * ms},
+		{"one", [5]time.Duration{3: 10 * ms}, 11 * ms, 12 * ms},
 		{"none, while all keep its place", [5]time.Duration{}, 30 * time.Second, time.Minute},
-		{"none, and a minority keeps its place", [5]time.Duration{-1, -1, -1}, time.Second, 2 * time.Second},
+		{"none, and a minority keeps its place", [5]time.Duration{-1, -1, -1}, 10 * ms, 20 * ms},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -262,7 +262,7 @@ func TestMinorityIsBelievedLessEachTime(t *testing.T) {
 			}
 			want.Ticket = hint.Ticket
 		}
-		if waits < 10 || waits > 50 {
+		if waits < 10 || waits > 20 {
 			t.Errorf("it tried %d times in ten seconds", waits)
 		}
 	})

@@ -61,3 +61,82 @@ func takeTurns(t *testing.T, seed int64) {
 		t.Error(err)
 	}
 }
+
+// waitAgain waits as a caller does whose attempt was refused, and returns how long that took.
+func waitAgain(t *testing.T, q *quorum.Backend, want *backend.Lease) time.Duration {
+	t.Helper()
+	begun := time.Now()
+	hint, err := q.Wait(t.Context(), *want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want.Ticket = hint.Ticket
+	return time.Since(begun)
+}
+
+func TestWaiterForALongHoldSeldomTries(t *testing.T) {
+	for name, c := range map[string]struct {
+		hints       [3]time.Duration
+		least, most time.Duration // between two attempts
+	}{
+		"all nodes watch":           {[3]time.Duration{}, 30 * time.Second, 61 * time.Second},
+		"Wait fails on one":         {[3]time.Duration{-1}, 30 * time.Second, 61 * time.Second},
+		"Wait fails on two":         {[3]time.Duration{-1, -1}, 640 * ms, 1300 * ms},
+		"the key is free on one":    {[3]time.Duration{ms}, 2 * time.Second, 4200 * ms},
+		"the nodes end their Waits": {[3]time.Duration{1000 * ms, 1500 * ms, 2000 * ms}, 1500 * ms, 1516 * ms},
+	} {
+		for _, wakesAll := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				var nodes []*queueing
+				for _, d := range c.hints {
+					nodes = append(nodes, &queueing{hints: d, wakes: wakesAll})
+				}
+				q, want := queueOf(t, nodes...), lease("one")
+				for range 11 {
+					waitAgain(t, q, &want)
+				}
+				for range 10 {
+					if took := waitAgain(t, q, &want); took < c.least || took > c.most {
+						t.Fatalf("%s, without queues %v: waited %v, want %v to %v", name, wakesAll, took, c.least, c.most)
+					}
+				}
+			})
+		}
+	}
+}
+
+// Without queues the fastest waiter wins, and that must not always be the one that came last.
+func TestOldWaiterIsAtTimesAsFastAsANewOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, want := queueOf(t, &queueing{hints: ms, wakes: true}), lease("one")
+		first := waitAgain(t, q, &want)
+		asFast := 0
+		for range 30 {
+			if waitAgain(t, q, &want) == first {
+				asFast++
+			}
+		}
+		if asFast != 5 {
+			t.Errorf("%d of 30 waits ended without a pause, want 5", asFast)
+		}
+	})
+}
+
+// Each of three waiters may be granted one node. None gets a second before another gives its node up.
+func TestWaiterThatWasGrantedAMinorityTriesSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := []backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
+		for i, n := range nodes[1:] {
+			if _, err := n.Acquire(t.Context(), lease(fmt.Sprint("rival ", i))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		q, err := quorum.New(nodes, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if took := waitAgain(t, q, new(lease("one"))); took > 2*ms {
+			t.Errorf("it waited for %v", took)
+		}
+	})
+}

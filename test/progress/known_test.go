@@ -13,9 +13,6 @@ import (
 var knownMisses = []knownMiss{{
 	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
 	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
-}, {
-	`^(quorum|move quorum to cas beside old)`, `standbys`, figures{progress.Requests},
-	"a quorum without queues makes a new attempt at least once a second",
 }}
 
 type knownMiss struct {
