@@ -2,14 +2,7 @@ package progress
 
 import (
 	"context"
-	"log/slog"
-	"net"
 	"testing"
-	"time"
-
-	"github.com/alicebob/miniredis/v2"
-	goredis "github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -20,7 +13,6 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/progress"
-	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 // system is a column of the table.
@@ -61,6 +53,8 @@ func systems() (all []system) {
 	for _, s := range stores {
 		all = append(all, s, system{s.name + " fenced", fenced(s.start), s.traits, effort.Long})
 	}
+	// Three servers make this the slowest system, so it does not run behind fencing too.
+	all = append(all, system{"redis quorum", redisQuorum, fair, effort.Long})
 	return append(all, moves...)
 }
 
@@ -95,37 +89,6 @@ func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }
 
 func onStore(s cas.Store) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return cas.New(p.RemoteStore(s), nil) }
-}
-
-// onRedis runs the real backend, with its client and its scripts, against miniredis.
-func onRedis(o redis.Options) starter {
-	o.Logger = slog.New(slog.DiscardHandler)
-	return func(t *testing.T) progress.Open {
-		server := miniredis.NewMiniRedis()
-		t.Cleanup(server.Close)
-		first, err := server.Dial() // starts the server, without a port
-		if err != nil {
-			t.Fatal(err)
-		}
-		first.Close()
-		server.Server().SetPreHook(redistest.Aging(server, time.Now))
-
-		return func(p *progress.Process) (backend.Backend, error) {
-			dial, connections := p.RemoteDialer(server.Dial)
-			client := goredis.NewClient(&goredis.Options{
-				Addr:     "127.0.0.1:0", // never dialled
-				Dialer:   func(context.Context, string, string) (net.Conn, error) { return dial() },
-				PoolSize: connections,
-
-				// go-redis must not pause while it holds a mutex, or no time passes in the bubble.
-				DialerRetries:            1,
-				DisableIdentity:          true,
-				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-			})
-			t.Cleanup(func() { client.Close() })
-			return redis.New(client, &o)
-		}
-	}
 }
 
 func fenced(start starter) starter {

@@ -1,0 +1,83 @@
+package progress
+
+import (
+	"context"
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/alicebob/miniredis/v2/server"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// onRedis runs the real backend, with its client and its scripts, against miniredis.
+func onRedis(o redis.Options) starter {
+	o.Logger = slog.New(slog.DiscardHandler)
+	return func(t *testing.T) progress.Open {
+		m := startRedis(t)
+		return func(p *progress.Process) (backend.Backend, error) {
+			return redis.New(redisClient(t, p, m, 0), &o)
+		}
+	}
+}
+
+// redisQuorum does the same with three guarded servers, each of which keeps a queue.
+func redisQuorum(t *testing.T) progress.Open {
+	servers := []*miniredis.Miniredis{startRedis(t), startRedis(t), startRedis(t)}
+	return func(p *progress.Process) (backend.Backend, error) {
+		var clients []goredis.UniversalClient
+		for i, m := range servers {
+			clients = append(clients, redisClient(t, p, m, i))
+		}
+		return redis.NewQuorum(clients, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+	}
+}
+
+func startRedis(t *testing.T) *miniredis.Miniredis {
+	m := miniredis.NewMiniRedis()
+	t.Cleanup(m.Close)
+	first, err := m.Dial() // starts the server, without a port
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.Close()
+
+	// Without a run_id a node is not guarded, and its Acquire ignores the queue. The uptime spares it the quarantine.
+	info := "run_id:" + rand.Text() + "\r\nuptime_in_seconds:86400\r\nrole:master\r\nmaster_replid:1\r\n"
+	age := redistest.Aging(m, time.Now)
+	m.Server().SetPreHook(func(c *server.Peer, command string, args ...string) (handled bool) {
+		if strings.EqualFold(command, "info") {
+			c.WriteBulk(info)
+			return true
+		}
+		return age(c, command, args...)
+	})
+	return m
+}
+
+func redisClient(t *testing.T, p *progress.Process, m *miniredis.Miniredis, node int) *goredis.Client {
+	dial, connections := p.RemoteDialer(m.Dial)
+	client := goredis.NewClient(&goredis.Options{
+		Addr:     "127.0.0." + strconv.Itoa(node+1) + ":0", // never dialled
+		Dialer:   func(context.Context, string, string) (net.Conn, error) { return dial() },
+		PoolSize: connections,
+
+		// go-redis must not pause while it holds a mutex, or no time passes in the bubble.
+		DialerRetries:            1,
+		DisableIdentity:          true,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	})
+	t.Cleanup(func() { client.Close() })
+	return client
+}
