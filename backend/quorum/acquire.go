@@ -107,8 +107,11 @@ func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 		shared.parts[i] = append(shared.parts[i], part{b, nr, request})
 		return
 	}
+	// Only a request that has to wait may be dropped. Otherwise the scheduler would decide which nodes see
+	// a short hold, and their counters would drift apart.
+	sent := request.isFirst() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
-		if b.trySend(nr) {
+		if sent || b.trySend(nr) {
 			b.askAlone(nr, l)
 		}
 	})

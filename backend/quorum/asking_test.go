@@ -35,6 +35,27 @@ func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
 	})
 }
 
+func TestIdleNodesSeeTheShortestHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int32
+		q := newCluster(0, 0, 0).client(t, nil, func(_ int, op string, l backend.Lease) fate {
+			if op == "acquire" && l.Token == 0 {
+				asked.Add(1)
+			}
+			return fate{}
+		})
+		for i := range 100 {
+			if err := q.Release(t.Context(), mustAcquire(t, q, fmt.Sprint("owner ", i))); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		if asked.Load() != 300 {
+			t.Errorf("three nodes were asked %d times for 100 holds", asked.Load())
+		}
+	})
+}
+
 // Requests for one key reach a node one at a time, so a far node has to miss most short holds.
 func TestFarNodeDoesNotFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
