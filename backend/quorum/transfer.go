@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -45,12 +46,15 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, s.failure()
 	}
 
-	// Each node has chosen a token of its own. An Acquire brings a majority to the largest.
+	// Each node has chosen a token of its own. An Acquire brings a majority to the largest that counts. Its
+	// floor is the smallest, since any other may come from a clock that is ahead.
+	var tokens []backend.Token
 	for _, r := range s.replies {
 		if r.has(isOK) {
-			to.Token = max(to.Token, r.value)
+			tokens = append(tokens, r.value)
 		}
 	}
+	to.Token = max(to.Token, slices.Min(tokens))
 	if granted > 0 { // the call is repeated, and a late node may have a larger token by now
 		to.Token = granted
 	}

@@ -337,3 +337,19 @@ func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
 		}
 	})
 }
+
+// A token from a clock that is ahead would be above all later ones, once the counters have ended.
+func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const early = 1000
+		nodes := newBatching(3)
+		nodes[0].store = memory.New(&memory.Options{After: early})
+		nodes[0].ahead = time.Hour
+		q := quorumOf(t, nodes...)
+		held := holdOnAll(t, q, lease("giver"))
+		got, err := q.Transfer(t.Context(), held, lease("importer"))
+		if err != nil || got.Token <= held.Token || got.Token >= early {
+			t.Errorf("got token %d, %v; want one between %d and %d", got.Token, err, held.Token, early)
+		}
+	})
+}
