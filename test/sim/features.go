@@ -18,6 +18,9 @@ func (p *Plan) later() {
 	// A clock that leapt by hours leaves tokens behind that only a counter remembers.
 	leaps := p.Mode == Jump || p.Wild == Jumping
 	p.Fresh = r.percent(60) && p.Life < day && !leaps
+	if p.Wild == Jumping {
+		p.Life = day // such a clock may count here, and tokens rise only if the counter outlives its lead
+	}
 }
 
 // sleep draws a time for which a client's machine is suspended.
