@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -21,7 +20,6 @@ type waiter struct {
 	want backend.Lease
 	me   string // the digest of its owner
 
-	began     time.Time
 	contended bool      // another owner was seen
 	last      *state    // the result of the last step
 	since     time.Time // when the present hold or turn was first seen
@@ -43,7 +41,6 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
 		want:   want,
 		me:     digest(want.Owner),
-		began:  time.Now(),
 	}
 	w.joiner = joinerOf(want, w.me)
 	err := w.ensureTrusted(ctx)
@@ -221,13 +218,9 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	ahead := 0
 	switch {
 	case w.number > 0:
-		inQueue := max(slices.Index(s.Queue, mark), 0)
-		inLine := min(int64(w.ahead), w.number-s.next)
-		ahead = inQueue + int(inLine)
+		ahead = int(min(int64(w.ahead), w.number-s.next))
 	case s.next > 0 && len(s.Queue) > 0: // others have places, and all of them go first
 		ahead = maxPlaces
-	default: // all poll, and they may be many
-		age = now.Sub(w.began)
 	}
 	ofFirst := w.opts.Poll + age/8
 	interval := min(ofFirst*time.Duration(ahead+1), maxPause)
