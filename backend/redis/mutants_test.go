@@ -116,8 +116,10 @@ var mutants = map[string]mutant{
 	"an invitation that is kept":            {"leave", "free = invited(value) == id", "", "readers-reader-left"},
 	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
-	"no gap":                                {"leave", "if closed then", "if false then", "readers-gap"},
-	"gaps where there is an order":          {"lib/admission", "ARGV[4] == '1' and rest", "rest", "readers-no-gap"},
+	"no gap":                                {"leave", "if closed then", "if false then", "readers-outsider"},
+	"a writer that does not exist":          {"read", "(counts[2] or 0) > 0", "true", "readers-alone"},
+	"a plain writer that is not noticed":    {"read", "if plainWriterWaits() then", "if false then", "readers-plain"},
+	"a refused reader taken for a writer":   {"read", "math.max(group.since, group.awaited)", "group.since", "readers-plain"},
 }
 
 // hidden are mistakes that a simulation does not show: its Lua rounds no number, and

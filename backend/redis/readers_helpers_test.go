@@ -16,12 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// The constants of lua/lib/readers.lua and lua/lib/admission.lua.
-const (
-	writerSilence = 4 * time.Second
-	gapPeriod     = 20 * time.Second
-	gapDrain      = 2 * time.Second
-)
+// writerSilence is the constant silence of lua/lib/readers.lua.
+const writerSilence = 4 * time.Second
 
 // readTerm is the term of leases that no stall and no test ends.
 const readTerm = time.Hour
@@ -79,13 +75,11 @@ func (l *library) soon(what string, ok func() bool) {
 	l.check(promptly(5*time.Second, ok, l.raw), "it does not happen that %s", what)
 }
 
-// setClockTo sets the server's clock forward to a moment of the period in which gaps are left.
-func (l *library) setClockTo(phase time.Duration) {
+// needsClock skips a scenario if the server's clock can't be moved.
+func (l *library) needsClock() {
 	if err := l.server.FixedClock(); err != nil {
 		l.t.Skipf("not checked: %v", err)
 	}
-	now := time.Duration(l.raw.Time(l.t.Context()).Val().UnixNano())
-	l.server.MoveClock((phase - now%gapPeriod + gapPeriod) % gapPeriod)
 }
 
 func (l *library) reader(ttl time.Duration) backend.Lease {

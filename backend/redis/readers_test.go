@@ -41,8 +41,8 @@ var readerScenarios = map[string]struct {
 	"reader-left": {waitingReaderLeaves, []string{"line", "queue"}},
 	"expired":     {writerIsNextAfterATerm, []string{"line", "queue"}},
 	"outsider":    {writerWithoutAnEntry, []string{"line", "queue"}},
-	"gap":         {readersLeaveAGap, []string{"unordered"}},
-	"no-gap":      {orderedReadersLeaveNoGap, []string{"line", "queue"}},
+	"alone":       {readersAloneAreNeverRefused, waitingKinds},
+	"plain":       {plainWriterStopsReaders, []string{"unordered"}},
 }
 
 func TestReaders(t *testing.T) {
@@ -86,7 +86,7 @@ func readersShare(l *library) {
 }
 
 func readersHaveOwnTerms(l *library) {
-	l.setClockTo(0)
+	l.needsClock()
 	long, dead, live := l.read(), l.acquire(l.reader(time.Minute)), l.acquire(l.reader(5*time.Minute))
 	brief := long
 	brief.TTL = time.Second
@@ -241,12 +241,12 @@ func writerGivesUp(l *library) {
 }
 
 func writerFallsSilent(l *library) {
-	l.setClockTo(0)
+	l.needsClock()
 	l.read()
 	w := l.enter(l.writer())
 	for range 2 { // for as long as it polls
 		l.refused("a new reader while a writer waits", l.reader(readTerm))
-		l.server.MoveClock(gapPeriod)
+		l.server.MoveClock(5 * writerSilence)
 		l.soon("the writer polls", l.awaited)
 	}
 	w.hang()
@@ -258,7 +258,7 @@ func writerFallsSilent(l *library) {
 
 // The first writer's process has ended, or has stopped with its connections open. A later writer polls.
 func readerBehindADeadWriter(l *library) {
-	l.setClockTo(0)
+	l.needsClock()
 	for _, ended := range []bool{false, true} {
 		l.key += "/next"
 		held := l.read()
@@ -321,7 +321,7 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 }
 
 func clockIsSetBack(l *library) {
-	l.setClockTo(0)
+	l.needsClock()
 	held := l.read()
 	l.enter(l.writer()).hang()
 	l.want("renewal", l.renew(held), nil)
@@ -396,38 +396,32 @@ func writerWithoutAnEntry(l *library) {
 	l.soon("the reader enters after the gap", r.done)
 }
 
-func readersLeaveAGap(l *library) {
-	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
-	closing := func() time.Time {
-		for range 5 {
-			l.server.MoveClock(gapPeriod)
-			l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
-			if asked := time.Now(); !l.admits() {
-				return asked
-			}
-		}
-		l.fatalf("readers never stop for writers that only poll")
-		return time.Time{}
+func readersAloneAreNeverRefused(l *library) {
+	l.needsClock()
+	l.read()
+	for age := range 40 {
+		l.refused("a writer that only tries", l.writer())
+		l.check(l.admits(), "a reader is refused after %d s, although no writer waits", age)
+		l.server.MoveClock(time.Second)
 	}
-	l.setClockTo(gapPeriod - gapDrain)
-	long := l.read()
-	l.check(l.admits(), "a new group refuses readers")
-	closing()
-	l.setClockTo(time.Second)
-	l.check(l.admits(), "one long reader shuts out all others")
-
-	began := closing()
-	l.release(long)
-	l.check(!l.admits() || time.Since(began) > 400*time.Millisecond, "there is no gap after the last reader")
-	l.release(l.acquire(l.writer()))
-	l.check(l.admits(), "the gap goes on after a writer has used it")
 }
 
-func orderedReadersLeaveNoGap(l *library) {
-	l.setClockTo(0)
-	l.read()
-	l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
-	l.check(l.admits(), "a reader is refused although no writer waits")
+func plainWriterStopsReaders(l *library) {
+	l.needsClock()
+	held := l.read()
+	plain := silent(l.t, l.connect(), redis.Options{Plain: true, MaxTTL: readTerm})
+	got := make(chan error, 1)
+	go func() {
+		_, err := waitAndAcquire(l.t.Context(), plain, l.writer())
+		got <- err
+	}()
+	l.soon("the writer subscribes", func() bool { return plain.Listening(l.key) })
+	l.server.MoveClock(time.Minute)
+	l.refused("a new reader while a plain writer waits", l.reader(readTerm))
+	l.server.MoveClock(writerSilence)
+	l.check(l.admits(), "a subscription counts as a writer while it may be that of a refused reader")
+	l.release(held)
+	l.want("the writer", <-got, nil)
 }
 
 // Readers need the rights of a waiter in line. Without them they get an error and leave nothing.

@@ -39,9 +39,12 @@ func TestReleasedWritersAmongReaders(t *testing.T) {
 		for _, setup := range []struct {
 			nodes int
 			mode  string
-		}{{1, "default"}, {1, "unordered"}, {3, "default"}} {
+		}{{1, "default"}, {1, "unordered"}, {1, "plain"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
+					if setup.mode == "plain" {
+						effort.Long(t, "a plain writer, which readers notice after ten seconds")
+					}
 					writeAmongReaders(t, side, program, setup.mode, start(t, f, setup.nodes))
 				})
 			}
@@ -52,7 +55,7 @@ func TestReleasedWritersAmongReaders(t *testing.T) {
 // reading returns today's backend, and a function that makes one attempt to read.
 func reading(t *testing.T, mode string, servers []*redistest.Server) (backend.Backend, func() (backend.Lease, error)) {
 	o := patient()
-	o.Unordered = mode == "unordered"
+	o.Unordered = mode != "default"
 	b, err := driver.Open(t.Context(), o, urls(servers)...)
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +103,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	default:
 	}
 	must(t, b.Release(ctx, first))
-	if held, _ := expect(t, answers, "held"); held.token <= int64(first.Token) {
+	if held, _ := expect(t, answers, "held"); mode != "plain" && held.token <= int64(first.Token) {
 		t.Errorf("the writer has token %d after a reader's %d", held.token, first.Token)
 	}
 
@@ -118,7 +121,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	}
 	within(t, "the readers wait", func() bool {
 		seen, err := backend.Resolve(b).Inspect(ctx, name)
-		return err == nil && (seen.Waiting == readers || mode == "unordered")
+		return err == nil && (seen.Waiting == readers || mode != "default")
 	})
 	if len(entered) > 0 {
 		t.Fatalf("RLock has returned %v while the writer holds the lock", <-entered)

@@ -10,10 +10,7 @@ import (
 
 // knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
 // figures of these cells are checked as usual. Remove an entry together with its cause.
-var knownMisses = []knownMiss{{
-	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
-	"without a queue, Redis stops new readers every 20 s for a writer that may not exist",
-}}
+var knownMisses []knownMiss
 
 type knownMiss struct {
 	systems, loads string // regular expressions for their names

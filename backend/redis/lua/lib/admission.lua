@@ -14,7 +14,7 @@
 -- ARGV[1]  the reader's owner, without the mark
 -- ARGV[2]  the caller's entry in the line; empty: none
 -- ARGV[3]  its entry in the queue; empty: none
--- ARGV[4]  1 if the caller's protocol keeps no order
+-- ARGV[4]  the channel of the waiters, if the caller's protocol keeps no order; empty: it keeps one
 -- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
 -- ARGV[6]  how long a turn lasts, in milliseconds
 -- ARGV[7]  how long the line and the queue outlive this call, in milliseconds
@@ -23,9 +23,8 @@
 local line, queue = KEYS[4], KEYS[7]
 local invitation = '\0reader\0'
 
--- Without an order, a group that is half a period old admits nobody in the last part of each period
--- of the server's clock. If its readers all leave by then, a gap follows. Times are in milliseconds.
-local period, drain, gap = 20000, 2000, 500
+-- The milliseconds for which the last reader leaves the lock to a writer that waits without an entry.
+local gap = 500
 
 -- invited returns the ID in an invitation, or nil for any other value.
 local function invited(value)
@@ -89,11 +88,8 @@ end
 
 -- closedFor returns for how many milliseconds a group admits no new reader, or nil if it is open.
 local function closedFor(group)
-  local rest = period - ms() % period
   if group.awaited > ms() then
     return group.awaited - ms()
-  elseif ARGV[4] == '1' and rest <= drain and ms() - group.since >= period / 2 then
-    return rest
   end
 end
 
