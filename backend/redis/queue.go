@@ -80,7 +80,6 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 	}
 	defer w.Leave()
 	for {
-		sent := time.Now()
 		r, err := enqueue()
 		switch {
 		case err != nil:
@@ -89,26 +88,16 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 			return backend.Lease{Key: seen.Key, Ticket: want.Ticket}, nil
 		}
 		seen.Key = want.Key
-		earliest := earliestTurn(int(r.position), time.Since(sent))
 		if !w.Live() {
 			r.position = -1 // without notifications, it polls often
 		}
-		switch turn, err := awaitTurn(ctx, w, &r, max(earliest, min(r.pollDelay(), jitter(pollInterval)))); {
+		switch turn, err := awaitTurn(ctx, w, &r, r.pollDelay()); {
 		case err != nil:
 			return seen, err
 		case turn:
 			return backend.Lease{Key: seen.Key, Ticket: want.Ticket}, nil
 		}
 	}
-}
-
-// earliestTurn returns how long a waiter need not poll, given that each waiter ahead of it takes
-// some round trips. A long queue thus polls less when it begins to overload a server.
-func earliestTurn(position int, roundTrip time.Duration) time.Duration {
-	if position < 2 {
-		return 0 // the first waiter notices a dead holder, and the second a dead first waiter
-	}
-	return jitter(min(time.Duration(min(position, 10_000))*max(2*roundTrip, expirySpread), queueLife/3))
 }
 
 // enqueue asks whether it is the caller's turn, and joins the queue if not.

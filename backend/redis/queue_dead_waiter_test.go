@@ -25,7 +25,6 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 				c.release(c.clients[0], holder)
 			} else {
 				c.each("del", "k")
-				// The time of its next poll grows with its last round trip, and so with any stall.
 				eventually(c.t, "the waiter polls", func() bool { return c.inQueue("k") < queued })
 			}
 			if !c.soon(got, unpolled) {

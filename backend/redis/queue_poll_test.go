@@ -5,19 +5,17 @@ import (
 	"time"
 )
 
-func TestOnlyALongOrSlowQueueDelaysAPoll(t *testing.T) {
+func TestWaitersFarBackPollLess(t *testing.T) {
 	for _, test := range []struct {
-		position          int
-		roundTrip         time.Duration
+		last              reply
 		shortest, longest time.Duration
 	}{
-		{1, time.Second, 0, 0},
-		{20, time.Millisecond, 0, pollInterval},
-		{20, 100 * time.Millisecond, 4 * time.Second, 8 * time.Second},
-		{1_000_000, time.Second, 20 * time.Second, 40 * time.Second}, // before the queue expires
+		{reply{position: 0, left: time.Hour}, time.Second, 2 * time.Second},
+		{reply{position: 400, left: turnLife}, 5 * time.Second, 6 * time.Second}, // not all at the end of a turn
+		{reply{position: 1_000_000, left: time.Hour}, 5 * time.Second, queueLife / 6},
 	} {
-		if got := earliestTurn(test.position, test.roundTrip); got < test.shortest || got > test.longest {
-			t.Errorf("%+v: got %v", test, got)
+		if got := test.last.pollDelay(); got < test.shortest || got > test.longest {
+			t.Errorf("position %d: got %v, want %v to %v", test.last.position, got, test.shortest, test.longest)
 		}
 	}
 }
