@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
 // Acquire makes one attempt, in one round trip. With Options.Plain it takes a second round trip if
@@ -30,6 +31,9 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 	switch {
 	case err != nil:
 		failed := b.wrap(ctx, "acquire", want.Key, err)
+		if b.server.RefusesHello(ctx, err) {
+			failed.Err = fmt.Errorf("%w: %w", client.ErrNoHello, err)
+		}
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, failed
 	case r.uncounted != nil:

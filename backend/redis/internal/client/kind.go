@@ -1,12 +1,10 @@
 package client
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"time"
@@ -32,6 +30,9 @@ var (
 // kind that its URL says. Otherwise it returns nil.
 func (c *Client) ExplainKind(ctx context.Context, err error) error {
 	kind := c.otherKind(ctx, err)
+	if kind == nil && c.RefusesHello(ctx, err) {
+		kind = ErrNoHello
+	}
 	if kind == nil {
 		return nil
 	}
@@ -84,10 +85,7 @@ func otherTransport(ctx context.Context, err error, addr string, timeout time.Du
 
 // greets reports whether a server replies to a command without TLS, even with an error.
 func greets(nc net.Conn) bool {
-	if _, err := io.WriteString(nc, "PING\r\n"); err != nil {
-		return false
-	}
-	reply, err := bufio.NewReader(nc).ReadString('\n')
+	reply, err := exchange(nc, "PING\r\n")
 	return err == nil && (reply[0] == '+' || reply[0] == '-')
 }
 

@@ -1,0 +1,63 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"syscall"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// ErrNoHello is for a proxy such as twemproxy. No option of go-redis leaves HELLO out.
+var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client's first command: " +
+	"set the URL or Addr to the server itself, or to a proxy that answers HELLO")
+
+// RefusesHello reports whether a call failed with err because the address closes connections at HELLO,
+// although it serves other commands. A load balancer without a server closes them too, and so does a
+// restart. So another connection has to be served both before and after the HELLO.
+func (c *Client) RefusesHello(ctx context.Context, err error) bool {
+	if !isHangUp(err) || ctx.Err() != nil || c.accepted.Load() || !c.Single() {
+		return false
+	}
+	o := c.Redis.(*goredis.Client).Options()
+	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // a Dialer may ignore ctx
+		ctx, cancel := context.WithTimeout(ctx, max(o.DialTimeout, dialTimeout))
+		defer cancel()
+		var conns [2]net.Conn
+		for i := range conns {
+			nc, err := o.Dialer(ctx, o.Network, o.Addr)
+			if err != nil {
+				return false, err
+			}
+			context.AfterFunc(ctx, func() { _ = nc.Close() })
+			if !serves(nc) {
+				return false, nil
+			}
+			conns[i] = nc
+		}
+		_, err := exchange(conns[0], "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
+		return isHangUp(err) && serves(conns[1]), nil
+	})
+	return refuses
+}
+
+// serves reports whether a read is answered, or needs a password. A proxy may answer PING without a server.
+func serves(nc net.Conn) bool {
+	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
+	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")
+}
+
+// exchange sends a command, and returns the first line of its reply.
+func exchange(nc net.Conn, command string) (string, error) {
+	if _, err := io.WriteString(nc, command); err != nil {
+		return "", err
+	}
+	line, err := bufio.NewReader(nc).ReadSlice('\n')
+	return string(line), err
+}
+
+func isHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
