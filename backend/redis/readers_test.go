@@ -388,6 +388,7 @@ func writerWithoutAnEntry(l *library) {
 	outside := *l
 	outside.kind = "unordered"
 	outside.enter(l.writer()).hang()
+	l.check(l.inspect().Waiting != 0, "Inspect says that nobody waits")
 	r := l.enter(l.reader(readTerm))
 	sent := time.Now()
 	l.release(held)

@@ -40,6 +40,9 @@ if string.sub(value, 1, #nobody) == nobody then
 end
 local group = groupOf(value, KEYS[5])
 if group then
+  if waiting == 0 and group.awaited > ms() then
+    waiting = -1 -- a writer waits without an entry
+  end
   local id, text = string.match(redis.call('GET', KEYS[3]) or '', '^(%x+) 0 (.*)$')
   text = id and reads(group, id) and text or ''
   return {-4, waiting, group.token, redis.call('PTTL', KEYS[1]), text, math.max(countFrom(KEYS[5], decimal(ms())), 1)}
