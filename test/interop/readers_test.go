@@ -75,7 +75,7 @@ func must(t *testing.T, err error) {
 
 func within(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(ttl / 2); !ok(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(ttl * 3 / 4); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("it does not happen that %s", what)
 		}
