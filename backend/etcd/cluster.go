@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +53,7 @@ func (c *cluster) ask(ctx context.Context, send request) error {
 	if n := len(c.client.Endpoints()); n > 1 {
 		tries, limit = 2*n, c.timeout/10
 	}
+	var refusal error // it counts only if no other member serves the request
 	for deadline := time.Now().Add(c.timeout); ; tries-- {
 		silent, err := c.try(ctx, min(limit, time.Until(deadline)), send)
 		switch {
@@ -64,9 +66,11 @@ func (c *cluster) ask(ctx context.Context, send request) error {
 		case silent:
 			err = backend.Unavailable(fmt.Errorf("no answer within %v", c.timeout))
 			limit = limit * 3 / 2 // the whole cluster may be slow
+		case refusal == nil:
+			refusal = fixedTokenError(c.client.Token, err)
 		}
 		if tries == 1 || !time.Now().Before(deadline) {
-			return err
+			return cmp.Or(refusal, err)
 		}
 	}
 }

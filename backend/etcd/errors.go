@@ -42,7 +42,7 @@ func classify(err error) error {
 	case rpctypes.ErrPermissionDenied:
 		return fmt.Errorf("%w; the user needs readwrite on the prefix", known)
 	case rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader,
-		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision: // the next request gets a new token
+		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision: // the next request gets a new token, but see fixedTokenError
 		return backend.Unavailable(known)
 	}
 	s, _ := status.FromError(err)

@@ -3,6 +3,8 @@ package etcd
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -79,4 +81,18 @@ func needsLogin(err error) bool {
 		return true
 	}
 	return false
+}
+
+// fixedTokenError returns a lasting error if err refuses the client's fixed token, which no login
+// replaces. Otherwise it returns nil.
+func fixedTokenError(token string, err error) error {
+	const advice = "%w; set a valid clientv3.Config.Token, or Username and Password instead"
+	isJWT := strings.Count(token, ".") == 2
+	switch {
+	case token != "" && errors.Is(err, rpctypes.ErrInvalidAuthToken):
+		return fmt.Errorf(advice, rpctypes.ErrInvalidAuthToken)
+	case isJWT && errors.Is(err, rpctypes.ErrAuthOldRevision): // only a JWT carries its revision
+		return fmt.Errorf(advice, rpctypes.ErrAuthOldRevision)
+	}
+	return nil
 }

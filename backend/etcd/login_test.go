@@ -1,0 +1,42 @@
+package etcd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
+	invalid, old, down := rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCNoLeader
+	for name, c := range map[string]struct {
+		token   string
+		answers []error // repeated
+		want    error
+	}{
+		"it is wrong":                     {"secret.1", []error{invalid}, rpctypes.ErrInvalidAuthToken},
+		"it is wrong, and a member down":  {"secret.1", []error{invalid, down}, rpctypes.ErrInvalidAuthToken},
+		"one member has forgotten it":     {"secret.1", []error{invalid, nil}, nil},
+		"the cluster is down":             {"secret.1", []error{down}, backend.ErrUnavailable},
+		"rights change during a request":  {"secret.1", []error{old}, backend.ErrUnavailable},
+		"rights have changed since a JWT": {"a.secret.jwt", []error{old}, rpctypes.ErrAuthOldRevision},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			m := &members{answer: inTurn(slices.Repeat(c.answers, 10)...)}
+			cluster := m.connect(t, "a", "b")
+			cluster.client.Token = c.token
+			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
+			is(t, "txn", err, c.want)
+			outage := c.want == backend.ErrUnavailable
+			equal(t, "an outage", errors.Is(err, backend.ErrUnavailable), outage)
+			equal(t, "names the setting", strings.Contains(fmt.Sprint(err), "Config.Token"), c.want != nil && !outage)
+			equal(t, "shows the token", strings.Contains(fmt.Sprint(err), "secret"), false)
+		})
+	}
+}
