@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/internal/effort"
 )
@@ -18,10 +19,12 @@ func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 	long(t)
 	t.Parallel()
 	t.Run("last", func(t *testing.T) { testFileLocksWith(t, "last") })
-	t.Run("last without readers", func(t *testing.T) {
-		effort.Long(t, "an older released client")
-		testFileLocksWith(t, "dd2b8bc")
-	})
+	for _, commit := range []string{"2d45637", "dd2b8bc"} {
+		t.Run(commit, func(t *testing.T) {
+			effort.Long(t, "an older released client")
+			testFileLocksWith(t, commit)
+		})
+	}
 }
 
 func testFileLocksWith(t *testing.T, commit string) {
@@ -55,13 +58,30 @@ func testFileLocksWith(t *testing.T, commit string) {
 		next.want(0, "")
 	}
 
-	begun := filepath.Join(t.TempDir(), "begun")
-	reader := begin(program, "run", "--shared", "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 600")
-	awaitFile(t, begun)
+	read := func() *process {
+		return begin(program, "run", "--shared", "a", "--", "sh", "-c", "echo; exec sleep 600")
+	}
+	holds := func(p *process) bool { return p.stdout.String() != "" }
+	reader := read()
+	await(t, "first reader", func() bool { return holds(reader) })
 	begin(old, "run", "-n", "a", "--", "true").want(75, "")
-	begin(old, "list").want(0, "")
+	if commit != "2d45637" { // it has no list
+		begin(old, "list").want(0, "")
+	}
 	writer := begin(old, "run", "a", "--", "sh", "-c", "echo; exec sleep 600")
-	reader.signal(syscall.SIGTERM)
-	await(t, "turn of the released version", func() bool { return writer.stdout.String() != "" })
+
+	// A reader leaves only when the next is in, or has been kept out for seconds.
+	for began := time.Now(); !holds(writer); {
+		if time.Since(began) > 3*time.Minute {
+			t.Fatal("the released writer starves among readers")
+		}
+		next := read()
+		for i := 0; i < 30 && !holds(next); i++ {
+			time.Sleep(100 * time.Millisecond)
+		}
+		reader.signal(syscall.SIGTERM)
+		await(t, "next holder", func() bool { return holds(next) || holds(writer) })
+		reader = next
+	}
 	begin(program, "run", "--shared", "-n", "a", "--", "true").want(75, "")
 }

@@ -51,7 +51,7 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 	if _, err := b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Hour, Reader: true}); err != nil {
 		t.Fatal(err)
 	}
-	// Readers have overlapped for 16 hours, and a gap is due for another hour.
+	// Readers have overlapped for 16 hours, so without a watch a gap is due for another hour.
 	files, _ := filepath.Glob(filepath.Join(dir, "*.reader0"))
 	if len(files) != 1 {
 		t.Fatalf("got the files %q, want one for the reader", files)
@@ -61,11 +61,20 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	flags := []string{"--backend", "file://" + dir, "-s"}
-	patient := start(t, run(flags, "a", "--", "echo", "ran")...)
+	// A version without readers waits, and a second reader notices that.
+	go func() {
+		for ; t.Context().Err() == nil; time.Sleep(20 * time.Millisecond) {
+			if f, err := os.OpenFile(strings.TrimSuffix(files[0], ".v1.reader0"), os.O_RDWR, 0); err == nil {
+				f.Close()
+			}
+		}
+	}()
+	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true}) // refused if it can't watch
 	await(t, "gap", func() bool {
 		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
 		return len(gaps) > 0
 	})
+	patient := start(t, run(flags, "a", "--", "echo", "ran")...)
 	start(t, run(flags, "-n", "a", "--", "true")...).want(0, "")
 	start(t, run(flags, "-n", "a", "--", program, "run", "--backend", "file://"+dir, "-s", "a", "--", "true")...).want(0, "")
 	if !testing.Short() {

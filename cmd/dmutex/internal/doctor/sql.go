@@ -12,6 +12,7 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/filelock"
 )
 
 // Database is an SQL database with a table of locks.
@@ -161,7 +162,7 @@ func (d *database) sqlite(ctx context.Context) {
 	if !d.table(ctx) {
 		return
 	}
-	if kind := networkFileSystem(d.Name); kind != "" {
+	if kind := filelock.NetworkFileSystem(d.Name); kind != "" {
 		d.add(Broken, "is on a network file system (%s), where SQLite can't keep processes apart: use a local disk, or a server", kind)
 	} else {
 		d.add(Healthy, "has locks for the processes of this machine only")

@@ -26,9 +26,10 @@ import (
 
 // Backend keeps locks in a folder. Its methods may be called at the same time.
 type Backend struct {
-	dir  string
-	mu   sync.Mutex
-	held map[string]map[string]*hold // by key and owner
+	dir   string
+	watch func(path string) (writerWatch, bool) // tests take it away
+	mu    sync.Mutex
+	held  map[string]map[string]*hold // by key and owner
 }
 
 // hold is a lease of this process.
@@ -37,7 +38,8 @@ type hold struct {
 	shared  *record // the key's file for a reader; nil for a writer
 	about   description
 	state
-	timer *time.Timer // unlocks the file at the end of the term
+	timer     *time.Timer // unlocks the file at the end of the term
+	stopWatch func()      // of a reader: see makeWay
 }
 
 // Open returns the backend of a folder, which it creates for this user alone if it is missing.
@@ -49,7 +51,9 @@ func Open(dir string) (*Backend, error) {
 }
 
 // In returns the backend of a folder, and does not create that.
-func In(dir string) *Backend { return &Backend{dir: dir, held: make(map[string]map[string]*hold)} }
+func In(dir string) *Backend {
+	return &Backend{dir: dir, watch: watchWriters, held: make(map[string]map[string]*hold)}
+}
 
 // path returns the file of a key. The file stays when the lock is free: if it were deleted, two
 // processes could lock different files of the same name.
@@ -96,6 +100,7 @@ func (b *Backend) free(key, owner string) {
 
 func (h *hold) unlock() {
 	if h.shared != nil {
+		h.stopWatch()
 		_ = h.Truncate(0) // or it would describe the next reader for a moment
 		defer h.shared.Close()
 	}
@@ -118,7 +123,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			case b.excludes(want):
 				return backend.ErrHeld
 			case want.Reader:
-				h, err = lockToRead(ctx, b.path(want.Key), want.Key, time.Now())
+				h, err = b.lockToRead(ctx, b.path(want.Key), want.Key, time.Now())
 			default:
 				h, err = lockToWrite(b.path(want.Key))
 			}
@@ -147,6 +152,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 }
 
 func lockToWrite(path string) (*hold, error) {
+	if hasReaders(path) {
+		return nil, backend.ErrHeld // without opening the file, which they would take for waiting
+	}
 	r, err := lock(path, exclusive)
 	if err != nil {
 		return nil, err

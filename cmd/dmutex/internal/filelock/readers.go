@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/bits"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -41,7 +39,7 @@ func hasReaders(path string) bool {
 }
 
 // lockToRead joins the readers of the lock in path, or returns ErrHeld.
-func lockToRead(ctx context.Context, path, key string, now time.Time) (_ *hold, err error) {
+func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Time) (_ *hold, err error) {
 	others, err := readersOf(path)
 	if err != nil {
 		return nil, err
@@ -52,19 +50,17 @@ func lockToRead(ctx context.Context, path, key string, now time.Time) (_ *hold, 
 			h.about.Run, h.about.First = other.Run, false
 		}
 	}
-	if limit, ok := ctx.Value(gapLimit{}).(time.Time); !ok || now.Before(limit) {
-		gap := gapOf(path)
-		if gapIsDue(now.Sub(h.about.Run)) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }) {
-			gap.closeUntil(now.Add(closedFor)) // and so until after the last reader has left
-			return nil, backend.ErrHeld
-		}
-		if gap.isClosed(now) {
-			return nil, backend.ErrHeld
-		}
-	}
 	if doorOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
+	if h.stopWatch, err = b.makeWay(ctx, path, others, now.Sub(h.about.Run)); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			h.stopWatch()
+		}
+	}()
 
 	if h.shared, err = lock(path, shared); err != nil {
 		return nil, err
@@ -98,22 +94,6 @@ func freeReaderFile(path string) (*record, error) {
 		}
 	}
 }
-
-// gapIsDue reports whether readers that have overlapped for this long should make way, since a
-// released version of dmutex waits unseen. That is so in the last tenth of their first minute, of their
-// first two, four, and so on. Sooner or later such a time is longer than their holds.
-func gapIsDue(run time.Duration) bool {
-	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
-	return run >= period-period/10
-}
-
-// WithGapLimit returns a context in which a reader leaves gaps for at most d from now. After that
-// only a writer keeps it out. There may be no writer to use a gap, so none should make a reader give up.
-func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
-	return context.WithValue(ctx, gapLimit{}, time.Now().Add(d))
-}
-
-type gapLimit struct{}
 
 // door is the path of a file with the time until which new readers stay out. Exclusion does not
 // depend on it, so a door that can't be read or written is open.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -97,16 +98,51 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 	})
 }
 
-// A released version only repeats Acquire.
-func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
+func noWatch(string) (w writerWatch, ok bool) { return w, false }
+
+func needsWatch(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("not checked: watching for writers, which needs Linux")
+	}
+}
+
+func TestReadersAloneAreNeverRefused(t *testing.T) {
+	needsWatch(t)
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		inside, next, writer := newProcess(t, dir, true), newProcess(t, dir, true), newProcess(t, dir, false)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(closedFor * 3 / 4) {
+			if !next.try() {
+				t.Fatalf("a reader was refused after %v, although no writer waits", time.Since(began))
+			}
+			if writer.try() {
+				t.Fatal("a writer is in beside readers")
+			}
+			inside.end()
+			inside, next = next, inside
+		}
+	})
+}
+
+// A version without readers only tries to lock the file, again and again.
+func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
+	t.Run("watched", func(t *testing.T) {
+		needsWatch(t)
+		pollAmongReaders(t, watchWriters, 45*time.Second)
+	})
+	t.Run("unwatched", func(t *testing.T) { pollAmongReaders(t, noWatch, 10*time.Minute) })
+}
+
+func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limit time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		var readers sync.WaitGroup
 		defer readers.Wait()
 		defer cancel()
 		for range 2 {
 			reader := newProcess(t, dir, true)
+			reader.watch = watch
 			readers.Go(func() {
 				for ctx.Err() == nil {
 					if _, err := reader.Wait(ctx, reader.lease); err == nil {
@@ -120,10 +156,14 @@ func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
 			})
 			time.Sleep(10 * time.Second)
 		}
-		for writer := newProcess(t, dir, false); !writer.try(); time.Sleep(250 * time.Millisecond) {
-			if ctx.Err() != nil {
-				t.Fatal("the writer has starved")
+		for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
+			if r, err := lock(In(dir).path("a"), exclusive); err == nil {
+				r.Close()
+				break
 			}
+		}
+		if ctx.Err() != nil {
+			t.Fatal("the writer has starved")
 		}
 	})
 }
@@ -132,6 +172,7 @@ func TestLongReaderKeepsNoReaderOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		long, short := newProcess(t, dir, true), newProcess(t, dir, true)
+		short.watch = noWatch
 		long.try()
 		for range 100 {
 			if time.Sleep(3 * time.Second); !short.try() {

@@ -35,7 +35,7 @@ const moment = 5 * time.Millisecond
 // lock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this process
 // starts don't inherit the file, and so can't keep the lock.
 func lock(path string, kind lockKind) (*record, error) {
-	f, err := openOrCreate(path)
+	f, err := openToLock(path, kind)
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +56,22 @@ func lock(path string, kind lockKind) (*record, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+// openToLock opens a file for writing only if it has to, since readers know a writer by that.
+func openToLock(path string, kind lockKind) (*os.File, error) {
+	if kind == exclusive {
+		return openOrCreate(path)
+	}
+	if f, err := os.OpenFile(path, os.O_RDONLY|noFollow, 0); err == nil {
+		return f, nil
+	}
+	created, err := openOrCreate(path)
+	if err != nil {
+		return nil, err
+	}
+	created.Close()
+	return os.OpenFile(path, os.O_RDONLY|noFollow, 0)
 }
 
 // openOrCreate opens a file for writing. It does not use O_CREATE on a file that exists: in a sticky

@@ -1,9 +1,9 @@
-package doctor
+package filelock
 
 import "golang.org/x/sys/unix"
 
-// networkFileSystem returns the kind of network file system that has the file, or "" if none is known to.
-func networkFileSystem(path string) string {
+// NetworkFileSystem returns the kind of network file system that has the file, or "" if none is known to.
+func NetworkFileSystem(path string) string {
 	var fs unix.Statfs_t
 	if unix.Statfs(path, &fs) != nil {
 		return ""

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package filelock
+
+// NetworkFileSystem knows no network file system here.
+func NetworkFileSystem(string) string { return "" }

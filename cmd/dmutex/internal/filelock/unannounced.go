@@ -1,0 +1,82 @@
+package filelock
+
+import (
+	"context"
+	"math/bits"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// A version of dmutex without readers closes no door while it waits. It only opens the key's file for
+// writing, at least four times a second. This file gives such a writer its turn.
+
+// watchAfter is the time for which readers overlap before they watch for such a writer. Most runs end
+// sooner, and a user may have only 128 watches by default.
+const watchAfter = 3 * time.Second
+
+// makeWay returns ErrHeld if a new reader should leave a gap. Otherwise the reader calls stop when it
+// leaves. The others have overlapped for the time run.
+func (b *Backend) makeWay(ctx context.Context, path string, others []holder, run time.Duration) (stop func(), err error) {
+	gap, now := gapOf(path), time.Now()
+	limit, limited := ctx.Value(gapLimit{}).(time.Time)
+	patient := !limited || now.Before(limit)
+	refused := patient && gap.isClosed(now)
+	if run >= watchAfter {
+		w, ok := b.watch(path)
+		switch {
+		case ok && refused:
+			w.close()
+		case ok:
+			return closeWhileTried(gap, w), nil
+		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }):
+			gap.closeUntil(now.Add(closedFor)) // and so until after the last reader has left
+			refused = true
+		}
+	}
+	if refused {
+		return nil, backend.ErrHeld
+	}
+	return func() {}, nil
+}
+
+// closeWhileTried closes a door at each try of a writer, until stop is called or the tries end. A writer
+// that comes later is noticed by the next reader, and without a next reader it needs no help.
+func closeWhileTried(d door, w writerWatch) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		defer w.close()
+		lastTry := time.Now()
+		for reading := true; reading && time.Since(lastTry) < 2*closedFor; {
+			reading = sleep.For(ctx, lastPoll)
+			if w.tried() {
+				lastTry = time.Now()
+				d.closeUntil(lastTry.Add(closedFor))
+			}
+		}
+	})
+	return func() {
+		cancel()
+		watching.Wait()
+	}
+}
+
+// gapIsDue reports whether readers that have overlapped for this long should make way, if they
+// can't watch for writers. That is so in the last tenth of their first minute, of their
+// first two, four, and so on. Sooner or later such a time is longer than their holds.
+func gapIsDue(run time.Duration) bool {
+	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
+	return run >= period-period/10
+}
+
+// WithGapLimit returns a context in which a reader leaves gaps for at most d from now. After that
+// only a writer keeps it out. There may be no writer to use a gap, so none should make a reader give up.
+func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, gapLimit{}, time.Now().Add(d))
+}
+
+type gapLimit struct{}
