@@ -39,8 +39,9 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			}
 			conns[i] = nc
 		}
-		_, err := exchange(conns[0], "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
-		return isHangUp(err) && serves(conns[1]), nil
+		older, newer := conns[0], conns[1] // a restart that ends the newer ends the older too
+		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
+		return isHangUp(err) && serves(older), nil
 	})
 	return refuses
 }
