@@ -10,7 +10,10 @@ import (
 
 // knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
 // figures of these cells are checked as usual. Remove an entry together with its cause.
-var knownMisses []knownMiss
+var knownMisses = []knownMiss{{
+	`^cas that polls fenced`, `writes after a slow hold`, figures{progress.Requests},
+	"behind fencing each hand-over renews the lease, which with the polls makes five requests a call",
+}}
 
 type knownMiss struct {
 	systems, loads string // regular expressions for their names
