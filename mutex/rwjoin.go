@@ -46,7 +46,7 @@ func (c *clearance) confirm(now, openFor time.Duration) {
 // renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
 func (c *readCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
-// joinShared joins with at most one Inspect, where a second lease would cost two writes.
+// joinShared joins by reading from the store, where a second lease would cost two writes.
 func (c *readCall) joinShared(older *cohort) *Hold {
 	known := &older.clearance
 	now := c.s.clock.Elapsed()
@@ -64,6 +64,9 @@ func (c *readCall) joinShared(older *cohort) *Hold {
 	defer cancel()
 	defer older.members.Unpin(ctx)
 
+	if c.s.runs.due(c.key, now) && c.s.lookAtTurnstile(ctx, c.request) {
+		return nil
+	}
 	seen, err := c.s.stack.Inspect(ctx, c.key)
 	now = c.s.clock.Elapsed()
 	if err != nil || seen.Waiting < 0 || seen.Token == 0 {

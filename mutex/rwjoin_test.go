@@ -191,16 +191,34 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 	}
 }
 
+// farAway delays each request by 30 ms.
+var farAway = backend.NewLayer(backend.Hooks{
+	Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if !sleep.For(ctx, 30*ms) {
+			return backend.Reply{}, ctx.Err()
+		}
+		return c.Next(ctx)
+	},
+})
+
+func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		store := newAskedStore()
+		m := newRW(t, farAway(store), nil)
+		last := rhold(t, m)
+		for begin := time.Now(); time.Since(begin) < 4*time.Second; time.Sleep(20 * ms) {
+			next := beginCall(t.Context(), m.RHold)
+			wantNoErr(t, last.Unlock(t.Context()))
+			last = next.held(t)
+		}
+		if got := store.acquires.Load(); got != 1 {
+			t.Errorf("got %d Acquires, want 1", got)
+		}
+	})
+}
+
 // After a slow write, each reader that passes the gate has less time left than one request takes.
 func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
-	distant := backend.NewLayer(backend.Hooks{
-		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if !sleep.For(ctx, 30*ms) {
-				return backend.Reply{}, ctx.Err()
-			}
-			return c.Next(ctx)
-		},
-	})
 	for name, writers := range map[string]func(backend.Backend) backend.Backend{
 		"writer queues": func(b backend.Backend) backend.Backend { return b },
 		"writer polls":  func(b backend.Backend) backend.Backend { return threeVerbs{b} },
@@ -208,7 +226,7 @@ func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				store := memory.New(nil)
-				m, writer := newRW(t, distant(store), nil), newRW(t, writers(store), nil)
+				m, writer := newRW(t, farAway(store), nil), newRW(t, writers(store), nil)
 				var all sync.WaitGroup
 				all.Go(func() {
 					time.Sleep(time.Second)

@@ -53,9 +53,6 @@ type readCall struct {
 
 // obtain returns the caller's hold, and gives the readers behind it theirs.
 func (c *readCall) obtain() (*Hold, error) {
-	if err := c.passTurnstile(); err != nil {
-		return nil, err
-	}
 	older := c.s.gates.newestCohort(c.passage.gate, c.opts.TTL)
 	if older != nil && older.carrier.Err() == nil {
 		if h, err := c.join(older); h != nil || err != nil {
@@ -63,6 +60,9 @@ func (c *readCall) obtain() (*Hold, error) {
 		}
 	}
 
+	if err := c.passTurnstile(); err != nil {
+		return nil, err
+	}
 	carrier, err := c.lockCall.obtain()
 	if err != nil {
 		return nil, err
