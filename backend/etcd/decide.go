@@ -175,11 +175,15 @@ func (p *place) apply(events []*mvccpb.Event) bool {
 		case i < 0:
 		default:
 			e, _ := decodeEntry(event.PrevKv)
-			if e == nil || e.created > p.own.created || p.offsetFor(e) != 0 {
-				return false // the entry that was ahead may have raised the offset
+			if e == nil || e.created > p.own.created {
+				return false
 			}
+			p.oldOffset = p.oldOffset || p.offsetFor(e) != 0
 			p.ahead = slices.Delete(p.ahead, i, i+1)
 		}
+	}
+	if p.oldOffset && len(p.ahead) <= 1 { // not earlier, or the whole front would read after each raise
+		return false
 	}
 	if len(p.ahead) == 0 {
 		p.first = p.own

@@ -143,11 +143,13 @@ func TestWaiterFollowsEvents(t *testing.T) {
 		"one behind leaves":           {two, events(deleted("z", 21, 11, 0)), 2},
 		"its own entry ends":          {two, events(deleted("own", 21, 10, 0)), -1},
 		"the offset was raised":       {two, events(deleted("a", 21, 1, 102)), -1},
+		"it was raised far ahead":     {behind(3), events(deleted("a", 21, 1, 102)), 2},
+		"it was raised, and all left": {two, events(deleted("a", 21, 1, 102), deleted("b", 22, 2, 0)), -1},
 		"the value was compacted":     {two, events(&mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("a"), ModRevision: 21}}), -1},
 		"the last place of the front": {behind(front), events(deleted("a", 21, 1, 0)), front - 1},
 		"behind the front":            {behind(front + 1), events(deleted("a", 21, 1, 0)), -1},
 	} {
-		p := place{&view{revision: 20, offset: 100, own: &entry{key: "own", created: 10}}, slices.Clone(c.ahead)}
+		p := place{view: &view{revision: 20, offset: 100, own: &entry{key: "own", created: 10}}, ahead: slices.Clone(c.ahead)}
 		left := -1
 		if p.apply(c.events) {
 			left = len(p.ahead)

@@ -22,6 +22,8 @@ const front = 8
 type place struct {
 	*view
 	ahead []string // their keys, the nearest first, and at most front+2; nil if they were not read
+
+	oldOffset bool // an entry that was ahead has raised the offset since the view was read
 }
 
 func (p place) atFront() bool { return len(p.ahead) <= front && !p.own.isReader() }
@@ -38,7 +40,7 @@ func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
 		return place{view: v}, err
 	}
 	listed := resp.Responses[len(resp.Responses)-lookOps-1].GetResponseRange().GetKvs()
-	return place{v, v.own.keysAhead(listed)}, nil
+	return place{view: v, ahead: v.own.keysAhead(listed)}, nil
 }
 
 // Wait joins the queue, and returns the grant when the entries before its own are gone; a reader
