@@ -97,9 +97,11 @@ var named = []schedule{
 // Wordings that more than one schedule is about.
 var (
 	unraised = []edit{
+		{quorumPkg, "b.raise()", ""},
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}
 	ofGranting = []edit{
+		{quorumPkg, "b.raise()", "if !b.hasMajority() {\nb.raise()\n}"},
 		{quorumPkg, "s.countFunc(s.isAtToken) >= s.need", "s.countFunc(s.isAtToken) >= s.count(isOK)/2+1"},
 		{quorumPkg, "onMajority(terms, s.need)", "onMajority(terms, len(terms))"},
 	}
