@@ -29,6 +29,14 @@ func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (ne
 	}, l.connections
 }
 
+// CountRequests makes the calls of count the requests of the process, in place of what its links so far
+// count. It is for a client whose Writes are not requests.
+func (p *Process) CountRequests() (count func()) {
+	p.links = nil
+	l := p.newLink()
+	return func() { l.requests.Add(1) }
+}
+
 // packet is the data of one Write.
 type packet struct {
 	data []byte

@@ -37,7 +37,7 @@ func Run(ctx context.Context, load Load, open Open) (Figures, error) {
 	return RunInRealTime(ctx, load, open)
 }
 
-// RunInRealTime is Run for real servers. It takes up to half a minute.
+// RunInRealTime is Run for real servers. It takes up to a minute.
 func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
 	r := &run{meter: newMeter()}
 	running, stop := context.WithCancel(ctx)
@@ -181,5 +181,5 @@ func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
 	if caller.reads {
 		return c.session.RWMutex(key).RHold(ctx)
 	}
-	return c.session.Mutex(key).Hold(ctx)
+	return c.session.Mutex(key).With(mutex.LockOptions{TTL: caller.ttl}).Hold(ctx)
 }

@@ -6,15 +6,16 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/etcd"
@@ -33,26 +34,43 @@ var loads = []string{"deadlines", "reads after a slow hold", "standbys", "dead w
 
 // server is a running store.
 type server struct {
-	addr string
-
-	// connect returns a client with at most so many connections, unless that is zero.
-	connect func(t *testing.T, dial dialer, connections int) (backend.Backend, error)
+	addr    string
+	connect func(t *testing.T, way route) (backend.Backend, error)
 
 	// idleAfterDeaths replaces the bound of "dead waiters", unless it is zero.
 	idleAfterDeaths float64
 }
 
-type dialer func() (net.Conn, error)
+// route is a client's way to the server.
+type route struct {
+	dial        func() (net.Conn, error)
+	connections int               // the most; zero: no limit
+	process     *progress.Process // nil if the client is not measured
+}
 
-func (d dialer) dialContext(context.Context, string, string) (net.Conn, error) { return d() }
+func (r route) dialContext(context.Context, string, string) (net.Conn, error) { return r.dial() }
+
+// messageCounter counts what a gRPC client sends, without the pings and other frames of HTTP/2.
+type messageCounter func()
+
+func (count messageCounter) HandleRPC(_ context.Context, event stats.RPCStats) {
+	if _, ok := event.(*stats.OutPayload); ok {
+		count()
+	}
+}
+
+func (messageCounter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (messageCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (messageCounter) HandleConn(context.Context, stats.ConnStats)                       {}
 
 func TestRedis(t *testing.T) {
 	effort.Long(t, "progress on a real server")
+	logging.Disable() // it logs each dial of a killed process
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsReal(t, flavour)
 	addr := redistest.Start(t, flavour, 1, redistest.Durable()...)[0].Addr
-	server{addr: addr, connect: func(t *testing.T, dial dialer, connections int) (backend.Backend, error) {
-		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: dial.dialContext, PoolSize: connections})
+	server{addr: addr, connect: func(t *testing.T, way route) (backend.Backend, error) {
+		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: way.dialContext, PoolSize: way.connections})
 		t.Cleanup(func() { client.Close() })
 		return redis.New(client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	}}.check(t)
@@ -63,9 +81,14 @@ func TestEtcd(t *testing.T) {
 	endpoints := etcdtest.Start(t, etcdtest.Options{Members: 1, Fsync: true}).Endpoints()
 	server{
 		addr: endpoints[0],
-		connect: func(t *testing.T, dial dialer, _ int) (backend.Backend, error) {
-			link := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return dial() })
-			return etcd.New(etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: []grpc.DialOption{link}}), nil)
+		connect: func(t *testing.T, way route) (backend.Backend, error) {
+			options := []grpc.DialOption{
+				grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return way.dial() }),
+			}
+			if way.process != nil {
+				options = append(options, grpc.WithStatsHandler(messageCounter(way.process.CountRequests())))
+			}
+			return etcd.New(etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: options}), nil)
 		},
 		// The first key in the queue is the holder, so nobody may remove that of a dead waiter before its
 		// term ends. Together the dead cost one term, which is half of the run.
@@ -76,13 +99,15 @@ func TestEtcd(t *testing.T) {
 func TestPostgreSQL(t *testing.T) {
 	effort.Long(t, "progress on a real server")
 	pg := sqltest.PostgreSQL(t, "fsync=on")
-	server{addr: pg.Addr, connect: func(t *testing.T, dial dialer, _ int) (backend.Backend, error) {
+	server{addr: pg.Addr, connect: func(t *testing.T, way route) (backend.Backend, error) {
 		config, err := pgx.ParseConfig(pg.DSN(pg.Addr))
 		if err != nil {
 			return nil, err
 		}
-		config.DialFunc = dial.dialContext
-		db := stdlib.OpenDB(*config)
+		config.DialFunc = way.dialContext
+		// pgx pings a connection that was idle for a second, which is no request of ours.
+		noPings := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
+		db := stdlib.OpenDB(*config, noPings)
 		t.Cleanup(func() { db.Close() })
 		db.SetMaxOpenConns(4) // as in the manual
 		db.SetMaxIdleConns(4)
@@ -100,7 +125,7 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	stopWatching := s.watchMachine(t)
 	got, err := progress.RunInRealTime(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
 		dial, connections := p.RemoteDialer(s.dial)
-		return s.open(t, dial, connections), nil
+		return s.open(t, route{dial, connections, p}), nil
 	})
 	mean, worst := stopWatching()
 	if err != nil {
@@ -108,25 +133,38 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	}
 	t.Logf("%v; a free lock took %v, and at worst %v", got, mean, worst)
 
-	misses := slices.DeleteFunc(load.Judge(got, progress.Ordered|progress.Sharing), func(m progress.Miss) bool {
-		return load.Name == "dead waiters" && m.Figure == progress.Idle && m.Got <= s.idleAfterDeaths
-	})
-	// The bounds are those of a quick store. But only a stall of seconds excuses a lost lock.
-	slow := mean > 5*time.Millisecond || worst > 200*time.Millisecond
-	stalled := worst > 2*time.Second
-	if len(misses) > 0 && (stalled || slow && got.Lost == 0) {
-		t.Skipf("not checked: the machine is too slow to judge %v", misses)
+	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
+		// Calls miss their deadlines on a slow machine. But only a stall of seconds excuses the other figures.
+		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
+		slow := mean > 10*time.Millisecond || worst > 200*time.Millisecond
+		switch {
+		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, mean):
+		case timed && slow, worst > 2*time.Second:
+			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
+		default:
+			t.Error(miss)
+		}
 	}
-	for _, miss := range misses {
-		t.Error(miss)
+}
+
+// idleBound adapts a bound of the model, where a request takes a millisecond, to a server on which a
+// free lock takes a cycle.
+func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
+	if load.Name == "dead waiters" {
+		return cmp.Or(s.idleAfterDeaths, model)
 	}
+	const hold = 50 * time.Millisecond
+	// A hand-over has up to six requests, and a cycle two. The real timers of a link add up to 2 ms to each.
+	slower := 3*cycle + 12*time.Millisecond
+	turn := hold.Seconds()/(1-model) + slower.Seconds()
+	return 1 - hold.Seconds()/turn
 }
 
 func (s server) dial() (net.Conn, error) { return net.Dial("tcp", s.addr) }
 
 // open returns a client that ends with the test, and shares its keys with no other test.
-func (s server) open(t *testing.T, dial dialer, connections int) backend.Backend {
-	b, err := s.connect(t, dial, connections)
+func (s server) open(t *testing.T, way route) backend.Backend {
+	b, err := s.connect(t, way)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +180,7 @@ func (s server) open(t *testing.T, dial dialer, connections int) backend.Backend
 // on the CPU and the disk, and on no rule of waiting.
 func (s server) watchMachine(t *testing.T) (stop func() (mean, worst time.Duration)) {
 	const pause = 50 * time.Millisecond
-	session, err := mutex.NewSession(s.open(t, s.dial, 0), nil)
+	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
