@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 // cluster sends single requests. It uses the gRPC services on the client's connection, because the
@@ -27,21 +28,46 @@ type cluster struct {
 	links   *links
 	logins  *logins
 	watcher *watcher
+	polls   *limit.Limiter
 
 	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended in errNoKeepAlive
 }
 
+// maxDelay is the time for which the requests of waiters may queue in etcd, ahead of a renewal.
+const maxDelay = 100 * time.Millisecond
+
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinks(client)
-	return &cluster{client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout)}
+	return &cluster{
+		client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout),
+		polls: limit.Adaptive(maxDelay, timeout),
+	}
 }
 
 // request sends one request on conn.
 type request func(ctx context.Context, conn grpc.ClientConnInterface) error
 
-// ask sends a request until a member answers. The client sends each request to its next endpoint,
-// also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
+// ask sends a request. Those of Wait are held back while etcd is behind, since a session can limit only
+// the other verbs.
 func (c *cluster) ask(ctx context.Context, send request) error {
+	if limit.ClassOf(ctx) != limit.Poll {
+		return c.askMembers(ctx, send)
+	}
+	slot, err := c.polls.Enter(ctx, limit.Poll)
+	if err != nil {
+		return err
+	}
+	defer slot.Leave()
+	err = c.askMembers(ctx, send)
+	if err == nil {
+		slot.Answered()
+	}
+	return err
+}
+
+// askMembers sends a request until a member answers. The client sends each request to its next endpoint,
+// also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
+func (c *cluster) askMembers(ctx context.Context, send request) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}

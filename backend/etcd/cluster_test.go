@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
 const timeout = 10 * time.Second
@@ -259,4 +260,29 @@ func TestExpiredTokenCostsOneLogin(t *testing.T) {
 			equal(t, "logins", m.logins.Load(), 1)
 		})
 	}
+}
+
+func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := make(chan struct{}, 1)
+		c := (&members{ttl: 10, answer: func(context.Context, int) error {
+			server <- struct{}{}
+			time.Sleep(5 * time.Millisecond)
+			<-server
+			return nil
+		}}).connect(t, "a")
+		var waiters sync.WaitGroup
+		defer waiters.Wait()
+		for range 1000 {
+			waiters.Go(func() {
+				_, err := c.keepAlive(limit.WithClass(t.Context(), limit.Poll), 1, 0)
+				is(t, "a waiter", err, nil)
+			})
+		}
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := c.keepAlive(ctx, 2, 0)
+		is(t, "the holder", err, nil)
+	})
 }

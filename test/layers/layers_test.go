@@ -26,7 +26,7 @@ var layers = map[string]layer{
 	"":                     {}, // the root package has only documentation
 	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
 	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask", "internal/limit"}},
-	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
+	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep", "internal/receipt"}},
