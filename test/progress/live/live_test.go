@@ -39,6 +39,9 @@ type server struct {
 
 	// idleAfterDeaths replaces the bound of "dead waiters", unless it is zero.
 	idleAfterDeaths float64
+
+	// idleRequests raises the bound on the requests of a waiter for a long hold.
+	idleRequests float64
 }
 
 // route is a client's way to the server.
@@ -93,6 +96,8 @@ func TestEtcd(t *testing.T) {
 		// The first key in the queue is the holder, so nobody may remove that of a dead waiter before its
 		// term ends. Together the dead cost one term, which is half of the run.
 		idleAfterDeaths: 0.65,
+		// The first waiters renew and read their places once a second, so that a hand-over needs no request.
+		idleRequests: 2.5,
 	}.check(t)
 }
 
@@ -139,6 +144,7 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 		slow := mean > 10*time.Millisecond || worst > 200*time.Millisecond
 		switch {
 		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, mean):
+		case miss.Figure == progress.Requests && miss.Got <= s.idleRequests:
 		case timed && slow, worst > 2*time.Second:
 			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
 		default:
