@@ -108,7 +108,7 @@ func New(s Store, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
 	// A request that got its turn just before its time-out would load the store in vain.
-	requests := limit.Adaptive(maxDelay, opts.Timeout-opts.Timeout/4)
+	requests := limit.Adaptive(maxDelay, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
 	return &Backend{store: s, opts: opts, requests: requests, guesser: newGuesser(s), trust: newTrust()}, nil
 }
 

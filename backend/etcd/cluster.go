@@ -40,7 +40,7 @@ func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinks(client)
 	return &cluster{
 		client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout),
-		polls: limit.Adaptive(maxDelay, timeout),
+		polls: limit.Adaptive(maxDelay, timeout, backend.ErrUnavailable),
 	}
 }
 

@@ -13,8 +13,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // Class decides which of the queued requests is sent next.
@@ -55,6 +53,7 @@ const (
 // Limiter queues the requests for which its window has no room. It is safe for concurrent use.
 type Limiter struct {
 	maxDelay, maxWait time.Duration // zero if the window is fixed
+	unavailable       error
 
 	mu         sync.Mutex
 	window     int
@@ -71,9 +70,9 @@ func Fixed(n int) *Limiter { return &Limiter{window: n} }
 
 // Adaptive returns a limiter for a store of unknown capacity. It sends as many requests as the store
 // answers without a delay of more than maxDelay. A request waits for its turn for at most maxWait, but a
-// Poll for as long as the store answers others. Both times must be positive.
-func Adaptive(maxDelay, maxWait time.Duration) *Limiter {
-	return &Limiter{window: burst, maxDelay: maxDelay, maxWait: maxWait}
+// Poll for as long as the store answers others. Then it fails with unavailable. Both times must be positive.
+func Adaptive(maxDelay, maxWait time.Duration, unavailable error) *Limiter {
+	return &Limiter{window: burst, maxDelay: maxDelay, maxWait: maxWait, unavailable: unavailable}
 }
 
 func (l *Limiter) adapts() bool { return l.maxDelay > 0 }
@@ -87,7 +86,7 @@ type Slot struct {
 }
 
 // Enter waits for a request's turn. Its error wraps ErrBusy, and either the error of ctx or
-// backend.ErrUnavailable.
+// the one that Adaptive was given.
 func (l *Limiter) Enter(ctx context.Context, c Class) (Slot, error) {
 	l.mu.Lock()
 	if l.hasRoom(c) {
@@ -120,7 +119,7 @@ func (l *Limiter) await(ctx context.Context, c Class, turn <-chan Slot) (Slot, e
 			return Slot{}, fmt.Errorf("%w: %w", ErrBusy, ctx.Err())
 		case <-overdue:
 			if c != Poll || l.storeIsSilent() {
-				return Slot{}, backend.Unavailable(ErrBusy)
+				return Slot{}, fmt.Errorf("%w: %w", l.unavailable, ErrBusy)
 			}
 		}
 	}

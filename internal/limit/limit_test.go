@@ -74,7 +74,7 @@ func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
 
 func TestRequestsThatHangDelayNoHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(maxDelay, maxWait)
+		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
 		for _, c := range []Class{Ordinary, Release, Renewal} {
 			occupy(t, l, c, burst)
 		}
@@ -85,7 +85,7 @@ func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
 	const answersFor = time.Minute
 	for class, want := range map[Class]time.Duration{Ordinary: maxWait, Poll: answersFor + maxWait} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(maxDelay, maxWait)
+			l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
 			occupy(t, l, Ordinary, burst)
 			occupy(t, l, Release, burst)
 			for at := time.Second; at < answersFor; at += time.Second {
@@ -113,7 +113,7 @@ func TestWindowFollowsTheStore(t *testing.T) {
 		{"far and limited", 100, 200 * time.Millisecond, 100, 400},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(maxDelay, maxWait)
+			l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
 			occupy(t, l, Ordinary, 1).Answered() // at first the store answers at once
 			ctx, stop := context.WithCancel(t.Context())
 			connections := make(chan struct{}, store.connections)

@@ -61,7 +61,6 @@ var layers = map[string]layer{
 	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
 
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
-	"internal/limit":       {ours: []string{"backend"}},
 	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
 )
@@ -47,7 +48,7 @@ type Pool struct {
 // NewPool returns an empty pool. It starts nothing.
 func NewPool(cfg Config) *Pool {
 	p := &Pool{cfg: cfg, keepers: make(map[*Keeper]struct{}), longestTTL: cfg.UsualTTL}
-	p.Requests = limit.Adaptive(cfg.UsualTTL/32, maxQueued)
+	p.Requests = limit.Adaptive(cfg.UsualTTL/32, maxQueued, backend.ErrUnavailable)
 	p.repairs.Max = maxRepairs
 	p.background, p.stopBackground = context.WithCancel(context.Background())
 	p.leaps = leapWatch{clock: cfg.Clock, every: max(leapCheck, cfg.UsualTTL/40), onLeap: p.renewAll}
