@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -22,9 +23,13 @@ type Options struct {
 	Timeout time.Duration
 
 	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows by an
-	// eighth of the time for which it has seen the same hold, and with its place in the line, but never
-	// exceeds a second. The default is 5 ms.
+	// eighth of the time for which it has seen the same hold, up to MaxPoll. It also grows with the
+	// waiter's place in the line, but never exceeds a second. The default is 5 ms.
 	Poll time.Duration
+
+	// MaxPoll is the longest pause of the first waiter, from Poll to a second. If over 50 calls wait,
+	// it grows in proportion. The default is 50 times Poll if that is set, and otherwise a second.
+	MaxPoll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
 	// counts as used for one more TTL. Clients that write remove unused records in the
@@ -76,6 +81,7 @@ type Backend struct {
 	optional optional
 	trust    trust
 	sweeps   schedule
+	waiters  atomic.Int64 // the calls of Wait in progress
 }
 
 var (
@@ -95,6 +101,7 @@ var (
 func New(s Store, o *Options) (*Backend, error) {
 	opts := *cmp.Or(o, &Options{})
 	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
+	opts.MaxPoll = cmp.Or(opts.MaxPoll, min(50*opts.Poll, maxPause), maxPause)
 	opts.Poll = cmp.Or(opts.Poll, 5*time.Millisecond)
 	opts.Retain = cmp.Or(opts.Retain, 10*time.Minute)
 	switch {
@@ -104,6 +111,8 @@ func New(s Store, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "Timeout", Reason: "is negative"}
 	case opts.Poll < 0 || opts.Poll > maxPause/2:
 		return nil, &backend.InvalidError{Field: "Poll", Reason: fmt.Sprintf("is %v, not from 0 to %v", opts.Poll, maxPause/2)}
+	case opts.MaxPoll < opts.Poll || opts.MaxPoll > maxPause:
+		return nil, &backend.InvalidError{Field: "MaxPoll", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.MaxPoll, opts.Poll, maxPause)}
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}

@@ -274,6 +274,7 @@ func TestBadInput(t *testing.T) {
 	for field, err := range map[string]error{
 		"Store":   noStore,
 		"Timeout": options(cas.Options{Timeout: -1}),
+		"MaxPoll": options(cas.Options{MaxPoll: time.Millisecond}),
 		"Poll":    options(cas.Options{Poll: time.Second}),
 		"Retain":  options(cas.Options{Retain: time.Second}),
 		"Holder":  c.Describe(t.Context(), lease("k", "a", time.Second), backend.Holder{Label: strings.Repeat("x", 9000)}),

@@ -43,6 +43,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		me:     digest(want.Owner),
 	}
 	w.joiner = joinerOf(want, w.me)
+	b.waiters.Add(1)
+	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
 	for err == nil {
 		var got *backend.Lease
@@ -222,7 +224,9 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	case s.next > 0 && len(s.Queue) > 0: // others have places, and all of them go first
 		ahead = maxPlaces
 	}
-	ofFirst := w.opts.Poll + age/8
+	const crowd = 50 // more waiters share the reads of so many
+	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd
+	ofFirst := min(w.opts.Poll+age/8, longest)
 	interval := min(ofFirst*time.Duration(ahead+1), maxPause)
 	return interval - rand.N(interval/4+1)
 }

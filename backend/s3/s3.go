@@ -42,7 +42,7 @@ type Options struct {
 	Timeout time.Duration
 
 	// Poll is the shortest pause of a waiter, at most 500 ms. The pause grows with the age of the
-	// hold, but never exceeds a second. Each poll is a GET. The default is 50 ms.
+	// hold to 50 times as much, but never exceeds a second. Each poll is a GET. The default is 50 ms.
 	Poll time.Duration
 
 	// Skew is the largest difference between the clocks of the machines that answer for the bucket,

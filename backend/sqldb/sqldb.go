@@ -66,8 +66,8 @@ type Options struct {
 	// Timeout limits each statement, including the wait for a connection. The default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows to a second
-	// during a long hold, as in [cas.Options]. The default is 2 ms.
+	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The first waiter behind a
+	// long hold pauses 50 times as long. By default the pause grows from 2 ms to a second.
 	Poll time.Duration
 
 	// Retain is how long the row of an unused key is kept, as in [cas.Options]. The default is 10
@@ -105,9 +105,12 @@ func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	} else if opts.Listen != nil {
 		records = newListeningStore(s, opts.Listen)
 	}
-	return cas.New(records, &cas.Options{
-		Name: opts.Name, Timeout: opts.Timeout, Poll: cmp.Or(opts.Poll, 2*time.Millisecond), Retain: opts.Retain, Report: opts.Report,
-	})
+	casOpts := cas.Options{Name: opts.Name, Timeout: opts.Timeout, Poll: opts.Poll, Retain: opts.Retain, Report: opts.Report}
+	if opts.Poll == 0 {
+		casOpts.Poll = 2 * time.Millisecond
+		casOpts.MaxPoll = time.Second
+	}
+	return cas.New(records, &casOpts)
 }
 
 func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {

@@ -1,0 +1,56 @@
+package cas_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// readCounter counts the reads of the key "0". It hides Watch, so waiters poll.
+type readCounter struct {
+	cas.Store
+	reads atomic.Int64
+}
+
+func (c *readCounter) Get(ctx context.Context, key string) (cas.Entry, error) {
+	if key == "0" {
+		c.reads.Add(1)
+	}
+	return c.Store.Get(ctx, key)
+}
+
+func TestPauseDuringALongHold(t *testing.T) {
+	for name, c := range map[string]struct {
+		options cas.Options
+		waiters int
+		longest time.Duration
+	}{
+		"defaults":         {cas.Options{}, 1, time.Second},
+		"Poll":             {cas.Options{Poll: ms}, 1, 50 * ms},
+		"Poll and a crowd": {cas.Options{Poll: 5 * ms}, 100, 500 * ms},
+		"MaxPoll":          {cas.Options{MaxPoll: 20 * ms}, 1, 20 * ms},
+		"both":             {cas.Options{Poll: ms, MaxPoll: time.Second}, 1, time.Second},
+	} {
+		inScene(t, name, func(s scene) {
+			store := &readCounter{Store: s.client().Store()}
+			b, err := cas.New(store, &c.options)
+			is(s.T, "New", err, nil)
+			for i := range c.waiters {
+				key := fmt.Sprint(i)
+				acquire(s.T, s.holder, lease(key, "holder", time.Hour))
+				go b.Wait(s.Context(), lease(key, "waiter", time.Minute))
+			}
+			time.Sleep(10 * time.Second)
+
+			store.reads.Store(0)
+			time.Sleep(6 * c.longest)
+			if reads := store.reads.Load(); reads < 6 || reads > 8 { // a pause is up to a quarter shorter
+				s.Errorf("%d reads in %v, want 6 to 8", reads, 6*c.longest)
+			}
+		})
+	}
+}
