@@ -158,7 +158,8 @@ func (s Slot) Answered() {
 	defer l.mu.Unlock()
 	l.lastAnswer = s.taken.Add(took)
 	// If the store is slow for another reason, the window narrows until that shows here.
-	if s.crowd <= minWindow || took < l.distance {
+	uncrowded := max(s.crowd, l.inFlight) <= minWindow // its later round trips queue behind later requests
+	if uncrowded || took < l.distance {
 		l.distance = took
 	}
 	// One request may take two round trips where another takes one.
