@@ -165,7 +165,9 @@ func (c *client) expects(caller caller, err error) bool {
 	cutOff := c.process.excused || c.process.isKilled()
 	timedOut := caller.deadline > 0 && errors.Is(err, context.DeadlineExceeded)
 	refused := caller.tries && errors.Is(err, mutex.ErrHeld)
-	return cutOff || timedOut || refused
+	// On an overloaded link a request can time out at the deadline, and the call then names that cause.
+	overloaded := caller.deadline > 0 && c.group.network.connections > 0 && errors.Is(err, backend.ErrUnavailable)
+	return cutOff || timedOut || refused || overloaded
 }
 
 func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
