@@ -3,9 +3,11 @@ package mutex_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/sleep"
@@ -61,9 +63,37 @@ func TestImpatientRenewsDoNotCostTheLock(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*ms)
 			wantErr(t, h.Renew(ctx), context.DeadlineExceeded)
 			cancel()
-			time.Sleep(ms)
 		}
 		wantNoErr(t, h.Unlock(t.Context()))
+	})
+}
+
+func TestReadersShareARenewalThatBeginsAfterTheirCalls(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnRenew(func(ctx context.Context, held backend.Lease) error {
+			time.Sleep(100 * ms)
+			return n.Inner.Renew(ctx, held)
+		})
+		m := newSession(t, n, nil).RWMutex("k")
+		var all sync.WaitGroup
+		for range 50 {
+			h, err := m.RHold(t.Context())
+			wantNoErr(t, err)
+			all.Go(func() {
+				called := time.Now()
+				wantNoErr(t, h.Renew(t.Context()))
+				if h.Until().Before(called.Add(validity)) {
+					t.Error("the renewal is older than the call")
+				}
+				wantNoErr(t, h.Unlock(t.Context()))
+			})
+			time.Sleep(ms)
+		}
+		all.Wait()
+		if got := len(n.Calls("renew")); got != 2 {
+			t.Errorf("got %d renewals, want one for the first reader and one for the rest", got)
+		}
 	})
 }
 

@@ -204,10 +204,10 @@ var slips = []schedule{
 		{mutexPkg.in("Transfer"), "c.place.keep(", "got.Start = time.Now()\nc.place.keep("},
 	}},
 	{"Export does not wait for a renewal", "mutex", "TestExportAndRenewalsDoNotOverlap", "park overlaps", []edit{
-		{mutexPkg.in("extendForCaller"), "k.awaitTurn(ctx)", "ctx.Err()"},
+		{mutexPkg.in("Export"), "k.awaitTurn(ctx)", "ctx.Err()"},
 	}},
 	{"a renewal starts during Export", "mutex", "TestExportAndRenewalsDoNotOverlap", "renew overlaps", []edit{
-		{mutexPkg, "_ = k.awaitTurn(context.Background())", ""},
+		{mutexPkg.in("renew"), "_ = k.awaitTurn(context.Background())", ""},
 	}},
 	{"ErrHeld does not end an outage", "mutex", "TestAnswerEndsAnOutage/ErrHeld", "unavailable", []edit{
 		{mutexPkg, "c.patience.answered()", "if err == nil {\nc.patience.answered()\n}"},

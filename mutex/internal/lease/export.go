@@ -1,10 +1,12 @@
 package lease
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // Export ends the section, which is no reader's, and leaves the key locked for another process: for the
@@ -14,7 +16,22 @@ func (s *Section) Export(ctx context.Context, travel time.Duration) (_ backend.L
 	k := s.keeper
 	k.mu.Lock()
 	defer k.unlockAndReport(s)
-	until, err = s.extendForCaller(ctx, "export", max(travel, k.policy.TTL))
+	if err := s.checkLasts("export"); err != nil {
+		return backend.Lease{}, time.Time{}, err
+	}
+	err = k.withResends(ctx, func() (err error) {
+		if err := k.awaitTurn(ctx); err != nil {
+			return fail.Unanswered(ctx, "export", k.key, err)
+		}
+		if err := s.checkLasts("export"); err != nil {
+			return err
+		}
+		r := k.newRenewal(max(travel, k.policy.TTL))
+		r.unplanned = true
+		until, err = k.extend(ctx, ctx, r)
+		return err
+	})
+	err = cmp.Or(s.checkLasts("export"), err)
 	if err != nil {
 		return backend.Lease{}, time.Time{}, err
 	}

@@ -29,6 +29,7 @@ type Keeper struct {
 	cohort     *Cohort  // nil unless that section carries readers
 	policy     *Policy  // of the latest section
 	standing            // the term, and the plan for its renewal (plan.go)
+	demand     *demand  // nil unless Renew has asked for a renewal that has not begun
 
 	// Hand-overs (handover.go).
 	granted   time.Duration // when the grant came; Policy.HandOver counts from it

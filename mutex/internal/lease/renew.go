@@ -49,40 +49,75 @@ func (k *Keeper) renew() (confirmed bool) {
 	return false
 }
 
-// Renew renews the section's lease at once. After an error that is no loss, the section goes on.
+// demand is a renewal for which callers of Renew wait.
+type demand struct {
+	done chan struct{} // closed when err is set
+	err  error
+}
+
+// Renew waits for a renewal that begins after the call. After an error that is no loss, the section goes on.
+//
+// The keeper makes it in the background, once for all callers. If their deadlines could end it, a series of
+// impatient calls would leave no room for a renewal that succeeds.
 func (s *Section) Renew(ctx context.Context) error {
-	s.keeper.mu.Lock()
-	defer s.keeper.unlockAndReport(s)
-	_, err := s.extendForCaller(ctx, "renew", noPark)
+	k := s.keeper
+	k.mu.Lock()
+	defer k.unlockAndReport(s)
+	err := k.withResends(ctx, func() error {
+		if err := s.checkLasts("renew"); err != nil {
+			return err
+		}
+		return k.awaitRenewal(ctx)
+	})
+	return cmp.Or(s.checkLasts("renew"), err)
+}
+
+// awaitRenewal joins the demand that has not begun yet, or makes one.
+func (k *Keeper) awaitRenewal(ctx context.Context) (err error) {
+	if err := ctx.Err(); err != nil {
+		return fail.WithKey("renew", k.key, err)
+	}
+	if k.demand == nil {
+		k.demand = &demand{done: make(chan struct{})}
+		k.pool.Requests.Go(limit.Renewal, k.renewOnDemand)
+	}
+	d := k.demand
+	k.withoutLock(func() {
+		select {
+		case <-d.done:
+			err = d.err
+		case <-ctx.Done():
+			err = fail.Unanswered(ctx, "renew", k.key, ctx.Err())
+		}
+	})
 	return err
 }
 
-// extendForCaller is extend for a caller who waits for the result. It fails if the section has ended, as it
-// may have during any wait.
-func (s *Section) extendForCaller(ctx context.Context, verb string, park time.Duration) (until time.Time, err error) {
+// renewOnDemand makes the renewal that Renew has asked for.
+func (k *Keeper) renewOnDemand() (confirmed bool) {
+	k.mu.Lock()
+	_ = k.awaitTurn(context.Background())
+	s := k.section
+	defer k.unlockAndReport(s)
+	d := k.demand
+	k.demand = nil
+	defer close(d.done)
+	if k.state != held || !s.lasts(k.now()) {
+		return false // each caller finds that its section has ended
+	}
+	r := k.newRenewal(noPark)
+	r.unplanned = true
+	_, d.err = k.extend(context.Background(), s.background(), r)
+	return d.err == nil
+}
+
+// checkLasts returns an error if the section has ended, as it may have during any wait.
+func (s *Section) checkLasts(verb string) error {
 	k := s.keeper
-	ended := func() error {
-		if s.lasts(k.now()) {
-			return nil
-		}
-		return cmp.Or(s.lossError(), fail.WithKey(verb, k.key, k.pool.cfg.Errors.NotLocked))
+	if s.lasts(k.now()) {
+		return nil
 	}
-	if err := ended(); err != nil {
-		return until, err
-	}
-	err = k.withResends(ctx, func() (err error) {
-		if err := k.awaitTurn(ctx); err != nil {
-			return fail.Unanswered(ctx, verb, k.key, err)
-		}
-		if err := ended(); err != nil {
-			return err
-		}
-		r := k.newRenewal(park)
-		r.unplanned = true
-		until, err = k.extend(ctx, ctx, r)
-		return err
-	})
-	return until, cmp.Or(ended(), err)
+	return cmp.Or(s.lossError(), fail.WithKey(verb, k.key, k.pool.cfg.Errors.NotLocked))
 }
 
 // extend makes one attempt to keep the key locked, and plans the next one. It is the only way to renew or
