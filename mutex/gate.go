@@ -39,14 +39,15 @@ func newGateTable(clock *clock.Clock, closed func() bool) gateTable {
 //
 // It is not a semaphore, since a holder may leave its lease there for the next one (see seat.Offer).
 type gate struct {
-	key     string
-	refs    int           // callers, holds and idle leases that refer to it
-	shut    bool          // a goroutine has passed: it asks the backend, or has the lock
-	waiters list.List     // of *gateWaiter, in order
-	holder  *Hold         // the hold for which the gate is shut; nil while the backend is asked
-	locked  *Hold         // the hold that Unlock and Current of a Leased refer to
-	idle    *lease.Keeper // the gate is open, and the next goroutine to pass takes this lease over
-	yield   bool          // the next goroutine to pass lets other processes have the key first
+	key      string
+	refs     int           // callers, holds and idle leases that refer to it
+	shut     bool          // a goroutine has passed: it asks the backend, or has the lock
+	waiters  list.List     // of *gateWaiter, in order
+	holder   *Hold         // the hold for which the gate is shut; nil while the backend is asked
+	locked   *Hold         // the hold that Unlock and Current of a Leased refer to
+	idle     *lease.Keeper // the gate is open, and the next goroutine to pass takes this lease over
+	yield    bool          // the next goroutine to pass lets other processes have the key first
+	reserved *reservation  // the gate is open, but only to an heir (heir.go)
 
 	reading       *reading // nil unless goroutines of the session read (rwgate.go)
 	outlook       outlook  // for readers, from the goroutine that has passed
@@ -122,7 +123,11 @@ func (t *gateTable) passOrQueue(ctx context.Context, key string, opts *settings,
 
 	// An open gate has waiters while the first one wakes. Only a writer may pass them, and a try was refused above.
 	mayBarge := !opts.Reader
-	if !g.shut && (mayBarge || g.first() == nil) {
+	mayPass := !g.shut && (mayBarge || g.first() == nil)
+	if g.reserved != nil && waits == acquire.ForHolder {
+		mayPass = sharesPlace(opts, g.reserved.opts)
+	}
+	if mayPass {
 		g.refs++
 		return t.pass(g, opts), nil, nil
 	}
@@ -146,7 +151,7 @@ func (t *gateTable) recheck(g *gate, me *gateWaiter, err error) (passed bool, _ 
 	switch {
 	case me.passage.gate != nil:
 		return true, err
-	case !g.shut && me.failed == nil:
+	case !g.shut && g.reserved == nil && me.failed == nil:
 		// It passes even if it gives up, since nobody else would wake the next waiter.
 		g.letThrough(me, t.pass(g, me.opts))
 		return true, err
@@ -176,19 +181,6 @@ func (t *gateTable) failWaiters(g *gate, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g.fail(err, func(w *gateWaiter) bool { return !w.hasDeadline && w.since <= called })
-}
-
-// hasWaiterLike reports whether a goroutine waits for the key's holder with the TTL and the mode of opts.
-func (t *gateTable) hasWaiterLike(g *gate, opts *settings) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for w := range g.inOrder {
-		alike := w.opts.TTL == opts.TTL && w.opts.Reader == opts.Reader
-		if alike && w.waits == acquire.ForHolder {
-			return true
-		}
-	}
-	return false
 }
 
 // isDeserted reports whether no goroutine is at the gate of key, or keeps it shut.
@@ -301,6 +293,7 @@ func (t *gateTable) close() (calls []*lazy.Context) {
 // pass shuts an open gate behind the caller, which inherits the lease that waits there.
 func (t *gateTable) pass(g *gate, opts *settings) passage {
 	g.shut = true
+	g.reserved = nil
 	return g.newPassage(t.takeIdle(g), opts)
 }
 

@@ -92,6 +92,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 			c.s.acquirer.Dismiss(gateKey, &c.opts.Policy)
 		}
 	}()
+	returns := c.s.acquirer.GaveUpJustNow(gateKey, &c.opts.Policy)
 	c.passage, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.waits)
 	outage := &c.passage.gate.outage
 	if err != nil {
@@ -113,6 +114,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 		Policy:    &c.opts.Policy,
 		Waits:     c.waits,
 		Outage:    outage,
+		Returns:   returns,
 		Route:     c.via,
 		OnAttempt: c.onAttempt,
 		OnRetry:   c.onRetry,
@@ -130,6 +132,10 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 func (c *lockCall) leaveGate() {
 	if found := c.call.Findings(); found.GaveUp != nil {
 		c.s.gates.failWaiters(c.passage.gate, found.LastCall, found.GaveUp)
+	}
+	if vacant := c.call.Vacant(); vacant != nil {
+		c.s.gates.leaveToHeir(c.passage.gate, c.opts, vacant)
+		return
 	}
 	c.s.gates.leave(c.ctx, c.passage)
 }
@@ -198,7 +204,7 @@ func (c *lockCall) setback(err error) {
 }
 
 // followed reports whether a goroutine waits at the gate that can use this call's place in the store's queue.
-func (c *lockCall) followed() bool { return c.s.gates.hasWaiterLike(c.passage.gate, c.opts) }
+func (c *lockCall) followed() bool { return c.s.gates.hasHeir(c.passage.gate, c.opts) }
 
 // shutTurnstile stops the new readers that pass a writer.
 func (c *lockCall) shutTurnstile(ctx context.Context) { c.turnstile.shut(ctx, c.s, &c.request) }

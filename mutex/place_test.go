@@ -38,18 +38,8 @@ func leaveVacant(t *testing.T, do doFunc) {
 
 // keepQueueBusy has three other processes hold "k" in turn, for 101 ms each, until the test ends.
 func keepQueueBusy(t *testing.T, b backend.Backend) {
-	var rivals sync.WaitGroup
-	t.Cleanup(rivals.Wait)
 	for range 3 {
-		m := newMutex(t, b, nil)
-		rivals.Go(func() {
-			for t.Context().Err() == nil {
-				_ = m.Do(t.Context(), func(ctx context.Context) error {
-					sleep.For(ctx, 101*ms)
-					return nil
-				})
-			}
-		})
+		keepHolding(t, newMutex(t, b, nil).Do, 101*ms)
 	}
 	synctest.Wait()
 }
@@ -244,15 +234,75 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 }
 
 func TestPlaceServesOnlyItsOwnModeAndTerm(t *testing.T) {
+	for name, leaver := range map[string]func(*mutex.Session) doFunc{
+		"mode": func(s *mutex.Session) doFunc { return s.RWMutex("k").RDo },
+		"term": func(s *mutex.Session) doFunc { return s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do },
+	} {
+		bubble(t, func(t *testing.T) {
+			w, _ := newWaiting(t)
+			s := newSession(t, w, nil)
+			defer s.Close(t.Context())
+			leaveVacant(t, leaver(s))
+			w.Forget()
+			wantErr(t, doWithin(t, vacantFor+ms, s.Mutex("k").Do), mutex.ErrHeld)
+			got := w.Calls("acquire")
+			if len(got) != 1 || got[0].Lease.Reader || got[0].Lease.TTL != 10*time.Second {
+				t.Errorf("%s: got %v; want a request of its own", name, got)
+			}
+		})
+	}
+}
+
+// keepHolding takes a lock for d, again and again, until the test ends.
+func keepHolding(t *testing.T, do doFunc, d time.Duration) {
+	var loop sync.WaitGroup
+	t.Cleanup(loop.Wait)
+	loop.Go(func() {
+		for t.Context().Err() == nil {
+			_ = do(t.Context(), func(ctx context.Context) error {
+				sleep.For(ctx, d)
+				return nil
+			})
+		}
+	})
+}
+
+// wantTurn fails the test unless one of a series of calls with this deadline gets the lock.
+func wantTurn(t *testing.T, deadline time.Duration, do doFunc) {
+	t.Helper()
+	for range 20 {
+		if doWithin(t, deadline, do) == nil {
+			return
+		}
+		time.Sleep(ms)
+	}
+	t.Error("20 calls in a row have missed their deadlines")
+}
+
+func TestImpatientWriterGetsItsTurnAmongReadersOfItsSession(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
-		s := newSession(t, w, nil)
-		defer s.Close(t.Context())
-		leaveVacant(t, s.RWMutex("k").RDo)
-		leaveVacant(t, s.Mutex("k").Do)
-		leaveVacant(t, s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do)
-		wantErr(t, s.Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
-		wantInQueue(t, w.Inner, 3)
+		m := newSession(t, memory.New(nil), nil).RWMutex("k")
+		for range 4 {
+			keepHolding(t, m.RDo, 200*ms)
+			time.Sleep(50 * ms)
+		}
+		wantTurn(t, 20*ms, m.Do)
+	})
+}
+
+func TestImpatientReaderAndWriterOfOneSessionGetTheirTurns(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		for range 3 {
+			keepHolding(t, newMutex(t, b, nil).Do, 500*ms)
+		}
+		m := newSession(t, b, nil).RWMutex("k")
+		var both sync.WaitGroup
+		for _, do := range []doFunc{m.Do, m.RDo} {
+			time.Sleep(300 * ms)
+			both.Go(func() { wantTurn(t, 600*ms, do) })
+		}
+		both.Wait()
 	})
 }
 

@@ -41,12 +41,14 @@ type Call struct {
 	onRetry    func(error) // may be nil
 	shortWaits int         // Waits in a row that returned nearly at once
 	successor  bool        // the last call for this place has given up just now
+
+	vacant chan struct{} // see Vacant
 }
 
 // NewCall returns a call that has sent nothing yet. ctx is the caller's.
 func (c *Client) NewCall(ctx context.Context, r Request) Call {
 	return Call{
-		place:    place{client: c, key: r.Key, policy: r.Policy},
+		place:    place{client: c, key: r.Key, policy: r.Policy, revisited: r.Returns},
 		patience: patience{client: c, ctx: ctx, key: r.Key, waits: r.Waits, keyOutage: r.Outage, onAttempt: r.OnAttempt},
 		route:    r.Route,
 		onRetry:  r.OnRetry,

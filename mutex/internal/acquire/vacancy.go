@@ -76,6 +76,7 @@ func (c *Call) takePlace() {
 	if ok {
 		c.place.discardUnused(c.patience.ctx)
 		left.policy = c.place.policy
+		left.revisited = left.revisited || c.place.revisited
 		c.place = left
 	}
 	c.place.revisited = c.place.revisited || !v.followed
@@ -94,13 +95,27 @@ func (c *Call) leavePlace(hooks *Hooks) {
 	}
 	wanted := v.followed || c.comesBack()
 	if p.isPending() && wanted && p.client.cfg.Work.Join() {
-		go v.keep(c.patience.ctx, *p)
+		c.vacant = make(chan struct{})
+		go v.keep(c.patience.ctx, *p, c.vacant)
 		p.unused = nil // it has gone with the place
 	} else {
 		close(v.place)
 		p.abandon()
 	}
 	p.client.vacancies.put(idOf(p.key, p.policy), v)
+}
+
+// Vacant returns nil unless Run has left its place to the next call. The channel is closed when that place
+// has been taken or given up.
+func (c *Call) Vacant() <-chan struct{} { return c.vacant }
+
+// GaveUpJustNow reports whether a call like this has just given up, with none waiting behind it. A caller asks
+// when it comes, since it may wait long for other goroutines before its Run.
+func (c *Client) GaveUpJustNow(key string, policy *lease.Policy) bool {
+	c.vacancies.mu.Lock()
+	defer c.vacancies.mu.Unlock()
+	v := c.vacancies.byID[idOf(key, policy)]
+	return v != nil && !v.followed
 }
 
 // wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
@@ -129,8 +144,9 @@ func (c *Client) Dismiss(key string, policy *lease.Policy) {
 }
 
 // keep has p until a caller takes it, or else gives it up. Only the values of ctx are used.
-func (v *vacancy) keep(ctx context.Context, p place) {
+func (v *vacancy) keep(ctx context.Context, p place, done chan<- struct{}) {
 	defer p.client.cfg.Work.End()
+	defer close(done)
 	taken := v.offer(ctx, &p)
 	close(v.place)
 	if !taken {
