@@ -306,6 +306,21 @@ func TestImpatientReaderAndWriterOfOneSessionGetTheirTurns(t *testing.T) {
 	})
 }
 
+func TestWriterThatMostlyPausesLetsReadersIn(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		keepHolding(t, newSession(t, b, nil).RWMutex("k").RDo, time.Minute)
+		synctest.Wait()
+		writer := newMutex(t, b, nil)
+		reader := newSession(t, b, nil).RWMutex("k")
+		for range 5 {
+			wantErr(t, doWithin(t, 10*ms, writer.Do), mutex.ErrHeld)
+			wantNoErr(t, doWithin(t, 11*ms, reader.RDo))
+			time.Sleep(200 * ms)
+		}
+	})
+}
+
 func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
 	type traceKey struct{}
 	bubble(t, func(t *testing.T) {

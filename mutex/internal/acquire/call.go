@@ -42,6 +42,7 @@ type Call struct {
 	shortWaits int         // Waits in a row that returned nearly at once
 	successor  bool        // the last call for this place has given up just now
 
+	began  time.Duration // when the call began to wait for the holder
 	vacant chan struct{} // see Vacant
 }
 

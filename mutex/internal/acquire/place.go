@@ -233,11 +233,13 @@ func (p *place) stayInQueue(ctx context.Context) bool {
 	return true
 }
 
+// behindReaders reports whether this is a writer that readers have refused.
+func (p *place) behindReaders() bool { return p.shared && !p.policy.Reader }
+
 // starves reports, after a refusal, whether this is a writer that new readers could pass for ever.
 func (p *place) starves() bool {
-	refusedByReaders := p.shared && !p.policy.Reader
 	hasNoTicket := p.client.waiter == nil || p.unseen
-	return refusedByReaders && hasNoTicket
+	return p.behindReaders() && hasNoTicket
 }
 
 // keep gives a lease to a keeper, which answers for the attempt from now on. The lease is unused so far.

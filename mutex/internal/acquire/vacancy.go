@@ -29,6 +29,7 @@ func idOf(key string, p *lease.Policy) placeID { return placeID{key, p.TTL, p.Re
 
 // vacancy is what a caller that has given up leaves for the next one.
 type vacancy struct {
+	life     time.Duration // of the place
 	followed bool          // the next caller is waiting already; guarded by vacancies.mu
 	dismiss  chan struct{} // closing it ends the place; nil if that is kept for a caller that may come back
 	place    chan place    // yields the place at most once; closed if there is none
@@ -67,6 +68,7 @@ func (c *Call) takePlace() {
 	if c.patience.waits != ForHolder {
 		return
 	}
+	c.began = c.place.client.cfg.Clock.Elapsed()
 	v := c.place.client.vacancies.take(idOf(c.place.key, c.place.policy))
 	if v == nil {
 		return
@@ -89,7 +91,12 @@ func (c *Call) leavePlace(hooks *Hooks) {
 		p.abandon()
 		return
 	}
-	v := &vacancy{followed: hooks.Followed(), place: make(chan place)}
+	v := &vacancy{life: vacantFor, followed: hooks.Followed(), place: make(chan place)}
+	if p.behindReaders() && !v.followed {
+		// The place stops new readers. A writer that pauses for longer than it waits means to let them in.
+		waited := p.client.cfg.Clock.Elapsed() - c.began
+		v.life = min(max(waited, claimWithin), vacantFor)
+	}
 	if !c.comesBack() {
 		v.dismiss = make(chan struct{})
 	}
@@ -158,7 +165,7 @@ func (v *vacancy) keep(ctx context.Context, p place, done chan<- struct{}) {
 // offer keeps p in the store's queue until a caller takes it, which it reports, or its time is over, or its
 // turn has come.
 func (v *vacancy) offer(ctx context.Context, p *place) (taken bool) {
-	over := time.After(vacantFor)
+	over := time.After(v.life)
 	for {
 		var answered <-chan struct{}
 		var unclaimed <-chan time.Time
