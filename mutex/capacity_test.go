@@ -65,3 +65,23 @@ func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 		}
 	})
 }
+
+func TestSilentShardCostsNoLockOnAnother(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnRenew(func(ctx context.Context, held backend.Lease) error {
+			if held.Key != "healthy" {
+				return silence(ctx, held)
+			}
+			return n.Inner.Renew(ctx, held)
+		})
+		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
+		defer s.Close(t.Context())
+		h := hold(t, s.Mutex("healthy").With(mutex.LockOptions{TTL: 2 * time.Second}))
+		for i := range 200 {
+			hold(t, s.Mutex(strconv.Itoa(i)))
+		}
+		time.Sleep(15 * time.Second)
+		wantNoErr(t, h.Err())
+	})
+}

@@ -50,6 +50,9 @@ const (
 	minWindow = 16
 )
 
+// maxHanging bounds the renewals that Go sends to a store that does not answer.
+const maxHanging = 256
+
 // Limiter queues the requests for which its window has no room. It is safe for concurrent use.
 type Limiter struct {
 	maxDelay, maxWait time.Duration // zero if the window is fixed
@@ -63,6 +66,7 @@ type Limiter struct {
 	pollIsNext bool
 	distance   time.Duration // the time of an answer that our other requests don't delay
 	lastAnswer time.Time
+	watching   bool // the timer of watchRenewals runs
 }
 
 // Fixed returns a limiter for n connections.
@@ -143,7 +147,32 @@ func (l *Limiter) Go(c Class, request func() (answered bool)) {
 	defer l.mu.Unlock()
 	l.queues[c].PushBack(func(s Slot) { go run(s) })
 	l.dispatch()
+	l.watchRenewals()
 }
+
+// watchRenewals sends queued renewals beyond the window if answers stop. A store that is only behind keeps
+// answering. But one silent shard can fill the window, and must not cost the locks on the others.
+func (l *Limiter) watchRenewals() {
+	if !l.adapts() || l.watching || l.queues[Renewal].Len() == 0 {
+		return
+	}
+	l.watching = true
+	before := l.lastAnswer
+	time.AfterFunc(l.allowedTime(), func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		silent := l.lastAnswer.Equal(before)
+		for silent && l.queues[Renewal].Len() > 0 && l.ofClass[Renewal] < maxHanging {
+			l.startNext(Renewal)
+		}
+		l.watching = false
+		l.watchRenewals()
+	})
+}
+
+// allowedTime returns the time within which an answer is prompt. One request may take two round trips where
+// another takes one.
+func (l *Limiter) allowedTime() time.Duration { return 2*l.distance + l.maxDelay }
 
 // Answered tells an adaptive limiter that the store has just answered the request. A prompt answer
 // widens the window, and a delayed one narrows it. A failure does neither: if one server of a cluster
@@ -162,8 +191,7 @@ func (s Slot) Answered() {
 	if uncrowded || took < l.distance {
 		l.distance = took
 	}
-	// One request may take two round trips where another takes one.
-	allowed := 2*l.distance + l.maxDelay
+	allowed := l.allowedTime()
 
 	// The window has changed since the request was sent, and would swing if that were ignored.
 	withFullWindow := took * time.Duration(l.window) / time.Duration(s.crowd)
@@ -225,8 +253,13 @@ func (l *Limiter) dispatch() {
 		if i < 0 {
 			return
 		}
-		queue := &l.queues[order[i]]
-		start := queue.Remove(queue.Front()).(func(Slot))
-		start(l.take(order[i]))
+		l.startNext(order[i])
 	}
+}
+
+// startNext starts the first queued request of class c.
+func (l *Limiter) startNext(c Class) {
+	queue := &l.queues[c]
+	start := queue.Remove(queue.Front()).(func(Slot))
+	start(l.take(c))
 }
