@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -160,5 +161,28 @@ func TestTriesWithoutPausesTakeTimeOnASession(t *testing.T) {
 		rs := redsync.On(newSession(t, memory.New(nil)))
 		mustLock(t, rs.NewMutex("k", redsync.WithExpiry(200*time.Millisecond)))
 		mustUnlock(t, mustLock(t, rs.NewMutex("k", redsync.WithTries(20000), redsync.WithRetryDelay(0))))
+	})
+}
+
+func TestFewTriesInALoopGetTheirTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memory.New(nil)
+		for range 3 {
+			rival := newSession(t, store).Mutex("k")
+			go func() {
+				for rival.Lock(t.Context()) == nil {
+					sleep.For(t.Context(), 101*time.Millisecond)
+					_ = rival.Unlock(t.Context())
+				}
+			}()
+		}
+		synctest.Wait()
+		m := redsync.On(newSession(t, store)).NewMutex("k", redsync.WithTries(3), redsync.WithRetryDelay(20*time.Millisecond))
+		for begin := time.Now(); m.Lock() != nil; {
+			if time.Since(begin) > time.Second {
+				t.Fatal("it has missed its turn")
+			}
+		}
+		mustUnlock(t, m)
 	})
 }

@@ -68,17 +68,17 @@ func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, e
 		return nil, refusal
 	}
 
-	waiting, stop := context.WithCancel(ctx)
+	waiting, stop := context.WithCancelCause(ctx)
 	ranOut := make(chan bool)
 	go func() {
 		for more && sleep.For(waiting, max(pause, shortestPause)) {
 			pause, more = next()
 		}
-		stop()
+		stop(context.DeadlineExceeded) // so the session keeps the place of a program that calls again
 		ranOut <- !more
 	}()
 	holds, err := group.Hold(waiting)
-	stop()
+	stop(nil)
 	outOfTries := <-ranOut
 	switch {
 	case err == nil:

@@ -133,7 +133,9 @@ func (c *Call) wasCutShort() bool {
 // comesBack reports whether the caller seems to call again after each deadline. A single call that fails
 // should leave nothing behind.
 func (c *Call) comesBack() bool {
-	return c.place.revisited && c.patience.ctx.Err() == context.DeadlineExceeded
+	ctx := c.patience.ctx
+	timedOut := ctx.Err() == context.DeadlineExceeded || context.Cause(ctx) == context.DeadlineExceeded
+	return c.place.revisited && timedOut
 }
 
 // Dismiss says that no goroutine waits for key any more. A place that was kept for one is given up.
