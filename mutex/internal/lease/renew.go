@@ -107,6 +107,7 @@ func (k *Keeper) renewOnDemand() (confirmed bool) {
 	}
 	r := k.newRenewal(noPark)
 	r.unplanned = true
+	d.err = fail.WithKey("renew", k.key, fail.ErrUnknown) // if the backend does not return
 	_, d.err = k.extend(context.Background(), s.background(), r)
 	return d.err == nil
 }
