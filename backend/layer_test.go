@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,12 +21,16 @@ func around(f func(context.Context, backend.Call) (backend.Reply, error)) backen
 }
 
 func TestAroundSeesEveryCallWithTheCallersKeys(t *testing.T) {
+	var mu sync.Mutex
 	seen := map[string]bool{}
 	faults := conformance.CheckLayer(backend.NewLayer(backend.Hooks{
 		Key:   func(key string) string { return key + "@acme" },
 		Unkey: func(stored string) (string, bool) { return strings.CutSuffix(stored, "@acme") },
 		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if seen[fmt.Sprint(c.Op, " ", c.Wait, c.Batch)] = true; strings.Contains(c.String(), "acme") {
+			mu.Lock()
+			seen[fmt.Sprint(c.Op, " ", c.Wait, c.Batch)] = true
+			mu.Unlock()
+			if strings.Contains(c.String(), "acme") {
 				t.Errorf("Around sees %v", c)
 			}
 			return c.Next(ctx)
