@@ -60,18 +60,18 @@ func marked(ctx context.Context, err error) error {
 	return err
 }
 
-// connectionErrors may come without their *net.OpError: go-redis strips it during its handshake.
-var connectionErrors = []error{
-	io.EOF, io.ErrUnexpectedEOF, os.ErrDeadlineExceeded,
-	syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE, syscall.ETIMEDOUT,
-}
+// connectionErrnos may come without their *net.OpError: go-redis strips it during its handshake.
+var connectionErrnos = []syscall.Errno{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE, syscall.ETIMEDOUT}
 
 func isConnectionError(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Op != "remote error" && op.Op != "local error" // crypto/tls names its alerts so
 	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(connectionErrnos, errno) {
+		return true
+	}
 	_, lookup := errors.AsType[*net.DNSError](err)
-	return lookup || slices.ContainsFunc(connectionErrors, func(kind error) bool { return errors.Is(err, kind) })
+	return lookup || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // ReleaseAnswer returns the answer of a Release that did not find the key held by held.Owner:

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -71,7 +72,7 @@ func (r refusal) Is(target error) bool { return errors.Is(r.error, target) }
 
 func (r refusal) As(target any) bool {
 	switch target.(type) {
-	case **net.OpError, **net.DNSError:
+	case **net.OpError, **net.DNSError, *syscall.Errno:
 		return false
 	}
 	return errors.As(r.error, target)
