@@ -185,8 +185,8 @@ func testLeakedSearchPath(t *testing.T, s *site) {
 	trySQL(t, process("public.leaked"), "k", backend.ErrHeld)
 
 	// A table outside the default path must not read as one without locks.
-	trySQL(t, process("stranger.tenants"), "k", nil)
-	if seen, err := process("tenants").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
+	trySQL(t, process("stranger.hidden"), "k", nil)
+	if seen, err := process("hidden").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
 		t.Errorf("Inspect: got Held %v and the error %v, want ErrSearchPath", seen.Held, err)
 	}
 
