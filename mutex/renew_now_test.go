@@ -114,3 +114,12 @@ func ExampleHold_Renew() {
 	// composing
 	// sending
 }
+
+func ExampleSession_TTL() {
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	defer locks.Close(context.Background())
+
+	usual, longest := locks.TTL()
+	fmt.Println("a term is", usual, "and can be set to", longest)
+	// Output: a term is 10s and can be set to 24h0m0s
+}
