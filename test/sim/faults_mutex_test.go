@@ -152,8 +152,7 @@ var moves = []fault{
 // cohorts are faults in how the readers of a session share a lease.
 var cohorts = []fault{
 	{"the first reader to unlock releases the lease", sim.Apart, 300, []edit{
-		{mutexPkg.in("unlock"), "if c.last != s", "if c.carrier.listeners = nil; false"},
-		{mutexPkg.in("unlock"), "defer c.room.Gone()", "if c.last == s {\ndefer c.room.Gone()\n}"},
+		{mutexPkg.in("unlock"), "if c.last != s {", "if c.last != s {\nl := c.keeper.term.Lease\nc.keeper.withoutLock(func() { _ = c.keeper.pool.cfg.Backend.Release(ctx, l) })"},
 	}},
 	{"a writer does not wait for local readers that lost their lease", sim.Apart, 300, []edit{
 		{mutexPkg.in("accept"), "hooks.Obstacle() != nil", "false"},
@@ -192,7 +191,7 @@ var namedInMutex = []schedule{
 // slips are mistakes in package mutex that no simulated schedule shows.
 var slips = []schedule{
 	{"parks are repeated among the renewals", "test/interrupt", "TestParksDelayNoRenewal/quorum", "beside 2000 parks", []edit{
-		{mutexPkg, "repairs.Start(", "renewals.Start("},
+		{mutexPkg, "repairs.Start(func() { k.renew() })", "Requests.Go(limit.Renewal, k.renew)"},
 	}},
 	{"a renewal without an answer is taken not to have arrived", "mutex", "TestRenewalWithoutAnswerDoesNotOutlastMinHold", "not free", []edit{
 		{mutexPkg.in("sendRenew"), "!backend.Unsent(err)", "err == nil"},
