@@ -44,7 +44,8 @@ func TestPauseDuringALongHold(t *testing.T) {
 				acquire(s.T, s.holder, lease(key, "holder", time.Hour))
 				go b.Wait(s.Context(), lease(key, "waiter", time.Minute))
 			}
-			time.Sleep(10 * time.Second)
+			// By now the pauses have grown. From 15 s on, a waiter also reads to renew its place.
+			time.Sleep(8 * time.Second)
 
 			store.reads.Store(0)
 			time.Sleep(6 * c.longest)
