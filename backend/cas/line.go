@@ -39,7 +39,7 @@ func ticketOf(l backend.Lease) ticket {
 type place struct {
 	ticket
 	until time.Time     // by reading.now: the waiter is not called later
-	needs time.Duration // the shortest turn that it may get after a missed one
+	needs time.Duration // see turnNeeded
 }
 
 func (p place) lasts(at time.Time) bool { return p.until.After(at) }

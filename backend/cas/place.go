@@ -64,7 +64,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	l.places[i].until = l.now.Add(placeLife)
-	l.places[i].needs = turnNeeded(&lock.reading, m.writes.likely(lock.took))
+	l.places[i].needs = turnNeeded(lock.took, m.writes.likely(lock.took))
 	l.claims = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeLine(ctx, l); err != nil {

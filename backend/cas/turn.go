@@ -7,28 +7,26 @@ import (
 )
 
 // A turn is the time for which a free key is reserved for the first waiter. It is long, because that
-// waiter may be in a pause between two reads. But all waiters read when a turn runs out, so the turn
-// after a missed one can be short. That way a row of dead waiters costs little more than one.
+// waiter may be in a pause between two reads. But waiters that see a turn read more often, so the turn
+// after a missed one can be shorter. That way a row of dead waiters costs little more than one.
 const (
-	turnLength   = 2 * time.Second
-	shortestTurn = 50 * time.Millisecond // besides the time for requests
+	turnLength     = 2 * time.Second
+	minPauseInTurn = 40 * time.Millisecond
+	turnSlack      = 10 * time.Millisecond // for late timers
 )
 
-// turnNeeded returns the turn that a waiter needs after a missed one, which it states in its place.
-// r is its read of the lock, and write the time that its writes take.
-func turnNeeded(r *reading, write time.Duration) time.Duration {
-	// Without an exact clock, each waiter counts a turn from the read in which it first saw it.
-	lag := maxPause
-	if r.hasClock() {
-		lag = min(r.tick(), maxPause)
-	}
-	// The waiter may lose the race to begin the turn, and then has to read and write again.
-	return min(shortestTurn+lag+4*(r.took+write), turnLength)
-}
+// pauseInTurn returns the longest pause of a waiter that has seen another's turn of this length. It
+// can't just read at the end of that turn, which only an exact clock would tell it.
+func pauseInTurn(length time.Duration) time.Duration { return max(length/4, minPauseInTurn) }
 
-// turnAfter returns the length of the turn that follows a missed one. Turns shrink step by step, so a
-// brief stall does not cost the waiter behind a single dead one its place.
-func turnAfter(missed, needed time.Duration) time.Duration { return max(missed/4, needed) }
+// turnNeeded returns the time in which a waiter can take a key, given how long its requests take. It
+// may lose the race to begin its turn, and then has to read and write again.
+func turnNeeded(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
+
+// turnAfter returns the length of the turn that follows a missed one.
+func turnAfter(missed, needed time.Duration) time.Duration {
+	return min(pauseInTurn(missed)+needed, turnLength)
+}
 
 // confirmTurn passes on the turn that this call has just written in s, if its waiter has gone.
 //

@@ -29,8 +29,8 @@ type waiter struct {
 
 // Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
 // 128 waiters are served in the order in which they joined. One that has died in the last 30 s delays
-// the others by two seconds, and each further one right behind it by much less, or by a second if the
-// store's clock is coarse or missing. If the store refuses the line's record, Wait polls.
+// the others by two seconds, and each further one right behind it by much less.
+// If the store refuses the line's record, Wait polls.
 //
 // If a request fails while the caller has a place, Wait returns a hint whose Ticket keeps it.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -181,6 +181,9 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	rest = max(rest, min(w.opts.Poll, s.tick()))
 
 	limit := min(rest+time.Millisecond, maxPause)
+	if s.reserved() {
+		limit = min(limit, pauseInTurn(s.Turn.length()))
+	}
 	if joined { // the holder may have found the line empty just before, and remove the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.took))
 	}

@@ -272,7 +272,7 @@ func TestDeadWaitersInARow(t *testing.T) {
 			time.Sleep(100 * ms)
 			s.release()
 			s.waiter("second") // sees the turn long before the first does
-			served(t, first, 9*time.Second)
+			served(t, first, 4*time.Second)
 		})
 	}
 }

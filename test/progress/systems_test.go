@@ -3,6 +3,7 @@ package progress
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -35,6 +36,7 @@ var stores = []system{
 	{"quorum", quorumOfThree, progress.Sharing, effort.Full},
 	{"cas that wakes", casThatWakes, fair, effort.Full},
 	{"cas that polls", casThatPolls, fair, effort.Long},
+	{"cas with a coarse clock", casWithCoarseClock, fair, effort.Long},
 	{"redis", onRedis(redis.Options{}), fair, effort.Long},
 	{"redis unordered", onRedis(redis.Options{Unordered: true}), progress.Sharing, effort.Long},
 }
@@ -86,6 +88,13 @@ func quorumOfThree(*testing.T) progress.Open {
 
 func casThatWakes(*testing.T) progress.Open { return onStore(newTable()) }
 func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }{newTable()}) }
+
+// casWithCoarseClock knows the store's time to the second, as on Kubernetes and S3.
+func casWithCoarseClock(*testing.T) progress.Open {
+	coarse := newTable()
+	coarse.tick = time.Second
+	return onStore(coarse)
+}
 
 func onStore(s cas.Store) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return cas.New(p.RemoteStore(s), nil) }

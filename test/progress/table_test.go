@@ -9,8 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// table is a cas.Store and a cas.Watcher in memory, with an exact clock.
+// table is a cas.Store and a cas.Watcher in memory.
 type table struct {
+	tick time.Duration // of its clock
+
 	mu     sync.Mutex
 	rows   map[string]row
 	writes int
@@ -22,7 +24,7 @@ type row struct {
 	replaced chan struct{}
 }
 
-func newTable() *table { return &table{rows: make(map[string]row)} }
+func newTable() *table { return &table{tick: time.Microsecond, rows: make(map[string]row)} }
 
 func (t *table) row(key string) row {
 	t.mu.Lock()
@@ -32,8 +34,8 @@ func (t *table) row(key string) row {
 
 func (t *table) Get(_ context.Context, key string) (cas.Entry, error) {
 	e := t.row(key).Entry
-	e.Earliest = time.Now()
-	e.Latest = e.Earliest.Add(time.Microsecond)
+	e.Earliest = time.Now().Truncate(t.tick)
+	e.Latest = e.Earliest.Add(t.tick)
 	return e, nil
 }
 
