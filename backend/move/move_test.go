@@ -41,15 +41,7 @@ func TestConformance(t *testing.T) {
 func TestConformanceFromAQuorum(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(t testing.TB) backend.Backend {
-		// With a delay, no node is a whole request behind the others. It could miss the raise of a short hold, and
-		// give that token to readers: a limit of Revoke on nodes that only count (doc/dev/quorum.md).
-		node := func() backend.Backend {
-			return before(memory.New(nil), func(backend.Op) error {
-				time.Sleep(time.Microsecond)
-				return nil
-			})
-		}
-		q, err := quorum.New([]backend.Backend{node(), node(), node()}, nil)
+		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 		is(t, err, nil)
 		b := both(t, q, memory.New(nil))
 		t.Cleanup(func() { is(t, b.Close(context.Background()), nil) })

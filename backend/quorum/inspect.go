@@ -12,7 +12,7 @@ import (
 // Inspect returns the state of a key on a majority of the nodes. If a majority is locked with
 // different tokens, the token is zero: several clients are asking for the key at this moment, or
 // its holder is a client that takes no tokens. If a majority has readers, Readers is the largest
-// number on one node, and Token is the smallest of the nodes' tokens.
+// number on one node, and Token is the largest of the nodes' tokens.
 //
 // A quarantined node counts only if it has the key, since it may have lost it. If the answer depends
 // on such a node, Inspect fails as it does for one that is unavailable.
@@ -180,7 +180,7 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 		}
 		if n.Readers > 0 && token > 0 {
 			seen.Readers = max(seen.Readers, n.Readers)
-			seen.Token = min(seen.Token, n.Token)
+			seen.Token = max(seen.Token, n.Token)
 		}
 		if n.Holder != nil && token > 0 {
 			seen.Holder = n.Holder

@@ -71,11 +71,11 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 		if _, err := q.Revoke(t.Context(), "k", base+5); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Revoke of another token: got %v, want ErrLost", err)
 		}
-		nodes[2].setDown(true)
-		if _, err := q.Revoke(t.Context(), "k", base+10); err == nil || backend.IsDefinite(err) {
+		nodes[0].setDown(true)
+		if _, err := q.Revoke(t.Context(), "k", base+30); err == nil || backend.IsDefinite(err) {
 			t.Errorf("Revoke of a token that only a dead node has: got %v, want an unknown outcome", err)
 		}
-		nodes[2].setDown(false)
+		nodes[0].setDown(false)
 		for range 2 {
 			if left, err := q.Revoke(t.Context(), "k", seen.Token); err != nil || left < time.Until(b.Until()) {
 				t.Fatalf("Revoke: got %v, %v", left, err)
@@ -85,6 +85,76 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 			if err := q.Renew(t.Context(), l); !errors.Is(err, backend.ErrLost) {
 				t.Errorf("Renew of %s: got %v, want ErrLost", l.Owner, err)
 			}
+		}
+	})
+}
+
+// missAWriter returns nodes of which the first has missed a hold, so its next token is that hold's.
+func missAWriter(t *testing.T) (nodes []*remote, last backend.Token) {
+	nodes = newRemotes(3)
+	nodes[0].setDown(true)
+	q := quorumOf(t, nodes...)
+	writer := holdOnAll(t, q, lease("w"))
+	if err := q.Release(t.Context(), writer); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	nodes[0].setDown(false)
+	return nodes, writer.Token
+}
+
+func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
+	for _, oneIsDown := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes, last := missAWriter(t)
+			nodes[2].setDelay(ms) // so that the first node is part of each majority
+			nodes[2].setDown(oneIsDown)
+			q := quorumOf(t, nodes...)
+			held := holdOnAll(t, q, reader("a"))
+			if got := nodes[0].sees("k").Token; got != last {
+				t.Fatalf("the first node's readers have token %d, want the writer's %d", got, last)
+			}
+
+			if _, err := q.Revoke(t.Context(), "k", last); err == nil || backend.IsDefinite(err) == oneIsDown {
+				t.Errorf("a node is down: %v; got %v, want ErrLost, or with that an unknown outcome", oneIsDown, err)
+			}
+			for i, n := range nodes {
+				if n.sees("k").Revoked {
+					t.Errorf("node %d has revoked the reader", i)
+				}
+			}
+
+			seen, err := q.Inspect(t.Context(), "k")
+			if err != nil || seen.Token <= last {
+				t.Fatalf("Inspect: got %+v, %v; want a token above %d", seen, err, last)
+			}
+			if _, err := q.Revoke(t.Context(), "k", seen.Token); err != nil {
+				t.Errorf("Revoke with the token of Inspect: %v", err)
+			}
+			if err := q.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
+				t.Errorf("Renew after that: got %v, want ErrLost", err)
+			}
+		})
+	}
+}
+
+func TestRevokeSparesAReaderThatArrivesAfterItsInspection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes, last := missAWriter(t)
+		q := quorumOf(t, nodes...)
+		nodes[0].setDelay(2 * ms)
+		go func() {
+			time.Sleep(ms)
+			if _, err := q.Acquire(t.Context(), reader("a")); err != nil {
+				t.Error(err)
+			}
+		}()
+		if _, err := q.Revoke(t.Context(), "k", last); !errors.Is(err, backend.ErrLost) {
+			t.Errorf("got %v, want ErrLost", err)
+		}
+		time.Sleep(10 * ms)
+		if seen := nodes[0].sees("k"); seen.Token != last || seen.Revoked {
+			t.Errorf("the first node has %+v, want a live reader with token %d", seen, last)
 		}
 	})
 }

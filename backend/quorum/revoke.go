@@ -23,7 +23,7 @@ type revocation struct {
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
 //
-// Readers may have another token on each node. Any of these names them all.
+// Readers may have another token on each node. The one that Inspect returns names them all.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
@@ -31,29 +31,32 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 
-	// A node whose readers have another token can't tell alone whether they are meant. It waits until
-	// the inspections of all nodes have been compared.
+	// A node with readers can't tell alone whether they are meant. It waits until the inspections of
+	// the nodes have been compared.
 	looks := newSurvey[backend.Inspection](q, "revoke", key)
-	compared := make(chan struct{}) // closed when namesReaders and doubt are set
-	var namesReaders bool
-	var doubt error
+	compared := make(chan struct{}) // closed when mismatch is set
+	var mismatch error
 	q.spawn(func() {
 		defer close(compared)
-		namesReaders, doubt = showsReaders(context.WithoutCancel(ctx), looks, token)
+		mismatch = checkReadersToken(context.WithoutCancel(ctx), looks, token)
 	})
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
-			before, err := n.inspect(ctx, key) // without it, a leftover is still removed
+			before, err := n.inspect(ctx, key)
 			looks.cast(n.index, before, err)
 			own := token
-			if before.Readers > 0 && before.Token != token {
+			switch {
+			case err != nil: // a writer or a leftover can be revoked without it
+			case before.Readers > 0:
 				<-compared
-				if doubt != nil {
-					return revocation{}, doubt
+				if mismatch != nil {
+					return revocation{}, mismatch
 				}
-				if namesReaders {
-					own = before.Token
-				}
+				own = before.Token
+			case !before.Held, 0 < before.Token && before.Token < token:
+				// A node that lags may be about to give this token to later readers. It is asked for one
+				// that nobody has, since its answer may be that it can't revoke at all.
+				own = backend.MaxToken
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
 			return revocation{left, before.Parked}, err
@@ -79,18 +82,29 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 }
 
 // errOtherReaders is a node's vote if its readers may or may not be those that the token names.
-var errOtherReaders = errors.New("its readers have another token, and a node that may have this one is missing: inspect the key again")
+var errOtherReaders = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
-// showsReaders reports whether a node has readers with the token. It waits for a majority, and briefly
-// for the others. It fails if it has found none, and not all nodes have answered.
-func showsReaders(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) (bool, error) {
-	hasThem := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
-	found := func() bool { return looks.countFunc(hasThem) > 0 }
-
-	_ = looks.collect(ctx, func() bool { return found() || looks.agreed() }) // ctx does not end
-	looks.collectFor(ctx, looks.q.silenceLimit(), found)
-	if !found() && looks.count(isOK) < len(looks.replies) {
-		return false, errOtherReaders
+// checkReadersToken returns nil if the token names the present readers: one node has it for them, and a
+// majority has it or a smaller one. It returns ErrLost if the missing nodes can't make that true.
+//
+// One node is not enough. If it has missed a writer, it may give that writer's token to later readers.
+// The writer's own majority gives them larger ones.
+func checkReadersToken(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) error {
+	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
+	isNotAbove := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token <= token }
+	namedWith := func(more int) bool {
+		return looks.countFunc(isAt)+more > 0 && looks.countFunc(isNotAbove)+more >= looks.need
 	}
-	return found(), nil
+	named := func() bool { return namedWith(0) }
+	ruledOut := func() bool { return !namedWith(looks.count(isOpen | isFailed)) }
+
+	// The other half of the time is for the revocation.
+	looks.collectFor(ctx, looks.q.opts.NodeTimeout/2, func() bool { return named() || ruledOut() })
+	switch {
+	case named():
+		return nil
+	case ruledOut():
+		return backend.ErrLost
+	}
+	return errOtherReaders
 }
