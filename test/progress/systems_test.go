@@ -2,6 +2,7 @@ package progress
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // system is a column of the table.
@@ -41,6 +43,12 @@ var stores = []system{
 	{"redis unordered", onRedis(redis.Options{Unordered: true}), progress.Sharing, effort.Long},
 }
 
+// sickQuorums have two healthy nodes of three.
+var sickQuorums = []system{
+	{"quorum with a dead node", quorumWith(deadNode), progress.Sharing, effort.Long},
+	{"quorum with a slow node", quorumWith(slowNode), progress.Sharing, effort.Long},
+}
+
 // In a move, every second process uses both stores, and the others only one.
 var moves = []system{
 	{"move beside old", moving(inMemory, inMemory, oldStore), fair, effort.Full},
@@ -57,7 +65,7 @@ func systems() (all []system) {
 	}
 	// Three servers make this the slowest system, so it does not run behind fencing too.
 	all = append(all, system{"redis quorum", redisQuorum, fair, effort.Long})
-	return append(all, moves...)
+	return slices.Concat(all, sickQuorums, moves)
 }
 
 func inMemory(*testing.T) progress.Open {
@@ -79,10 +87,39 @@ func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 }
 
 // quorumOfThree has no order, since its nodes are no quorum.Queuers.
-func quorumOfThree(*testing.T) progress.Open {
-	a, b, c := memory.New(nil), memory.New(nil), memory.New(nil)
-	return func(p *progress.Process) (backend.Backend, error) {
-		return quorum.New([]backend.Backend{p.Remote(a), p.Remote(b), p.Remote(c)}, nil)
+var quorumOfThree = quorumWith(inMemory)
+
+// quorumWith is a quorum of the given node and two in memory.
+func quorumWith(node starter) starter {
+	return func(t *testing.T) progress.Open {
+		open := node(t)
+		b, c := memory.New(nil), memory.New(nil)
+		return func(p *progress.Process) (backend.Backend, error) {
+			a, err := open(p)
+			if err != nil {
+				return nil, err
+			}
+			return quorum.New([]backend.Backend{a, p.Remote(b), p.Remote(c)}, nil)
+		}
+	}
+}
+
+var (
+	deadNode = delayed(24 * time.Hour)        // silence is worse than a refused connection
+	slowNode = delayed(20 * time.Millisecond) // not slow enough to be set aside
+)
+
+// delayed is a store in memory that lets each request wait for d.
+func delayed(d time.Duration) starter {
+	delay := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if !sleep.For(ctx, d) {
+			return backend.Reply{}, ctx.Err()
+		}
+		return c.Next(ctx)
+	}
+	return func(*testing.T) progress.Open {
+		store := backend.Wrap(memory.New(nil), backend.NewLayer(backend.Hooks{Around: delay}))
+		return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
 	}
 }
 
