@@ -154,6 +154,9 @@ var cohorts = []fault{
 	{"the first reader to unlock releases the lease", sim.Apart, 300, []edit{
 		{mutexPkg.in("unlock"), "if c.last != s {", "if c.last != s {\nl := c.keeper.term.Lease\nc.keeper.withoutLock(func() { _ = c.keeper.pool.cfg.Backend.Release(ctx, l) })"},
 	}},
+	{"readers outlive their lease", sim.Progress, 300, []edit{
+		{mutexPkg.in("Begin"), "func(error) { c.loseAll() }", "func(error) {}"},
+	}},
 	{"a writer does not wait for local readers that lost their lease", sim.Apart, 300, []edit{
 		{mutexPkg.in("accept"), "hooks.Obstacle() != nil", "false"},
 	}},

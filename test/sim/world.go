@@ -69,11 +69,24 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 	synctest.Test(t, func(t *testing.T) {
 		cryptotest.SetGlobalRandom(t, uint64(p.Seed))
 		w := newWorld(&p, trace)
-		w.run()
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			w.run()
+		}()
+		select {
+		case <-done:
+		case <-time.After(longestRun):
+			w.log.breach(Progress, "the run has not ended after %v", longestRun)
+		}
 		r = w.report()
 	})
 	return r
 }
+
+// longestRun ends a run in which a client is stuck. The bubble sees no deadlock while a timer keeps
+// firing, as that of a session with a hold does, and virtual time would go on for ever.
+const longestRun = time.Hour
 
 func newWorld(p *Plan, trace bool) *world {
 	w := &world{plan: p, trace: trace, begun: time.Now(), taken: make(map[time.Duration]bool), owners: make(map[string]owner), readers: make(map[owner]bool), drawn: make([][locks]int, len(p.Clients)), asked: make([]int, len(p.Clients))}
