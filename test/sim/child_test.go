@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -24,6 +25,7 @@ var bin = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "sim"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	debug.SetGCPercent(800) // the heap is small, and collecting it takes a quarter of the time
 	status := m.Run()
 	if !*sum {
 		if dir, err := bin(); err == nil {
