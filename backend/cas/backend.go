@@ -23,8 +23,9 @@ type Options struct {
 	Timeout time.Duration
 
 	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows by an
-	// eighth of the time for which it has seen the same hold, up to MaxPoll. It also grows with the
-	// waiter's place in the line, but never exceeds a second. The default is 5 ms.
+	// eighth of the time for which it has seen the same hold, up to MaxPoll, and begins at up to twice
+	// Poll after a long hold. It also grows with the waiter's place in the line, but never exceeds a
+	// second. The default is 5 ms.
 	Poll time.Duration
 
 	// MaxPoll is the longest pause of the first waiter, from Poll to a second. If over 50 calls wait,

@@ -20,11 +20,12 @@ type waiter struct {
 	want backend.Lease
 	me   string // the digest of its owner
 
-	contended bool      // another owner was seen
-	last      *state    // the result of the last step
-	since     time.Time // when the present hold or turn was first seen
-	woken     bool      // the last Watch returned nil
-	lostRace  bool      // the last step tried to take the key, and ended in a conflict
+	contended bool          // another owner was seen
+	last      *state        // the result of the last step
+	since     time.Time     // when the present hold or turn was first seen
+	lastHold  time.Duration // the time for which the hold before that was seen
+	woken     bool          // the last Watch returned nil
+	lostRace  bool          // the last step tried to take the key, and ended in a conflict
 }
 
 // Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
@@ -85,6 +86,9 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	w.contended = true
 	w.lostRace = false
 	if last == nil || hasMoved(last, s) {
+		if last != nil && last.held() {
+			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
+		}
 		w.since = time.Now()
 	}
 	unchanged := last != nil && last.version == s.version
@@ -219,7 +223,8 @@ func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, uncha
 // pollInterval returns a random pause between two reads. A hold that has lasted long is likely to
 // last longer, and each waiter ahead takes its time.
 func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
-	age := now.Sub(w.since)
+	// The holds of a key tend to be alike, so the last one counts too. It adds at most one Poll.
+	age := now.Sub(w.since) + min(w.lastHold, 8*w.opts.Poll)
 	ahead := 0
 	switch {
 	case w.number > 0:
