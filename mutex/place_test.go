@@ -97,6 +97,21 @@ func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
 	})
 }
 
+func TestCallerThatComesBackGetsASlot(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		newProcess := func() doFunc {
+			m := newSession(t, b, nil).Semaphore("k", 1)
+			return func(ctx context.Context, f func(context.Context) error) error { return m.Do(ctx, 1, f) }
+		}
+		for range 3 {
+			keepHolding(t, newProcess(), 101*ms)
+		}
+		synctest.Wait()
+		wantTurn(t, 30*ms, newProcess())
+	})
+}
+
 // When calls have piled up, each has less time left than the request for more tokens takes.
 func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -127,6 +127,10 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 
 // waitForAll takes the slots, and waits for them if it has to.
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
+	if c.inheritsTurn() {
+		defer c.leaveTurn(ctx)
+		return c.await(ctx)
+	}
 	if c.weight == 1 {
 		if err := c.takeAsNewcomer(ctx); err != nil || c.hasEnough() {
 			return err
@@ -135,8 +139,32 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if err := c.waitAtDoor(ctx); err != nil || c.hasEnough() {
 		return err
 	}
+	defer c.leaveTurn(ctx)
 	parallel.Alongside(ctx, func(ctx context.Context) { err = c.waitWithDoor(ctx) }, c.lookForLarger)
 	return err
+}
+
+// leaveTurn lets the session's next caller skip the door, if this one has passed it and then reached its
+// deadline. That caller goes on with the session's places in the queues of the slots.
+func (c *slotCall) leaveTurn(ctx context.Context) {
+	if c.mayQueueWithoutDoor() && !c.hasEnough() && ctx.Err() == context.DeadlineExceeded {
+		now := time.Now()
+		c.size.turnLeft.Store(&now)
+	}
+}
+
+// inheritsTurn takes the turn that another caller has just left, and reports whether there was one.
+func (c *slotCall) inheritsTurn() bool {
+	if !c.mayQueueWithoutDoor() {
+		return false
+	}
+	left := c.size.turnLeft.Swap(nil)
+	return left != nil && time.Since(*left) < acquire.VacantFor
+}
+
+// mayQueueWithoutDoor reports whether the caller would hold nothing while it waits, and need few queues.
+func (c *slotCall) mayQueueWithoutDoor() bool {
+	return c.weight == 1 && c.n <= fewSlots && c.s.hasWaiter
 }
 
 // waitWithDoor collects slots as they become free, for the holder of the door. It queues for a few slots,

@@ -5,7 +5,8 @@ import "fmt"
 // Figures are the result of a run.
 type Figures struct {
 	// Idle is the part of the time, from 0 to 1, in which nobody held the lock although a caller
-	// waited for it. It includes hand-overs. Of several locks the worst counts.
+	// waited for it. It includes hand-overs. Of several locks the worst counts, and a semaphore is idle
+	// while any slot is.
 	Idle float64
 
 	// Share is the part of its due turns, from 0 to 1, that the worst caller got. A caller in a loop is

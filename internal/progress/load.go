@@ -36,6 +36,17 @@ type caller struct {
 	deadline time.Duration // of each call; zero: none
 	work     time.Duration // under the lock
 	ttl      time.Duration // of a writer that waits; zero: the default
+
+	secondKey string // if set, the lock is the group of both keys
+	slots     int    // if set, the lock is a semaphore
+	weight    int    // the slots that a call takes; zero: one
+}
+
+func (c caller) keys() []string {
+	if c.secondKey == "" {
+		return []string{c.key}
+	}
+	return []string{c.key, c.secondKey}
 }
 
 // pace says when a caller makes its calls.
@@ -76,7 +87,7 @@ func Named(name string) Load {
 	return all[slices.IndexFunc(all, func(l Load) bool { return l.Name == name })]
 }
 
-// Loads returns all loads. Unless one says otherwise, a round trip takes a millisecond.
+// Loads returns the loads on single locks. Unless one says otherwise, a round trip takes a millisecond.
 func Loads() []Load {
 	var (
 		worker    = caller{pace: loop, start: later, work: 50 * ms}

@@ -25,6 +25,7 @@ func newMeter() *meter { return &meter{locks: make(map[string]*usage)} }
 // usage is the state of one lock, as its callers see it.
 type usage struct {
 	waiters, readers, writers int
+	slots                     int // the room for writers: one, except in a semaphore
 
 	idle    time.Duration // in which it had waiters and no holder
 	counted time.Time     // idle includes the time before this
@@ -32,7 +33,7 @@ type usage struct {
 
 // advance brings idle up to date. It has to precede each change.
 func (u *usage) advance() {
-	if u.waiters > 0 && u.readers+u.writers == 0 {
+	if u.waiters > 0 && u.readers+u.writers < u.slots {
 		u.idle += time.Since(u.counted)
 	}
 	u.counted = time.Now()
@@ -42,33 +43,40 @@ func (u *usage) advance() {
 type account struct {
 	caller
 	process         *Process
-	lock            *usage
+	locks           []*usage
 	turns, failures int
 }
 
 func (a *account) addWaiters(n int) {
-	a.lock.advance()
-	if !a.process.excused {
-		a.lock.waiters += n
+	for _, u := range a.locks {
+		u.advance()
+		if !a.process.excused {
+			u.waiters += n
+		}
 	}
 }
 
 func (a *account) addHolders(n int) {
-	a.lock.advance()
-	if a.reads {
-		a.lock.readers += n
-	} else {
-		a.lock.writers += n
+	for _, u := range a.locks {
+		u.advance()
+		if a.reads {
+			u.readers += n
+		} else {
+			u.writers += n * max(a.weight, 1)
+		}
 	}
 }
 
 func (m *meter) open(p *Process, c caller) *account {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.locks[c.key] == nil {
-		m.locks[c.key] = new(usage)
+	a := &account{caller: c, process: p}
+	for _, key := range c.keys() {
+		if m.locks[key] == nil {
+			m.locks[key] = &usage{slots: max(c.slots, 1)}
+		}
+		a.locks = append(a.locks, m.locks[key])
 	}
-	a := &account{caller: c, process: p, lock: m.locks[c.key]}
 	m.accounts = append(m.accounts, a)
 	return a
 }
@@ -98,8 +106,10 @@ func (m *meter) enters(a *account) {
 	a.addWaiters(-1)
 	a.addHolders(1)
 	a.turns++
-	if a.lock.writers > 0 && a.lock.writers+a.lock.readers > 1 {
-		m.err = ErrOverlap
+	for _, u := range a.locks {
+		if u.writers > 0 && u.writers+u.readers > u.slots {
+			m.err = ErrOverlap
+		}
 	}
 }
 

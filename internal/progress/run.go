@@ -170,13 +170,26 @@ func (c *client) expects(caller caller, err error) bool {
 	return cutOff || timedOut || refused || overloaded
 }
 
-func (c *client) lock(ctx context.Context, caller caller) (*mutex.Hold, error) {
+// held is a *mutex.Hold or a *mutex.Holds.
+type held interface {
+	Lost() <-chan struct{}
+	Err() error
+	Unlock(context.Context) error
+}
+
+func (c *client) lock(ctx context.Context, caller caller) (held, error) {
 	if caller.deadline > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, caller.deadline)
 		defer cancel()
 	}
 	key := "progress/" + caller.key
+	if caller.slots > 0 {
+		return c.session.Semaphore(key, caller.slots).Acquire(ctx, max(caller.weight, 1))
+	}
+	if caller.secondKey != "" {
+		return c.session.All(key, "progress/"+caller.secondKey).Hold(ctx)
+	}
 	if caller.tries {
 		return c.session.Mutex(key).TryHold(ctx)
 	}

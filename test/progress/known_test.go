@@ -8,11 +8,11 @@ import (
 	"github.com/distmutex/distmutex/internal/progress"
 )
 
-// knownMisses are faults of the product: cells that miss a bound, always or now and then. The other
-// figures of these cells are checked as usual. Remove an entry together with its cause.
+// knownMisses are the cells that miss a bound for a reason that can't be mended. The other
+// figures of these cells are checked as usual. doc/guarantees.md names each reason.
 var knownMisses = []knownMiss{{
-	`^cas that polls fenced`, `writes after a slow hold`, figures{progress.Requests},
-	"behind fencing each hand-over renews the lease, which with the polls makes five requests a call",
+	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
+	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",
 }}
 
 type knownMiss struct {
@@ -32,7 +32,7 @@ func (k knownMiss) explains(m progress.Miss) bool { return slices.Contains(k.fig
 func TestKnownMissesNameCells(t *testing.T) {
 	for _, known := range knownMisses {
 		covered := func(s system) bool {
-			return slices.ContainsFunc(progress.Loads(), func(l progress.Load) bool { return known.covers(s, l) })
+			return slices.ContainsFunc(loads(), func(l progress.Load) bool { return known.covers(s, l) })
 		}
 		if !slices.ContainsFunc(systems(), covered) {
 			t.Errorf("no cell matches the system %q and the load %q", known.systems, known.loads)

@@ -15,11 +15,13 @@ import (
 	"github.com/distmutex/distmutex/internal/progress"
 )
 
+func loads() []progress.Load { return append(progress.Loads(), progress.CompoundLoads()...) }
+
 func TestProgress(t *testing.T) {
 	for _, s := range systems() {
 		t.Run(s.name, func(t *testing.T) {
 			s.level(t, "progress on some backends")
-			for _, load := range progress.Loads() {
+			for _, load := range loads() {
 				t.Run(load.Name, func(t *testing.T) { checkCell(t, s, load) })
 			}
 		})

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// vacantFor is the time for which a place waits for its next caller. So it bounds the delay that all
+	// VacantFor is the time for which a place waits for its next caller. So it bounds the delay that all
 	// callers that have given up can cause together.
-	vacantFor = 250 * time.Millisecond
+	VacantFor = 250 * time.Millisecond
 
 	// claimWithin is the time for which an answer of the backend waits for a caller. The lock may be idle
 	// meanwhile.
@@ -35,7 +35,7 @@ type vacancy struct {
 	place    chan place    // yields the place at most once; closed if there is none
 }
 
-// vacancies has the vacancies that are younger than vacantFor.
+// vacancies has the vacancies that are younger than VacantFor.
 type vacancies struct {
 	mu   sync.Mutex
 	byID map[placeID]*vacancy
@@ -45,7 +45,7 @@ func (vs *vacancies) put(id placeID, v *vacancy) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
 	vs.byID[id] = v
-	time.AfterFunc(vacantFor, func() {
+	time.AfterFunc(VacantFor, func() {
 		vs.mu.Lock()
 		defer vs.mu.Unlock()
 		if vs.byID[id] == v {
@@ -91,11 +91,11 @@ func (c *Call) leavePlace(hooks *Hooks) {
 		p.abandon()
 		return
 	}
-	v := &vacancy{life: vacantFor, followed: hooks.Followed(), place: make(chan place)}
+	v := &vacancy{life: VacantFor, followed: hooks.Followed(), place: make(chan place)}
 	if p.behindReaders() && !v.followed {
 		// The place stops new readers. A writer that pauses for longer than it waits means to let them in.
 		waited := p.client.cfg.Clock.Elapsed() - c.began
-		v.life = min(max(waited, claimWithin), vacantFor)
+		v.life = min(max(waited, claimWithin), VacantFor)
 	}
 	if !c.comesBack() {
 		v.dismiss = make(chan struct{})
