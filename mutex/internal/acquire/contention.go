@@ -7,10 +7,6 @@ import (
 )
 
 const (
-	// streakGap is the longest time from a grant to the next call of the key that continues a streak.
-	// At a slower pace, one request more does not matter.
-	streakGap = 100 * time.Millisecond
-
 	// releaseGap is the longest time from a confirmed release to a call that begins with Wait. Only an
 	// Acquire reports an outage at once and keeps to Config.Patience. So the release stands in for
 	// it: an outage that begins later is like one that begins while a call waits.
@@ -39,23 +35,15 @@ type contention struct {
 // streak counts the calls of a key that got it from the queue, one after the other.
 type streak struct {
 	length   uint
-	granted  time.Time // to the last of them
-	released time.Time // when the backend confirmed its release; zero before that
+	released time.Time // when the backend confirmed the release of the last; zero before that
 }
 
-// take removes the streak of a key, and returns its length if it goes on, and whether this call
-// begins with Wait.
+// take removes the streak of a key, and returns its length, and whether this call begins with Wait.
 func (c *contention) take(key string) (length uint, waitFirst bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s, ok := c.streaks[key]
-	if !ok {
-		return 0, false
-	}
+	s := c.streaks[key]
 	delete(c.streaks, key)
-	if time.Since(s.granted) > streakGap {
-		return 0, false
-	}
 	justReleased := time.Since(s.released) <= releaseGap
 	return s.length, justReleased && skipsAcquire(s.length)
 }
@@ -80,7 +68,7 @@ func (c *contention) put(key string, length uint) {
 	if c.streaks == nil || len(c.streaks) >= maxStreaks {
 		c.streaks = make(map[string]streak) // a key that is still contended soon has a new streak
 	}
-	c.streaks[key] = streak{length: length, granted: time.Now()}
+	c.streaks[key] = streak{length: length}
 }
 
 // skipsAcquire reports whether the call after a streak of this length begins with Wait. It does not
