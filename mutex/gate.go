@@ -183,14 +183,6 @@ func (t *gateTable) failWaiters(g *gate, called time.Duration, err error) {
 	g.fail(err, func(w *gateWaiter) bool { return !w.hasDeadline && w.since <= called })
 }
 
-// isDeserted reports whether no goroutine is at the gate of key, or keeps it shut.
-func (t *gateTable) isDeserted(key string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	g := t.byKey[key]
-	return g == nil || !g.shut && g.first() == nil
-}
-
 // leave admits the next caller in place of one that has passed and does not keep the gate shut. If nobody
 // takes over the lease that it has inherited, that is released in the background.
 func (t *gateTable) leave(ctx context.Context, p passage) {

@@ -87,12 +87,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 	if err := c.ctx.Err(); err != nil {
 		return nil, c.callerError(err, acquire.Findings{}) // nothing is sent
 	}
-	defer func() {
-		if h == nil && c.s.gates.isDeserted(gateKey) { // the goroutine ahead may have left its place for this one
-			c.s.acquirer.Dismiss(gateKey, &c.opts.Policy)
-		}
-	}()
-	returns := c.s.acquirer.GaveUpJustNow(gateKey, &c.opts.Policy)
+	successor := c.s.acquirer.GaveUpJustNow(gateKey, &c.opts.Policy)
 	c.passage, err = c.s.gates.enter(c.ctx, gateKey, c.opts, c.waits)
 	outage := &c.passage.gate.outage
 	if err != nil {
@@ -114,7 +109,7 @@ func (c *lockCall) run(gateKey string, obtain func() (*Hold, error)) (h *Hold, e
 		Policy:    &c.opts.Policy,
 		Waits:     c.waits,
 		Outage:    outage,
-		Returns:   returns,
+		Successor: successor,
 		Route:     c.via,
 		OnAttempt: c.onAttempt,
 		OnRetry:   c.onRetry,

@@ -138,7 +138,7 @@ func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 	})
 }
 
-func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
+func TestPlaceEndsSoonAfterTheLastGoroutineThatWaited(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		hold(t, newMutex(t, w.Inner, nil))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -149,6 +149,7 @@ func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 		}
 		wantInQueue(t, w.Inner, 1)
 		cancel()
+		time.Sleep(vacantFor)
 		wantInQueue(t, w.Inner, 0)
 	})
 }

@@ -49,10 +49,11 @@ type Call struct {
 // NewCall returns a call that has sent nothing yet. ctx is the caller's.
 func (c *Client) NewCall(ctx context.Context, r Request) Call {
 	return Call{
-		place:    place{client: c, key: r.Key, policy: r.Policy, revisited: r.Returns},
-		patience: patience{client: c, ctx: ctx, key: r.Key, waits: r.Waits, keyOutage: r.Outage, onAttempt: r.OnAttempt},
-		route:    r.Route,
-		onRetry:  r.OnRetry,
+		place:     place{client: c, key: r.Key, policy: r.Policy},
+		patience:  patience{client: c, ctx: ctx, key: r.Key, waits: r.Waits, keyOutage: r.Outage, onAttempt: r.OnAttempt},
+		route:     r.Route,
+		onRetry:   r.OnRetry,
+		successor: r.Successor,
 	}
 }
 

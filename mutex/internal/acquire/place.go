@@ -26,8 +26,6 @@ type place struct {
 	inQueue bool          // Wait may have left a ticket in the queue, or a grant; a release undoes both
 	unused  *lease.Keeper // a lease that no caller has; it is released before the next attempt
 
-	revisited bool // a caller came soon after the last had given up, so another is likely to come
-
 	// What the backend's answers have said.
 	holder    backend.Token // of the hold that has refused the last attempt; zero if unknown
 	shared    bool          // the last grant was a shared lease, or readers have refused the last attempt

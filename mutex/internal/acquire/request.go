@@ -11,11 +11,11 @@ import (
 
 // Request says which lease a caller wants, and how.
 type Request struct {
-	Key     string
-	Policy  *lease.Policy
-	Waits   WaitFor
-	Outage  *Outage // of this key; the calls that follow each other for it share one
-	Returns bool    // Client.GaveUpJustNow was true when the caller came
+	Key       string
+	Policy    *lease.Policy
+	Waits     WaitFor
+	Outage    *Outage // of this key; the calls that follow each other for it share one
+	Successor bool    // Client.GaveUpJustNow was true when the caller came
 
 	// The rest may be nil.
 	Route     Route       // without one, Acquire goes straight to the backend; not with ForHolder

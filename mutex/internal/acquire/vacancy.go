@@ -29,10 +29,8 @@ func idOf(key string, p *lease.Policy) placeID { return placeID{key, p.TTL, p.Re
 
 // vacancy is what a caller that has given up leaves for the next one.
 type vacancy struct {
-	life     time.Duration // of the place
-	followed bool          // the next caller is waiting already; guarded by vacancies.mu
-	dismiss  chan struct{} // closing it ends the place; nil if that is kept for a caller that may come back
-	place    chan place    // yields the place at most once; closed if there is none
+	life  time.Duration // of the place
+	place chan place    // yields the place at most once; closed if there is none
 }
 
 // vacancies has the vacancies that are younger than VacantFor.
@@ -78,10 +76,8 @@ func (c *Call) takePlace() {
 	if ok {
 		c.place.discardUnused(c.patience.ctx)
 		left.policy = c.place.policy
-		left.revisited = left.revisited || c.place.revisited
 		c.place = left
 	}
-	c.place.revisited = c.place.revisited || !v.followed
 }
 
 // leavePlace follows a call that has failed. It leaves the place to the next call, or gives it up.
@@ -91,16 +87,14 @@ func (c *Call) leavePlace(hooks *Hooks) {
 		p.abandon()
 		return
 	}
-	v := &vacancy{life: VacantFor, followed: hooks.Followed(), place: make(chan place)}
-	if p.behindReaders() && !v.followed {
+	followed := hooks.Followed()
+	v := &vacancy{life: VacantFor, place: make(chan place)}
+	if p.behindReaders() && !followed {
 		// The place stops new readers. A writer that pauses for longer than it waits means to let them in.
 		waited := p.client.cfg.Clock.Elapsed() - c.began
 		v.life = min(max(waited, claimWithin), VacantFor)
 	}
-	if !c.comesBack() {
-		v.dismiss = make(chan struct{})
-	}
-	wanted := v.followed || c.comesBack()
+	wanted := followed || c.comesBack()
 	if p.isPending() && wanted && p.client.cfg.Work.Join() {
 		c.vacant = make(chan struct{})
 		go v.keep(c.patience.ctx, *p, c.vacant)
@@ -116,13 +110,12 @@ func (c *Call) leavePlace(hooks *Hooks) {
 // has been taken or given up.
 func (c *Call) Vacant() <-chan struct{} { return c.vacant }
 
-// GaveUpJustNow reports whether a call like this has just given up, with none waiting behind it. A caller asks
-// when it comes, since it may wait long for other goroutines before its Run.
+// GaveUpJustNow reports whether a call like this has just given up. A caller asks when it comes, since
+// it may wait long for other goroutines before its Run.
 func (c *Client) GaveUpJustNow(key string, policy *lease.Policy) bool {
 	c.vacancies.mu.Lock()
 	defer c.vacancies.mu.Unlock()
-	v := c.vacancies.byID[idOf(key, policy)]
-	return v != nil && !v.followed
+	return c.vacancies.byID[idOf(key, policy)] != nil
 }
 
 // wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
@@ -135,21 +128,7 @@ func (c *Call) wasCutShort() bool {
 func (c *Call) comesBack() bool {
 	ctx := c.patience.ctx
 	timedOut := ctx.Err() == context.DeadlineExceeded || context.Cause(ctx) == context.DeadlineExceeded
-	return c.place.revisited && timedOut
-}
-
-// Dismiss says that no goroutine waits for key any more. A place that was kept for one is given up.
-func (c *Client) Dismiss(key string, policy *lease.Policy) {
-	c.vacancies.mu.Lock()
-	defer c.vacancies.mu.Unlock()
-	v := c.vacancies.byID[idOf(key, policy)]
-	if v == nil || !v.followed {
-		return
-	}
-	v.followed = false
-	if v.dismiss != nil {
-		close(v.dismiss)
-	}
+	return c.successor && timedOut
 }
 
 // keep has p until a caller takes it, or else gives it up. Only the values of ctx are used.
@@ -184,8 +163,6 @@ func (v *vacancy) offer(ctx context.Context, p *place) (taken bool) {
 			if !p.stayInQueue(ctx) {
 				return false
 			}
-		case <-v.dismiss:
-			return false
 		case <-over:
 			return false
 		case <-p.client.cfg.Closing:
