@@ -76,13 +76,16 @@ type Backend struct {
 	// The parts below have their own locks.
 	requests *limit.Limiter
 	seen     tracker
-	writes   writeTimes
 	late     lateCreates
 	guesser  *guesser
 	optional optional
 	trust    trust
 	sweeps   schedule
 	waiters  atomic.Int64 // the calls of Wait in progress
+
+	// lastWrite is the time.Duration of the last successful write. A read says little about it, since a
+	// write may wait for a disk or for replicas.
+	lastWrite atomic.Int64
 }
 
 var (

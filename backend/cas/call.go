@@ -25,7 +25,6 @@ type call struct {
 
 	// The order of callers.
 	looked     bool    // it has read the line without a mark
-	leaver     string  // the id of a Release's ticket, whose place it must not call
 	line       *call   // see lineCall
 	joiner     *joiner // nil unless a reader asks for the key
 	groupRaces races   // for the record while readers held the key
@@ -199,13 +198,18 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	c.writes.add(time.Since(began))
+	c.lastWrite.Store(int64(time.Since(began)))
 	if c.key != controlKey {
 		c.startSweep()
 	}
 	s.stored(next, data)
 	c.seen.wrote(c.key, s)
 	return nil
+}
+
+// writeTime returns the time that the next write should take, given that of a recent read.
+func (b *Backend) writeTime(read time.Duration) time.Duration {
+	return max(read, time.Duration(b.lastWrite.Load()))
 }
 
 // send makes a request when the limiter has room for it. Options.Timeout includes that wait, except

@@ -78,7 +78,7 @@ func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error
 	if l.exists() {
 		seen.Waiting-- // the mark stands for the places
 	}
-	for _, p := range lasting(l.places, l.now) {
+	for _, p := range l.places {
 		seen.Waiting++
 		if p.isReader() {
 			seen.WaitingReaders++

@@ -13,7 +13,6 @@ import (
 const (
 	minRoom       = 4 // for readers, however slow the store is
 	maxGatePauses = 4 // of one read; then the reader is refused
-	racesToClose  = 4 // a call that has lost so many races for a group, and is stuck, closes the gate
 )
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
@@ -78,7 +77,7 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 // within each round trip of this call, which may be a renewal, so it makes new ones pause.
 func (c *call) loseToGroup(ctx context.Context) {
 	c.groupRaces.lose()
-	if c.groupRaces.losses%racesToClose == 0 && c.groupRaces.stuck() {
+	if c.groupRaces.stuck() {
 		c.closeGate(ctx)
 	}
 }

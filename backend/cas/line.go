@@ -42,12 +42,10 @@ type place struct {
 	needs time.Duration // see turnNeeded
 }
 
-func (p place) lasts(at time.Time) bool { return p.until.After(at) }
-
 // line is the record of a line as one call has read it. Its Token is the last number given out.
 type line struct {
 	*state
-	places []place // by number, without those that were served or passed over
+	places []place // by number, without those that have ended, were served or were passed over
 }
 
 // find returns the index of a waiter's place, or -1.
@@ -70,7 +68,7 @@ func (l *line) findOrAdd(id string, next int64) (i int, ok bool) {
 	return len(l.places) - 1, true
 }
 
-// around returns the number of a waiter's place, and the places that last before and after it, from
+// around returns the number of a waiter's place, and the places before and after it, from
 // the number next on. A waiter without a place has the number zero, and comes last.
 func (l *line) around(id string, next int64) (ahead []place, own int64, behind []place) {
 	for _, p := range l.places {
@@ -78,7 +76,6 @@ func (l *line) around(id string, next int64) (ahead []place, own int64, behind [
 		case p.number < next: // it was served or passed over
 		case p.id == id:
 			own = p.number
-		case !p.lasts(l.now): // it has ended
 		case own == 0:
 			ahead = append(ahead, p)
 		default:
@@ -91,11 +88,6 @@ func (l *line) around(id string, next int64) (ahead []place, own int64, behind [
 // remove takes a waiter's place out, if it has one.
 func (l *line) remove(id string) {
 	l.places = slices.DeleteFunc(l.places, func(p place) bool { return p.id == id })
-}
-
-// lasting returns the places that have not ended by t.
-func lasting(all []place, t time.Time) []place {
-	return slices.DeleteFunc(slices.Clone(all), func(p place) bool { return !p.lasts(t) })
 }
 
 // lineCall returns the call through which c reads and writes the line of its key.
@@ -115,10 +107,8 @@ func (c *call) readLine(ctx context.Context, lock *state) (*line, error) {
 	places := slices.DeleteFunc(s.note.places(), func(p place) bool {
 		// The lock's record keeps the next number, so a waiter that was served need not leave the line.
 		served := p.number < lock.next
-		// A place stays for the length of a turn after its end, so a waiter that gives up finds out
-		// whether it was called in its last moment.
-		longOver := p.until.Add(turnLength).Before(s.now)
-		return served || longOver
+		ended := !p.until.After(s.now)
+		return served || ended
 	})
 	return &line{state: s, places: places}, nil
 }
@@ -129,9 +119,9 @@ func (c *call) writeLine(ctx context.Context, l *line) error {
 	return c.lineCall().writeOptional(ctx, l.state)
 }
 
-// callNext reads the line, and points the mark of a key without an owner at the first waiter other
-// than the leaver, whose place it returns. If there is none, it removes the mark. If the
-// line can't be read, the number of the mark is called unseen.
+// callNext reads the line, and points the mark of a key without an owner at the first waiter, whose
+// place it returns. If there is none, it removes the mark. If the line can't be read, the number of
+// the mark is called unseen.
 func (c *call) callNext(ctx context.Context, s *state) (called place, ok bool) {
 	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
 		var cancel context.CancelFunc
@@ -140,7 +130,7 @@ func (c *call) callNext(ctx context.Context, s *state) (called place, ok bool) {
 	}
 	l, err := c.readLine(ctx, s)
 	if err == nil {
-		return l.callFirst(s, c.leaver)
+		return l.callFirst(s)
 	}
 	if s.next == 0 { // nobody has ever had a place
 		s.unmark()
@@ -149,20 +139,12 @@ func (c *call) callNext(ctx context.Context, s *state) (called place, ok bool) {
 }
 
 // callFirst is callNext for a line that was read already.
-func (l *line) callFirst(lock *state, gone string) (called place, ok bool) {
-	if l.latest.After(lock.latest) {
-		lock.latest = l.latest // the turn counts from the later read
-	}
-	if len(l.places) > 0 { // if none is called below, all are passed over
-		lock.next = l.places[len(l.places)-1].number + 1
-	}
-	l.remove(gone)
-	waiting := lasting(l.places, l.now)
-	if len(waiting) == 0 {
+func (l *line) callFirst(lock *state) (called place, ok bool) {
+	if len(l.places) == 0 {
 		lock.unmark()
 		return place{}, false
 	}
-	lock.setMark(waiting[0].number)
+	lock.setMark(l.places[0].number)
 	lock.free()
-	return waiting[0], true
+	return l.places[0], true
 }

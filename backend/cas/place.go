@@ -64,7 +64,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	l.places[i].until = l.now.Add(placeLife)
-	l.places[i].needs = turnNeeded(lock.took, m.writes.likely(lock.took))
+	l.places[i].needs = turnNeeded(lock.took, m.writeTime(lock.took))
 	l.claims = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeLine(ctx, l); err != nil {
@@ -94,13 +94,8 @@ func (m *member) notePlace(l *line, i int) {
 	m.number = l.places[i].number
 	m.failures = 0
 	m.losses = 0
-
-	ahead := lasting(l.places[:i], l.now)
-	m.ahead = len(ahead)
-	m.first = m.number
-	if len(ahead) > 0 {
-		m.first = ahead[0].number
-	}
+	m.ahead = i
+	m.first = l.places[0].number
 
 	if m.joiner != nil {
 		m.joiner.hasRead = false // its copy of the line lacks this place
@@ -142,19 +137,18 @@ func (m *member) leave(ctx context.Context, lock *state) (again bool) {
 	if i >= 0 { // a Wait that was cancelled has returned no ticket with the number
 		m.number = l.places[i].number
 	}
+	l.remove(m.id)
 	if m.isCalled(lock) {
 		lock.pop()
 		lock.free()
-		l.callFirst(lock, m.id)
+		l.callFirst(lock)
 		return errors.Is(m.swap(ctx, lock), ErrConflict)
 	}
 
 	// The line is dirty if a write that takes a place may still arrive.
-	hasPlace := i >= 0 && l.places[i].lasts(l.now)
-	if !hasPlace && !l.dirty {
+	if i < 0 && !l.dirty {
 		return false
 	}
-	l.remove(m.id)
 	err = m.writeLine(ctx, l)
 	if errors.Is(err, ErrConflict) {
 		m.lose()

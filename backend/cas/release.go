@@ -23,7 +23,6 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		me:      digest(held.Owner),
 		receipt: receipt.Begin(ctx),
 	}
-	r.leaver = r.id
 	if done, err := r.freeUnread(ctx); done {
 		return err
 	}

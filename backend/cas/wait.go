@@ -115,11 +115,9 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads, or a waiter has joined the
-// readers.
+// hasMoved reports whether a hold or a turn has begun between two reads.
 func hasMoved(before, after *state) bool {
-	readerJoined := after.shared() && before.next != after.next
-	return before.First != after.First || before.Turn != after.Turn || readerJoined
+	return before.First != after.First || before.Turn != after.Turn
 }
 
 // take writes the grant. After a conflict it returns neither a lease nor an error.
