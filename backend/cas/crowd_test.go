@@ -19,6 +19,7 @@ type crowd struct {
 	t       *testing.T
 	server  *server
 	watch   bool
+	commit  time.Duration // a write takes this much longer than a read
 	ctx     context.Context
 	running sync.WaitGroup
 
@@ -44,6 +45,9 @@ func (c *crowd) client(roundTrip time.Duration) *client {
 	is(c.t, "Check", cl.Check(c.ctx), nil)
 	cl.setRoute(func(ctx context.Context, r request) error {
 		c.requests.Add(1)
+		if r.op == "swap" {
+			time.Sleep(c.commit)
+		}
 		time.Sleep(roundTrip*4/10 + rand.N(roundTrip/5+1))
 		r.apply()
 		time.Sleep(roundTrip*4/10 + rand.N(roundTrip/5+1))

@@ -18,7 +18,7 @@ type gate struct {
 const (
 	gatePrefix = "distmutex-gate/"
 
-	gateFor    = time.Second
+	minGateFor = 100 * time.Millisecond
 	maxGateFor = 10 * time.Second       // a gate that is closed for longer was written by a wrong clock
 	stuckAfter = 250 * time.Millisecond // a caller that loses its races for so long closes the gate
 )
@@ -37,11 +37,13 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 		g.since = s.now
 		left = 0
 	}
-	if late := arrived.Sub(g.since); left > 0 && late > 0 {
-		return left + min(late/4, gateFor) // they come back one by one, in the order of their arrival
+	if left > 0 && arrived.After(g.since) {
+		return left
 	}
 
-	length := min(gateFor+8*s.took, maxGateFor/2)
+	// Nobody opens the gate early, so it is closed only for a few more races.
+	race := s.took + c.writeTime(s.took)
+	length := min(minGateFor+8*race, maxGateFor/2)
 	if stuck && left < length/2 {
 		g.until = s.now.Add(length)
 		s.note = gateNote(g)

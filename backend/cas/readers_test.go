@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -280,6 +281,35 @@ func TestFarProcessBesideBusyReaders(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil
 		}), nil)
+	})
+}
+
+// The record takes about 200 writes a second, so each of these readers waits for a third of a second.
+func TestReadersThatSaturateTheRecordGetOn(t *testing.T) {
+	effort.Long(t, "32 busy readers")
+	eachCrowd(t, "", func(t *testing.T, c *crowd) {
+		c.commit = 3 * ms
+		var late atomic.Int64
+		for range 32 {
+			m := c.session(c.client(ms)).RWMutex("k")
+			c.running.Go(func() {
+				for c.ctx.Err() == nil {
+					began := time.Now()
+					_ = m.RDo(c.ctx, func(context.Context) error {
+						c.holds.Add(1)
+						if time.Since(began) > time.Second {
+							late.Add(1)
+						}
+						time.Sleep(20 * ms)
+						return nil
+					})
+				}
+			})
+		}
+		holds, requests := c.during(5 * time.Second)
+		if holds < 400 || late.Load() > holds/50 || requests > 60*holds {
+			t.Errorf("%d holds took %d requests, and %d waited for over a second", holds, requests, late.Load())
+		}
 	})
 }
 

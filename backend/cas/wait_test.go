@@ -487,19 +487,17 @@ func (s scene) closeGate() <-chan outcome {
 }
 
 func TestGate(t *testing.T) {
-	inScene(t, "opens by itself, and keeps the order", func(s scene) {
-		all := []<-chan outcome{s.closeGate()}
-		for i := range 5 {
-			time.Sleep(100 * ms)
-			all = append(all, s.waiter(fmt.Sprint(i)))
-		}
+	inScene(t, "stops later arrivals, and opens by itself", func(s scene) {
+		stuck := s.closeGate()
+		time.Sleep(ms)
+		later := s.waiter("later")
+		time.Sleep(90 * ms)
 		s.waiting(1)
-		time.Sleep(time.Second)
-		s.waiting(6)
+		time.Sleep(20 * ms)
+		s.waiting(2)
 		s.release()
-		for _, w := range all {
-			s.unlock(served(s.T, w, 0))
-		}
+		s.unlock(served(s.T, stuck, 0))
+		served(s.T, later, 0)
 	})
 	inScene(t, "is open after the clock was set back", func(s scene) {
 		s.closeGate()
