@@ -111,11 +111,15 @@ func (r *release) decide(ctx context.Context, s *state) error {
 }
 
 // passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
-// would then block the key for a whole term. The mark has the next number already, so that waiter need
-// not wait for a read of the line: confirmTurn makes it afterwards.
+// would then block the key for a whole term.
+//
+// The mark has the next number already, so that waiter need not wait for a read of the line:
+// confirmTurn makes it afterwards. But if the waiter has left, that costs a second write.
 func (r *release) passOn(ctx context.Context, s *state) {
 	s.free()
-	if s.marked() && !s.callsLine() { // a client that knows no line comes first, and confirms nothing
+	readIsCheap := r.writeTime(s.took) > 4*s.took
+	unconfirmed := !s.callsLine() // a client that knows no line comes first
+	if s.marked() && (readIsCheap || unconfirmed) {
 		r.callNext(ctx, s)
 	}
 }

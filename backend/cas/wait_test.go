@@ -210,6 +210,32 @@ func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
 	})
 }
 
+func TestReleaseReadsTheLineBeforeASlowWrite(t *testing.T) {
+	inScene(t, "and so does not call a waiter that has left", func(s scene) {
+		const write = 10 * ms
+		s.heldAfterAWait()
+		c := s.client()
+		die(s.T, c, "gone")
+		next := s.waiter("next")
+		is(s.T, "Release", c.Release(s.Context(), lease("k", "gone", time.Minute)), nil)
+		s.holder.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" {
+				time.Sleep(write)
+			}
+			r.apply()
+			return nil
+		})
+		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
+
+		began := time.Now()
+		s.release()
+		served(s.T, next, 0)
+		if took := time.Since(began); took != write {
+			s.Errorf("the hand-over took %v, want one write of %v", took, write)
+		}
+	})
+}
+
 func TestDeadWaiterCostsOneTurn(t *testing.T) {
 	inScene(t, "and the order stays", func(s scene) {
 		die(s.T, s.client(), "dead")
