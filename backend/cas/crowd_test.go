@@ -240,6 +240,32 @@ func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
 	})
 }
 
+func TestPollsDoNotDelayAFreeLock(t *testing.T) {
+	effort.Long(t, "600 waiters of one process")
+	eachCrowd(t, "200 requests a second", func(t *testing.T, c *crowd) {
+		holder, process := c.client(0), c.client(0)
+		connections := make(chan struct{}, 4)
+		process.setRoute(func(ctx context.Context, r request) error {
+			connections <- struct{}{}
+			time.Sleep(20 * ms)
+			r.apply()
+			<-connections
+			return ctx.Err()
+		})
+		for i := range 600 {
+			key := fmt.Sprint(i)
+			acquire(t, holder, lease(key, "holder", time.Hour))
+			c.running.Go(func() { process.Wait(c.ctx, lease(key, "waiter", time.Minute)) })
+			time.Sleep(100 * ms)
+		}
+		began := time.Now()
+		acquire(t, process, lease("free", "a", time.Minute))
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("a free lock took %v", took)
+		}
+	})
+}
+
 func TestManyWaitersOfOneProcess(t *testing.T) {
 	effort.Long(t, "300 waiters of one process")
 	const n = 300

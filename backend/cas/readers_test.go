@@ -200,6 +200,21 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		s.unlock(served(s.T, writer, 10*ms))
 		served(s.T, last, 10*ms)
 	})
+	inScene(t, "a reader that has left delays nobody", func(s scene) {
+		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
+		second := waitFor(s.Context(), s.client(), reading("second", time.Hour))
+		ctx, giveUp := context.WithCancel(s.Context())
+		gone := waitFor(ctx, s.client(), reading("gone", time.Hour))
+		last := waitFor(s.Context(), s.client(), reading("last", time.Hour))
+		giveUp()
+		<-gone
+		s.unlock(reading("gone", time.Hour))
+		time.Sleep(100 * ms)
+		s.release()
+		for _, w := range []<-chan outcome{first, second, last} {
+			served(s.T, w, 10*ms)
+		}
+	})
 	inScene(t, "a dead reader delays the next by a turn", func(s scene) {
 		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
 		ctx, kill := context.WithCancel(s.Context())
