@@ -29,7 +29,7 @@ type member struct {
 	hasLeft bool // it has removed its place
 
 	failures int // requests for the line that have failed in a row
-	races        // in which others wrote the line or filled it first
+	races        // in which others wrote the line first
 }
 
 // keepPlace takes or renews a place if that is due, and reports whether it has.
@@ -58,9 +58,6 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		m.number = 0
 		m.full, m.fullAt = true, lock.next
 		m.due = began.Add(placeLife / 3)
-		if mayHaveRoom { // another waiter was quicker
-			m.lose()
-		}
 		return false
 	}
 	l.places[i].until = l.now.Add(placeLife)
