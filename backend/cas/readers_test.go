@@ -215,6 +215,18 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 			served(s.T, w, 10*ms)
 		}
 	})
+	inScene(t, "a quick reader does not cost a slow one its place", func(s scene) {
+		c := s.client()
+		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
+		slow := waitFor(s.Context(), c, reading("slow", time.Hour))
+		quick := waitFor(s.Context(), connect(s.T, s.server, false, nil), reading("quick", time.Hour))
+		s.waiter("writer")
+		c.setRoute(distant(100 * ms))
+		s.release()
+		for _, w := range []<-chan outcome{first, slow, quick} {
+			served(s.T, w, time.Second)
+		}
+	})
 	inScene(t, "a dead reader delays the next by a turn", func(s scene) {
 		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
 		ctx, kill := context.WithCancel(s.Context())
