@@ -1,0 +1,91 @@
+package quorum_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// wakingAll is a node without a queue: all its waiters get a hint when the key is free.
+type wakingAll struct{ *remote }
+
+func (n wakingAll) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	const look = 70 * time.Microsecond // between the requests, so that the scheduler breaks no tie
+	for sleep.For(ctx, look) {
+		if !n.sees(want.Key).Held {
+			break
+		}
+	}
+	return backend.Lease{}, ctx.Err()
+}
+
+// brokenQueue is a node with a queue that nobody can join, as when a right is missing.
+type brokenQueue struct{ *remote }
+
+func (brokenQueue) Queues() bool                                { return true }
+func (brokenQueue) Clock() (ahead, _ time.Duration, known bool) { return 0, 0, true }
+
+func (brokenQueue) Wait(context.Context, backend.Lease) (backend.Lease, error) {
+	return backend.Lease{}, errors.New("no permission")
+}
+
+// Each of three waiters is nearest to another node, so they split every vote that they begin together.
+func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
+	for name, kind := range map[string]func(*remote) backend.Backend{
+		"nodes wake all":    func(r *remote) backend.Backend { return wakingAll{r} },
+		"nodes can't wait":  func(r *remote) backend.Backend { return r },
+		"their queues fail": func(r *remote) backend.Backend { return brokenQueue{r} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				stores := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				var waiters sync.WaitGroup
+				for zone := range stores {
+					var nodes []backend.Backend
+					for i, store := range stores {
+						way := &remote{store: store, delay: 3 * ms}
+						if i == zone {
+							way.delay = ms
+						}
+						nodes = append(nodes, kind(way))
+					}
+					q := quorumOf(t, nodes...)
+					waiters.Go(func() {
+						if err := takeOneTurn(ctx, q, zone); err != nil {
+							t.Errorf("the waiter in zone %d got no turn: %v", zone, err)
+						}
+					})
+				}
+				waiters.Wait()
+			})
+		})
+	}
+}
+
+func takeOneTurn(ctx context.Context, q *quorum.Backend, waiter int) error {
+	ticket := ""
+	for attempt := 0; ; attempt++ {
+		want := lease(fmt.Sprint(waiter, "-", attempt))
+		want.Ticket = ticket
+		hint, err := q.Wait(ctx, want)
+		if err != nil {
+			return err
+		}
+		ticket = hint.Ticket
+		want.Ticket = ticket
+		if held, err := q.Acquire(ctx, want); err == nil {
+			return q.Release(ctx, held)
+		}
+	}
+}
