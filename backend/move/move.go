@@ -73,7 +73,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	}
 	want = want.Started()
 	var got [2]backend.Lease
-	first := b.survey(ctx, want).obstacle()
+	first := b.survey(ctx, want.Key).obstacle()
 	for _, i := range [2]int{first, 1 - first} {
 		s, other := b.sides[i], b.sides[1-i]
 		var err error

@@ -24,7 +24,7 @@ type survey [2]view
 
 type view struct {
 	down    bool
-	taken   bool // by a holder that excludes the caller
+	taken   bool
 	waiting int
 }
 
@@ -32,29 +32,28 @@ func (v view) busy() bool { return v.taken || v.waiting > 0 }
 
 // survey leaves the other store alone for as long as one is down, since nothing there would change
 // the result.
-func (b *Backend) survey(ctx context.Context, want backend.Lease) (s survey) {
+func (b *Backend) survey(ctx context.Context, key string) (s survey) {
 	for i := range b.sides {
-		if b.wasDown[i].Load() && b.look(ctx, i, want).down {
+		if b.wasDown[i].Load() && b.look(ctx, i, key).down {
 			s[i].down = true
 			return s
 		}
 	}
 	b.both(func(i int, _ side) error {
-		s[i] = b.look(ctx, i, want)
+		s[i] = b.look(ctx, i, key)
 		return nil
 	})
 	return s
 }
 
-func (b *Backend) look(ctx context.Context, store int, want backend.Lease) view {
+func (b *Backend) look(ctx context.Context, store int, key string) view {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	seen, err := b.sides[store].Inspect(ctx, want.Key)
+	seen, err := b.sides[store].Inspect(ctx, key)
 	down := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
 	b.wasDown[store].Store(down)
-	mayJoin := want.Reader && seen.Readers > 0
 	waiting := max(seen.Waiting, 0) // not every store can count them
-	return view{down: down, taken: seen.Held && !mayJoin, waiting: waiting}
+	return view{down: down, taken: seen.Held, waiting: waiting}
 }
 
 // obstacle returns the store that is more likely to keep the caller out. A caller that asked the other
@@ -68,8 +67,6 @@ func (s survey) obstacle() int {
 		return oldStore
 	case to.down:
 		return newStore
-	case from.taken && !to.taken:
-		return oldStore
 	case to.taken && !from.taken, to.waiting > from.waiting:
 		return newStore
 	default:

@@ -17,7 +17,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	s := b.sides[b.survey(ctx, want).queue(b.lastGranter(want.Ticket))]
+	s := b.sides[b.survey(ctx, want.Key).queue(b.lastGranter(want.Ticket))]
 	waiter := s.Waiter()
 	if waiter == nil {
 		sleep.For(ctx, poll)
