@@ -16,25 +16,31 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// As on SQL, a renewal costs twice as much as a grant. The store can renew 330 locks at the usual pace.
+// narrowStore serves 200 requests a second, in order. As on SQL, a renewal costs twice as much as a grant.
+// So it can renew 330 locks at the usual pace.
+func narrowStore() backend.Backend {
+	const perRequest = 5 * time.Millisecond
+	server := make(chan struct{}, 1)
+	narrow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		select {
+		case server <- struct{}{}:
+			defer func() { <-server }()
+		case <-ctx.Done():
+			return backend.Reply{}, ctx.Err()
+		}
+		time.Sleep(perRequest)
+		if c.Op == backend.OpRenew {
+			time.Sleep(perRequest)
+		}
+		return c.Next(ctx)
+	}})
+	return narrow(memory.New(nil))
+}
+
 func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const asked, perRequest = 1500, 5 * time.Millisecond
-		server := make(chan struct{}, 1)
-		narrow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			select {
-			case server <- struct{}{}:
-				defer func() { <-server }()
-			case <-ctx.Done():
-				return backend.Reply{}, ctx.Err()
-			}
-			time.Sleep(perRequest)
-			if c.Op == backend.OpRenew {
-				time.Sleep(perRequest)
-			}
-			return c.Next(ctx)
-		}})
-		s, err := mutex.NewSession(narrow(memory.New(nil)), &mutex.Options{Report: func(string, error) {}})
+		const asked = 1500
+		s, err := mutex.NewSession(narrowStore(), &mutex.Options{Report: func(string, error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,6 +69,24 @@ func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 		if lost.Load() > 0 || kept.Load() < 330 || refused.Load() == 0 {
 			t.Errorf("%d locks were kept, %d lost and %d refused; want at least 330, none and some", kept.Load(), lost.Load(), refused.Load())
 		}
+	})
+}
+
+func TestInspectionsCostNoLock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSession(t, narrowStore(), &mutex.Options{TTL: 2 * time.Second, Report: func(string, error) {}})
+		defer s.Close(t.Context())
+		h := hold(t, s.Mutex("held"))
+		var all sync.WaitGroup
+		for i := range 800 {
+			all.Go(func() {
+				if _, err := s.Inspect(t.Context(), strconv.Itoa(i)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		wantNoErr(t, h.Err())
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -23,8 +24,22 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if s.closed() {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
-	seen, err := s.stack.Inspect(ctx, key)
+	seen, err := s.inspect(ctx, key)
 	return seen, fail.WithKey("inspect", key, err)
+}
+
+// inspect asks the backend when the renewals leave room for it.
+func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	slot, err := s.leases.Requests.Enter(ctx, limit.Ordinary)
+	if err != nil {
+		return backend.Inspection{}, err
+	}
+	defer slot.Leave()
+	seen, err := s.stack.Inspect(ctx, key)
+	if err == nil {
+		slot.Answered()
+	}
+	return seen, err
 }
 
 // settleFor is the time within which a leader, or the last holder of a lease that was handed over,

@@ -67,7 +67,7 @@ func (c *readCall) joinShared(older *cohort) *Hold {
 	if c.s.runs.due(c.key, now) && c.s.lookAtTurnstile(ctx, c.request) {
 		return nil
 	}
-	seen, err := c.s.stack.Inspect(ctx, c.key)
+	seen, err := c.s.inspect(ctx, c.key)
 	now = c.s.clock.Elapsed()
 	if err != nil || seen.Waiting < 0 || seen.Token == 0 {
 		known.blindUntil = now + fail.SlowCall

@@ -103,7 +103,7 @@ func (s *Session) lookAtTurnstile(ctx context.Context, reader request) (shut boo
 	limited, cancel := context.WithTimeout(ctx, fail.SlowCall)
 	defer cancel()
 	look := lockCall{request: atTurnstile(&reader), s: s, ctx: limited}
-	seen, err := s.stack.Inspect(limited, look.key)
+	seen, err := s.inspect(limited, look.key)
 	shut = err == nil && seen.Held && seen.Readers == 0
 	if errors.Is(err, errors.ErrUnsupported) {
 		h, err := look.run(look.key, look.obtain)
