@@ -35,7 +35,6 @@ type caller struct {
 	start    time.Duration // of the first call
 	deadline time.Duration // of each call; zero: none
 	work     time.Duration // under the lock
-	ttl      time.Duration // of a writer that waits; zero: the default
 
 	secondKey string // if set, the lock is the group of both keys
 	slots     int    // if set, the lock is a semaphore
@@ -104,10 +103,6 @@ func Loads() []Load {
 		leader   = caller{work: forEver}
 		backup   = caller{work: forEver, reads: true}
 		standby  = caller{start: later, work: forEver}
-
-		// A real server needs seconds to grant a thousand locks, and their renewals are not what is measured.
-		keeper    = caller{work: forEver, ttl: 30 * time.Second}
-		latecomer = caller{start: 10 * time.Second, work: forEver}
 
 		narrow = network{roundTrip: 20 * ms, connections: 4} // 200 requests a second
 	)
@@ -184,17 +179,17 @@ func Loads() []Load {
 		Name:  "1000 waiters",
 		Heavy: true,
 		groups: []group{
-			processes(1, onKeys("taken", 1000, keeper)...),
-			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, latecomer)...)...).over(narrow),
+			processes(1, onKeys("taken", 1000, leader)...),
+			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).over(narrow),
 		},
-		warmUp: 20 * time.Second, length: 15 * time.Second,
+		warmUp: 10 * time.Second, length: 15 * time.Second,
 		bounds: Figures{Share: 1, Requests: idleRequests},
 	}, {
 		// Each call that gives up leaves a request in doubt or a place in a queue, and releases it.
 		Name:  "1000 waiters that give up",
 		Heavy: true,
 		groups: []group{
-			processes(1, onKeys("taken", 1000, keeper)...),
+			processes(1, onKeys("taken", 1000, leader)...),
 			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, quitter)...)...).over(narrow),
 		},
 		warmUp: time.Second, length: 20 * time.Second,

@@ -196,5 +196,5 @@ func (c *client) lock(ctx context.Context, caller caller) (held, error) {
 	if caller.reads {
 		return c.session.RWMutex(key).RHold(ctx)
 	}
-	return c.session.Mutex(key).With(mutex.LockOptions{TTL: caller.ttl}).Hold(ctx)
+	return c.session.Mutex(key).Hold(ctx)
 }
