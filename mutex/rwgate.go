@@ -61,7 +61,7 @@ func (c *cohort) admit(opts *settings) *Hold {
 // confirmedBy reports whether a new shared lease with this token shows that the cohort's own is still good.
 // With an equal token the key has had no writer in between, and was not lost.
 func (c *cohort) confirmedBy(token backend.Token) bool {
-	return c.shared && token != 0 && token == c.carrier.Token()
+	return c.shared && token != 0 && token == c.carrier.Token() && !c.clearance.contradicted()
 }
 
 func (c *cohort) table() *gateTable { return &c.carrier.s.gates }

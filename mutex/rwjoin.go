@@ -43,6 +43,10 @@ func (c *clearance) confirm(now, openFor time.Duration) {
 	c.confirmed = c.lastSeen
 }
 
+// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A grant can't
+// settle that: in a move it has the token of one store, and the other may have lost the lease.
+func (c *clearance) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
+
 // renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
 func (c *readCall) renews() bool { return c.opts.RenewEvery >= 0 }
 

@@ -85,9 +85,6 @@ func TestReadersJoinWithoutWrites(t *testing.T) {
 
 func TestReaderDoesNotTakeOtherReadersForItsLostLease(t *testing.T) {
 	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
-		if _, moves := b.(*move.Backend); moves {
-			t.Skip("not checked: a move's grant has the smaller of two tokens, so only a renewal shows that the other store has lost the key")
-		}
 		m := newRW(t, b, nil)
 		older := rhold(t, m)
 		rhold(t, m)
