@@ -148,6 +148,9 @@ func (c *lockCall) obtain() (*Hold, error) {
 		Followed: c.followed,
 		Starving: c.shutTurnstile,
 	})
+	if err != nil && c.ctx.Err() == context.DeadlineExceeded {
+		c.turnstile.leave(c.ctx, c.s, c.key)
+	}
 	return c.hold, err
 }
 

@@ -2,6 +2,7 @@ package mutex
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -26,8 +27,10 @@ type Session struct {
 	acquirer *acquire.Client
 	leases   *lease.Pool
 
-	runs  readRuns    // for readers (turnstile.go)
-	sizes sizeWatches // for semaphores (size.go)
+	runs readRuns // for readers (turnstile.go)
+
+	turnstiles sync.Map    // by key, the *turnstile of a writer that has just timed out
+	sizes      sizeWatches // for semaphores (size.go)
 
 	work         inflight.Counter // attempts and releases in progress, for which Close waits
 	open         context.Context  // ends when Close begins

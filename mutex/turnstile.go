@@ -24,6 +24,9 @@ const (
 	// a session also looks after this many leases, whatever their tokens were.
 	blindLeases = 32
 
+	// comeBackWithin bounds the time for which a turnstile waits for its writer's next call.
+	comeBackWithin = 250 * time.Millisecond
+
 	// maxRuns bounds the keys whose runs a session remembers.
 	maxRuns = 1024
 )
@@ -41,6 +44,9 @@ func atTurnstile(r *request) request {
 type turnstile struct {
 	hold *Hold
 	due  time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
+
+	since   time.Duration // when readers first refused this call
+	resumed bool          // it goes on from a call that timed out
 }
 
 // shut follows each attempt of the writer that readers have refused.
@@ -48,6 +54,11 @@ func (t *turnstile) shut(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
 	if t.due == 0 {
 		t.due = now + turnstileEvery // most readers leave sooner by themselves
+		if left, ok := s.turnstiles.LoadAndDelete(writer.key); ok {
+			*t = *left.(*turnstile)
+			t.resumed = true
+		}
+		t.since = now
 	}
 	if now < t.due {
 		return
@@ -68,6 +79,30 @@ func (t *turnstile) open(ctx context.Context) {
 		_ = t.hold.Unlock(ended)
 		t.hold = nil
 	}
+}
+
+// leave follows a call that has timed out. The session's next writer goes on from there, if it comes soon.
+// Otherwise short deadlines would never shut the turnstile, or would let readers through after each.
+func (t *turnstile) leave(ctx context.Context, s *Session, key string) {
+	if t.due == 0 {
+		return
+	}
+	if !t.resumed {
+		t.open(ctx) // a single call leaves no lock behind
+	}
+	left := &turnstile{hold: t.hold, due: t.due}
+	if _, exists := s.turnstiles.LoadOrStore(key, left); exists {
+		return
+	}
+	t.hold = nil
+
+	// A writer that pauses for longer than it waits means to let readers in.
+	waited := s.clock.Elapsed() - t.since
+	time.AfterFunc(min(waited, comeBackWithin), func() {
+		if s.turnstiles.CompareAndDelete(key, left) {
+			left.open(ctx)
+		}
+	})
 }
 
 // passTurnstile waits while a writer has the turnstile, if it is time to look.

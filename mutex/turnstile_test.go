@@ -70,6 +70,44 @@ func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
 	}
 }
 
+// writeWithin reports whether a write with this deadline succeeds.
+func writeWithin(t *testing.T, m *mutex.RWMutex, deadline time.Duration) bool {
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
+	defer cancel()
+	return m.Do(ctx, func(context.Context) error { return nil }) == nil
+}
+
+func TestTurnstileOutlastsShortDeadlines(t *testing.T) {
+	for _, deadline := range []time.Duration{50 * ms, 700 * ms, 1500 * ms} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+			writer := newRW(t, threeVerbs{b}, nil)
+			for began := time.Now(); !writeWithin(t, writer, deadline); time.Sleep(20 * ms) {
+				if time.Since(began) > 15*time.Second {
+					t.Fatalf("a writer with deadlines of %v starves", deadline)
+				}
+			}
+		})
+	}
+}
+
+func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		rhold(t, newRW(t, b, nil))
+		writer := newRW(t, threeVerbs{b}, nil)
+		for range 20 {
+			writeWithin(t, writer, 100*ms)
+		}
+		if seen, err := b.Inspect(t.Context(), "k#turnstile"); !seen.Held {
+			t.Errorf("the turnstile is open between two calls: %+v, %v", seen, err)
+		}
+		time.Sleep(101 * ms)
+		wantFree(t, b, "k#turnstile")
+	})
+}
+
 func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := memory.New(nil)
