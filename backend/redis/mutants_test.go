@@ -117,9 +117,8 @@ var mutants = map[string]mutant{
 	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
 	"no gap":                                {"leave", "if closed then", "if false then", "readers-outsider"},
-	"a writer that does not exist":          {"read", "(counts[2] or 0) > 0", "true", "readers-alone"},
-	"a plain writer that is not noticed":    {"read", "if plainWriterWaits() then", "if false then", "readers-plain"},
-	"a refused reader taken for a writer":   {"read", "math.max(group.since, group.awaited)", "group.since", "readers-plain"},
+	"timed gaps for all readers":            {"lib/admission", "ARGV[4] == 'gaps' and rest", "rest", "readers-alone"},
+	"no timed gaps":                         {"lib/admission", "rest <= drain", "false", "readers-gap"},
 }
 
 // hidden are mistakes that a simulation does not show: its Lua rounds no number, and

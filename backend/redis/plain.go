@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -41,7 +42,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	case err != nil:
 		return reply{}, err
 	case holder != want.Owner:
-		return reply{outcome: lockTaken, left: left}, nil
+		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, placeholder)}, nil
 	}
 	// The rest of the term may be too short, or over by now. A renewal finds out, and must
 	// not shorten the term.
@@ -79,7 +80,7 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 }
 
 func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return p.waitForHint(ctx, want, func() (reply, error) {
+	hint, err := p.waitForHint(ctx, want, func() (reply, error) {
 		query := queryLock(ctx, want.Key)
 		if err := p.Do(ctx, query.pttl, query.get); err != nil {
 			return reply{}, err
@@ -91,6 +92,8 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		return reply{outcome: succeeded}, nil
 	})
+	hint.Shared = err == nil // it leaves the mark, so new readers pass it
+	return hint, err
 }
 
 // lockQuery reads the rest of a key's term, and its holder after that. In this order, a change of

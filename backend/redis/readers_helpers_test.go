@@ -16,8 +16,12 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// writerSilence is the constant silence of lua/lib/readers.lua.
-const writerSilence = 4 * time.Second
+// The constants of lua/lib/readers.lua and lua/lib/admission.lua.
+const (
+	writerSilence = 4 * time.Second
+	gapPeriod     = time.Minute
+	gapDrain      = 2 * time.Second
+)
 
 // readTerm is the term of leases that no stall and no test ends.
 const readTerm = time.Hour
@@ -45,7 +49,7 @@ func newLibrary(t *testing.T, s *redistest.Server, kind string, connect func() *
 
 // client returns the backend of another process.
 func (l *library) client() *redis.Backend {
-	b := silent(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", MaxTTL: readTerm})
+	b := silent(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", NoGaps: l.kind == "unordered", MaxTTL: readTerm})
 	if l.kind == "queue" {
 		b.StandInQueues()
 	}
@@ -80,6 +84,12 @@ func (l *library) needsClock() {
 	if err := l.server.FixedClock(); err != nil {
 		l.t.Skipf("not checked: %v", err)
 	}
+}
+
+// setClockTo sets the server's clock forward to a moment of the period in which gaps are left.
+func (l *library) setClockTo(phase time.Duration) {
+	now := time.Duration(l.raw.Time(l.t.Context()).Val().UnixNano())
+	l.server.MoveClock((phase - now%gapPeriod + gapPeriod) % gapPeriod)
 }
 
 func (l *library) reader(ttl time.Duration) backend.Lease {

@@ -16,6 +16,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // readerScenarios has what only Redis does for readers; the conformance suite has the contract.
@@ -42,6 +43,7 @@ var readerScenarios = map[string]struct {
 	"expired":     {writerIsNextAfterATerm, []string{"line", "queue"}},
 	"outsider":    {writerWithoutAnEntry, []string{"line", "queue"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
+	"gap":         {readersLeaveAGap, []string{"unordered"}},
 	"plain":       {plainWriterStopsReaders, []string{"unordered"}},
 }
 
@@ -400,29 +402,65 @@ func writerWithoutAnEntry(l *library) {
 func readersAloneAreNeverRefused(l *library) {
 	l.needsClock()
 	l.read()
-	for age := range 40 {
+
+	// All databases share the channel, so a subscriber need not wait for this lock.
+	stranger := l.raw.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
+	defer stranger.Close()
+	for age := range 120 {
 		l.refused("a writer that only tries", l.writer())
 		l.check(l.admits(), "a reader is refused after %d s, although no writer waits", age)
 		l.server.MoveClock(time.Second)
 	}
 }
 
-func plainWriterStopsReaders(l *library) {
+func readersLeaveAGap(l *library) {
 	l.needsClock()
+	l.b = silent(l.t, l.connect(), redis.Options{Unordered: true, MaxTTL: readTerm})
+
+	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
+	closing := func() time.Time {
+		for range 5 {
+			l.server.MoveClock(gapPeriod)
+			l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
+			if asked := time.Now(); !l.admits() {
+				return asked
+			}
+		}
+		l.fatalf("readers never stop for writers that only poll")
+		return time.Time{}
+	}
+	l.setClockTo(gapPeriod - gapDrain)
+	long := l.read()
+	l.check(l.admits(), "a new group refuses readers")
+	closing()
+	l.setClockTo(time.Second)
+	l.check(l.admits(), "one long reader shuts out all others")
+
+	began := closing()
+	l.release(long)
+	l.check(!l.admits() || time.Since(began) > 400*time.Millisecond, "there is no gap after the last reader")
+	l.release(l.acquire(l.writer()))
+	l.check(l.admits(), "the gap goes on after a writer has used it")
+}
+
+// A plain writer can't remove the mark, so its session has to lock the turnstile.
+func plainWriterStopsReaders(l *library) {
+	open := func(b backend.Backend) *mutex.RWMutex {
+		s, err := mutex.NewSession(b, nil)
+		l.want("new session", err, nil)
+		l.t.Cleanup(func() { _ = s.Close(context.Background()) })
+		return s.RWMutex(l.key)
+	}
+	nothing := func(context.Context) error { return nil }
+	reader := open(l.b)
+	writer := open(silent(l.t, l.connect(), redis.Options{Plain: true}))
 	held := l.read()
-	plain := silent(l.t, l.connect(), redis.Options{Plain: true, MaxTTL: readTerm})
-	got := make(chan error, 1)
-	go func() {
-		_, err := waitAndAcquire(l.t.Context(), plain, l.writer())
-		got <- err
-	}()
-	l.soon("the writer subscribes", func() bool { return plain.Listening(l.key) })
-	l.server.MoveClock(time.Minute)
-	l.refused("a new reader while a plain writer waits", l.reader(readTerm))
-	l.server.MoveClock(writerSilence)
-	l.check(l.admits(), "a subscription counts as a writer while it may be that of a refused reader")
+	wrote := make(chan error, 1)
+	go func() { wrote <- writer.Do(l.t.Context(), nothing) }()
+	stopped := func() bool { return errors.Is(reader.TryRDo(l.t.Context(), nothing), mutex.ErrHeld) }
+	l.check(promptly(20*time.Second, stopped, l.raw), "readers pass a plain writer")
 	l.release(held)
-	l.want("the writer", <-got, nil)
+	l.want("the writer", <-wrote, nil)
 }
 
 // Readers need the rights of a waiter in line. Without them they get an error and leave nothing.

@@ -72,6 +72,11 @@ type Options struct {
 	// unordered.
 	Unordered bool
 
+	// NoGaps concerns readers where waiters have no order. By default, if a key is read without a
+	// break, new readers are refused for up to 2.5 s in each minute. That lets in the writers that
+	// they can't see, which doc/stores/redis.md lists. Set NoGaps if there are none.
+	NoGaps bool
+
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy
 	// that spreads keys over several. Goroutines that call at the same time, and the keys of a
 	// batch, then share one script, which saves a busy server a third of its work.

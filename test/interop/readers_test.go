@@ -39,12 +39,9 @@ func TestReleasedWritersAmongReaders(t *testing.T) {
 		for _, setup := range []struct {
 			nodes int
 			mode  string
-		}{{1, "default"}, {1, "unordered"}, {1, "plain"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
+		}{{1, "default"}, {1, "unordered"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
-					if setup.mode == "plain" {
-						effort.Long(t, "a plain writer, which readers notice after ten seconds")
-					}
 					writeAmongReaders(t, side, program, setup.mode, start(t, f, setup.nodes))
 				})
 			}
@@ -103,7 +100,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	default:
 	}
 	must(t, b.Release(ctx, first))
-	if held, _ := expect(t, answers, "held"); mode != "plain" && held.token <= int64(first.Token) {
+	if held, _ := expect(t, answers, "held"); held.token <= int64(first.Token) {
 		t.Errorf("the writer has token %d after a reader's %d", held.token, first.Token)
 	}
 

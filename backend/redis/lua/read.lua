@@ -90,17 +90,6 @@ local function reservedFor()
   end
 end
 
--- plainWriterWaits notices a writer without scripts, which can't remove the mark, by its subscription.
--- Waiting readers subscribe too, so this says nothing until theirs have ended.
-local function plainWriterWaits()
-  local unsubscribed = math.max(group.since, group.awaited) + 10000 -- a client takes up to 6 s
-  if ARGV[4] == '' or ms() < unsubscribed then
-    return false
-  end
-  local counts = redis.pcall('PUBSUB', 'NUMSUB', ARGV[4]) -- the user may lack the right
-  return type(counts) == 'table' and (counts[2] or 0) > 0
-end
-
 if value and not group and not invited(value) then
   return refuse(redis.call('PTTL', KEYS[1]))
 end
@@ -133,10 +122,6 @@ elseif not group then
   alone = redis.call('PTTL', KEYS[5]) == -2
 elseif group.awaited <= ms() then
   summon(group, true)
-  if plainWriterWaits() then
-    group.awaited = ms() + silence
-    group.changed = true
-  end
 end
 
 for twin in string.gmatch(ARGV[15], '%S+') do -- one server must not give a reader two votes

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -28,6 +29,10 @@ var modes = map[string]redis.Options{
 	"plain":     {Plain: true, Unguarded: true},
 	"unguarded": {Unguarded: true},
 	"brief":     {},
+
+	// These are behind a layer that hides Wait.
+	"polling":       {Unordered: true},
+	"plain polling": {Plain: true, Unguarded: true},
 }
 
 func main() {
@@ -50,7 +55,11 @@ func run(ctx context.Context, mode, key string, urls []string) error {
 	if mode == "brief" {
 		held = mutex.Options{TTL: 5 * time.Second}
 	}
-	s, err := mutex.NewSession(b, &held)
+	var layered backend.Backend = b
+	if strings.HasSuffix(mode, "polling") {
+		layered = struct{ backend.Backend }{b}
+	}
+	s, err := mutex.NewSession(layered, &held)
 	if err != nil {
 		return err
 	}

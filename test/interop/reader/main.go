@@ -1,0 +1,57 @@
+// Command reader reads one key without a break, on servers that keep no order. It is built with today's
+// distmutex and with a released one that has readers.
+//
+//	reader MODE KEY URL…
+//
+// It takes the arguments of the command client, and ignores MODE. For each line of its input, it asks for a new
+// lease, releases the last one, and answers "0 admitted" or "0 refused".
+package main
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+)
+
+func main() {
+	if err := run(context.Background(), os.Args[2], os.Args[3:]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, key string, urls []string) error {
+	b, err := redis.Open(ctx, &redis.Options{Unordered: true}, urls...)
+	if err != nil {
+		return err
+	}
+	var last *backend.Lease
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Scan() {
+		next, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: rand.Text(), TTL: 30 * time.Second, Start: time.Now(), Reader: true})
+		refused := errors.Is(err, backend.ErrHeld)
+		if err != nil && !refused {
+			return err
+		}
+		if last != nil {
+			if err := b.Release(ctx, *last); err != nil {
+				return err
+			}
+		}
+		if refused {
+			last = nil
+			fmt.Println("0 refused")
+		} else {
+			last = &next
+			fmt.Println("0 admitted")
+		}
+	}
+	return errors.Join(lines.Err(), b.Close(ctx))
+}
