@@ -32,6 +32,9 @@ import (
 
 var loads = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
 
+// slowCycle is the time for a free lock above which a machine can't show whether waiters are served promptly.
+const slowCycle = 10 * time.Millisecond
+
 // server is a running store.
 type server struct {
 	addr    string
@@ -141,9 +144,9 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
 		// Calls miss their deadlines on a slow machine. But only a stall of seconds excuses the other figures.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
-		slow := mean > 10*time.Millisecond || worst > 200*time.Millisecond
+		slow := mean > slowCycle || worst > 200*time.Millisecond
 		switch {
-		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, mean):
+		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowCycle)):
 		case miss.Figure == progress.Requests && miss.Got <= s.idleRequests:
 		case timed && slow, worst > 2*time.Second:
 			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
