@@ -163,7 +163,7 @@ type readRuns struct {
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
 	token  backend.Token // of the session's last shared lease
-	owed   int           // looks that are to come because two leases in a row had one token
+	owed   bool          // a look is to come, because two leases in a row had one token
 	looked time.Duration // when the turnstile was last seen open, or the key was first read
 	leases int           // since then
 
@@ -180,7 +180,7 @@ func (r *readRuns) granted(key string, token backend.Token, now time.Duration) {
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
-		run.owed = 2 // the others may stop just after the first look, and then this session's tokens change
+		run.owed = true
 	}
 	run.token = token
 	run.leases++
@@ -203,7 +203,7 @@ func (r *readRuns) due(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.byKey[key]
-	mayBeUnbroken := run.owed > 0 || run.leases >= blindLeases
+	mayBeUnbroken := run.owed || run.leases >= blindLeases
 	return mayBeUnbroken && now-run.looked >= turnstileEvery
 }
 
@@ -227,7 +227,7 @@ func (r *readRuns) looked(key string, now time.Duration) {
 	if run, known := r.byKey[key]; known {
 		run.looked = now
 		run.leases = 0
-		run.owed = max(run.owed-1, 0)
+		run.owed = false
 		r.byKey[key] = run
 	}
 }
