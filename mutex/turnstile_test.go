@@ -223,3 +223,17 @@ func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
 		}
 	})
 }
+
+func TestCloseOpensATurnstileBetweenTwoCalls(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		rhold(t, newRW(t, b, nil))
+		s, err := mutex.NewSession(threeVerbs{b}, nil)
+		wantNoErr(t, err)
+		for range 20 {
+			writeWithin(t, s.RWMutex("k"), 100*ms)
+		}
+		wantNoErr(t, s.Close(t.Context()))
+		wantFree(t, b, "k#turnstile")
+	})
+}
