@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -87,6 +88,52 @@ func TestInspectionsCostNoLock(t *testing.T) {
 		}
 		all.Wait()
 		wantNoErr(t, h.Err())
+	})
+}
+
+// As on etcd, each waiter sends a request a second from within Wait.
+func TestRequestsOfWaitCostNoLock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		store := narrowStore()
+		inspector, _ := backend.As[backend.Inspector](store)
+		var polls atomic.Int64
+		polling := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if !c.Wait {
+				return c.Next(ctx)
+			}
+			for sleep.For(ctx, time.Second) {
+				slot, err := limit.EnterPoll(ctx)
+				if err != nil {
+					return backend.Reply{}, err
+				}
+				if _, err := inspector.Inspect(ctx, "any"); err == nil {
+					polls.Add(1)
+					slot.Answered()
+				}
+				slot.Leave()
+			}
+			return backend.Reply{}, ctx.Err()
+		}})
+		rival := newSession(t, store, &mutex.Options{TTL: time.Hour})
+		defer rival.Close(t.Context())
+		s := newSession(t, polling(store), &mutex.Options{TTL: 2 * time.Second, Report: func(string, error) {}})
+		defer s.Close(t.Context())
+
+		const waiters = 600
+		for i := range waiters {
+			hold(t, rival.Mutex(strconv.Itoa(i)))
+		}
+		time.Sleep(5 * time.Second) // the rival describes its locks
+		h := hold(t, s.Mutex("held"))
+		for i := range waiters {
+			go s.Mutex(strconv.Itoa(i)).Hold(t.Context())
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(20 * time.Second)
+		wantNoErr(t, h.Err())
+		if polls.Load() < waiters {
+			t.Errorf("%d waiters have sent %d requests", waiters, polls.Load())
+		}
 	})
 }
 

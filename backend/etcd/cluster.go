@@ -28,32 +28,21 @@ type cluster struct {
 	links   *links
 	logins  *logins
 	watcher *watcher
-	polls   *limit.Limiter
 
 	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended in errNoKeepAlive
 }
 
-// maxDelay is the time for which the requests of waiters may queue in etcd, ahead of a renewal.
-const maxDelay = 100 * time.Millisecond
-
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinks(client)
-	return &cluster{
-		client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout),
-		polls: limit.Adaptive(maxDelay, timeout, backend.ErrUnavailable),
-	}
+	return &cluster{client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout)}
 }
 
 // request sends one request on conn.
 type request func(ctx context.Context, conn grpc.ClientConnInterface) error
 
-// ask sends a request. Those of Wait are held back while etcd is behind, since a session can limit only
-// the other verbs.
+// ask sends a request. Those of Wait get the room that their session's renewals leave.
 func (c *cluster) ask(ctx context.Context, send request) error {
-	if limit.ClassOf(ctx) != limit.Poll {
-		return c.askMembers(ctx, send)
-	}
-	slot, err := c.polls.Enter(ctx, limit.Poll)
+	slot, err := limit.EnterPoll(ctx)
 	if err != nil {
 		return err
 	}

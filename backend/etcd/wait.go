@@ -9,7 +9,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/limit"
 )
 
 // front is how many waiters watch the whole queue. They learn of their turn from its events, so a
@@ -51,7 +50,6 @@ func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
 // A waiter keeps its place through an election, and through an outage of up to twice
 // Options.Timeout. If it can't watch the queue, it finds its turn when it renews its place.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	ctx = limit.WithClass(ctx, limit.Poll)
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}

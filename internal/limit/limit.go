@@ -41,6 +41,23 @@ func ClassOf(ctx context.Context) Class {
 	return c
 }
 
+type pollsKey struct{}
+
+// WithPolls returns a context for a call that sends requests now and then, as Wait does. It can't hold a
+// slot for all that time, so each of them passes l by EnterPoll.
+func WithPolls(ctx context.Context, l *Limiter) context.Context {
+	return context.WithValue(ctx, pollsKey{}, l)
+}
+
+// EnterPoll is Enter on the limiter from WithPolls. Without one, it returns the zero Slot.
+func EnterPoll(ctx context.Context) (Slot, error) {
+	l, ok := ctx.Value(pollsKey{}).(*Limiter)
+	if !ok {
+		return Slot{}, nil
+	}
+	return l.Enter(ctx, Poll)
+}
+
 // ErrBusy is the cause of the error of a request that has not got its turn.
 var ErrBusy = errors.New("not sent, since the store is behind with the requests of this process")
 

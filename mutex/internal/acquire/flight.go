@@ -5,6 +5,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
 )
 
@@ -22,7 +23,9 @@ func (p *place) send(ctx context.Context, v verb) (backend.Lease, error) {
 	cfg := &p.client.cfg
 	switch v {
 	case waitVerb:
-		return p.client.waiter.Wait(bypass.WithReport(ctx, cfg.Report), p.want.Lease)
+		ctx = bypass.WithReport(ctx, cfg.Report)
+		ctx = limit.WithPolls(ctx, cfg.Pool.Requests)
+		return p.client.waiter.Wait(ctx, p.want.Lease)
 	case reserveVerb:
 		p.unused.ReserveTokens(ctx) // Keeper.Begin shows whether it has failed
 		return backend.Lease{}, nil
