@@ -63,7 +63,7 @@ type Lease struct {
 	//
 	//   - It excludes every lease that is not shared, and no other. Each has its own term.
 	//   - Acquire refuses a new reader with ErrHeld while a writer waits, and if the backend has no
-	//     room for it. A backend that can't see every waiter also does so now and then, to leave a gap.
+	//     room for it. A backend that can't see every waiter may also do so now and then, to leave a gap.
 	//   - When a writer has left, the readers that are next in the queue all get the key.
 	//   - Its token serves Release, and fences nothing. Readers may have the same one, and a floor may
 	//     be ignored. The token of a later exclusive lease is larger. Revoke takes that of Inspect.

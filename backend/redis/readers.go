@@ -64,17 +64,17 @@ func admissionKeys(key string) []string {
 
 // admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, and then those of one script.
 func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []any {
-	inQueue, mode := "", "ordered"
+	var inQueue, unordered string
 	switch {
 	case p.queue != nil:
 		inQueue = p.queue.entry(l)
-	case p.line == nil && p.noGaps:
-		mode = "unordered"
+	case p.line == nil && p.gaps:
+		unordered = "gaps"
 	case p.line == nil:
-		mode = "gaps"
+		unordered = wakeChannel(l.Key)
 	}
 	return append([]any{
-		&secret{owner: inLine}, inQueue, mode,
+		&secret{owner: inLine}, inQueue, unordered,
 		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds(),
 	}, more...)
 }
@@ -169,7 +169,7 @@ func (p readers) release(ctx context.Context, held backend.Lease, value *secret,
 // reopen tells the readers of a key that a writer has stopped waiting. If that fails, they notice
 // after some seconds that its polls have ended.
 func (p readers) reopen(ctx context.Context, key string) {
-	_, _ = p.runScript(ctx, reopenScript, admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{}, "", wakeChannel(key))...)
+	_, _ = p.runScript(ctx, reopenScript, admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
 }
 
 // describe stores a description of one reader.

@@ -19,7 +19,7 @@ import (
 // The constants of lua/lib/readers.lua and lua/lib/admission.lua.
 const (
 	writerSilence = 4 * time.Second
-	gapPeriod     = time.Minute
+	gapPeriod     = 20 * time.Second
 	gapDrain      = 2 * time.Second
 )
 
@@ -49,7 +49,7 @@ func newLibrary(t *testing.T, s *redistest.Server, kind string, connect func() *
 
 // client returns the backend of another process.
 func (l *library) client() *redis.Backend {
-	b := silent(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", NoGaps: l.kind == "unordered", MaxTTL: readTerm})
+	b := silent(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", MaxTTL: readTerm})
 	if l.kind == "queue" {
 		b.StandInQueues()
 	}

@@ -44,6 +44,7 @@ var readerScenarios = map[string]struct {
 	"outsider":    {writerWithoutAnEntry, []string{"line", "queue"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
 	"gap":         {readersLeaveAGap, []string{"unordered"}},
+	"subscriber":  {readersLeaveAGapToASubscriber, []string{"unordered"}},
 	"plain":       {plainWriterStopsReaders, []string{"unordered"}},
 }
 
@@ -402,10 +403,6 @@ func writerWithoutAnEntry(l *library) {
 func readersAloneAreNeverRefused(l *library) {
 	l.needsClock()
 	l.read()
-
-	// All databases share the channel, so a subscriber need not wait for this lock.
-	stranger := l.raw.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
-	defer stranger.Close()
 	for age := range 120 {
 		l.refused("a writer that only tries", l.writer())
 		l.check(l.admits(), "a reader is refused after %d s, although no writer waits", age)
@@ -415,8 +412,21 @@ func readersAloneAreNeverRefused(l *library) {
 
 func readersLeaveAGap(l *library) {
 	l.needsClock()
-	l.b = silent(l.t, l.connect(), redis.Options{Unordered: true, MaxTTL: readTerm})
+	l.b = silent(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readTerm})
+	l.wantGaps()
+}
 
+// A released writer with Plain does no more than subscribe and poll.
+func readersLeaveAGapToASubscriber(l *library) {
+	l.needsClock()
+	writer := l.raw.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
+	defer writer.Close()
+	_, err := writer.Receive(l.t.Context())
+	l.want("subscribe", err, nil)
+	l.wantGaps()
+}
+
+func (l *library) wantGaps() {
 	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
 	closing := func() time.Time {
 		for range 5 {

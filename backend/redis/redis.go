@@ -72,10 +72,10 @@ type Options struct {
 	// unordered.
 	Unordered bool
 
-	// NoGaps concerns readers where waiters have no order. By default, if a key is read without a
-	// break, new readers are refused for up to 2.5 s in each minute. That lets in the writers that
-	// they can't see, which doc/stores/redis.md lists. Set NoGaps if there are none.
-	NoGaps bool
+	// Gaps lets in writers that only poll, such as other Redlock clients, where waiters have no
+	// order. A key that is read without a break then refuses new readers for up to 2.5 s in
+	// every 20 s, whether or not there is a writer.
+	Gaps bool
 
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy
 	// that spreads keys over several. Goroutines that call at the same time, and the keys of a

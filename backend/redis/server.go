@@ -22,7 +22,7 @@ type server struct {
 	owners      owners
 	subscribers subscribers
 	unsharded   bool                         // see Options.Unsharded
-	noGaps      bool                         // see Options.NoGaps
+	gaps        bool                         // see Options.Gaps
 	hasScripts  bool                         // scripts run there, so it has token counters
 	sentScripts sync.Map                     // the hashes of scripts whose text was sent
 	native      atomic.Pointer[nativeDelete] // nil: not known
@@ -31,7 +31,7 @@ type server struct {
 }
 
 func newServer(c *client.Client, o Options) *server {
-	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, noGaps: o.NoGaps, hasScripts: !o.Plain}
+	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
 	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),

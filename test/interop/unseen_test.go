@@ -9,8 +9,17 @@ import (
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
+type unseenSetup struct{ writerMode, readerMode, right string }
+
+var unseenSetups = map[string]unseenSetup{
+	"plain":                {"plain", "default", "+pubsub"},
+	"plain without pubsub": {"plain", "default", "-pubsub"},
+	"polling":              {"polling", "gaps", "+pubsub"},
+	"plain polling":        {"plain polling", "gaps", "+pubsub"},
+}
+
 // These released writers write nothing while they wait. They get turns among the readers of 8b9103b, so they
-// have to get them among today's.
+// have to get them among today's. Those that only poll need Options.Gaps for that.
 func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released := func(commit string) string { return output(t, ".", "../../scripts/released.sh", commit) }
@@ -24,9 +33,9 @@ func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		for side, tree := range readers {
 			for _, commit := range commits {
-				for _, mode := range []string{"polling", "plain", "plain polling"} {
-					t.Run(fmt.Sprintf("%s readers/%s/%s", side, commit, mode), func(t *testing.T) {
-						writeUnseen(t, f, compile(t, tree, "reader"), compile(t, released(commit), "client"), mode)
+				for name, setup := range unseenSetups {
+					t.Run(fmt.Sprintf("%s readers/%s/%s", side, commit, name), func(t *testing.T) {
+						writeUnseen(t, f, compile(t, tree, "reader"), compile(t, released(commit), "client"), setup)
 					})
 				}
 			}
@@ -34,19 +43,18 @@ func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
 	})
 }
 
-func writeUnseen(t *testing.T, f redistest.Flavour, readerProgram, writerProgram, mode string) {
+func writeUnseen(t *testing.T, f redistest.Flavour, readerProgram, writerProgram string, setup unseenSetup) {
 	servers := redistest.StartClocked(t, f, 1)
 	if err := servers[0].FixedClock(); err != nil {
 		t.Skipf("not checked: %v", err)
 	}
-	// This hides the writer's subscription from scripts, as another node of a cluster does.
-	must(t, servers[0].Look().Do(t.Context(), "acl", "setuser", "default", "-pubsub").Err())
+	must(t, servers[0].Look().Do(t.Context(), "acl", "setuser", "default", setup.right).Err())
 
 	reads, writes := make(chan answer), make(chan answer, 1)
-	reader := launch(t, reads, "reading", readerProgram, "unordered", servers)[0]
+	reader := launch(t, reads, "reading", readerProgram, setup.readerMode, servers)[0]
 	reader.tell("read")
 	expect(t, reads, "admitted")
-	writer := launch(t, writes, "writing", writerProgram, mode, servers)[0]
+	writer := launch(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
 	writer.tell("lock")
 
 	// The server's clock runs fast while readers get in, and at its own pace while they make way. A poll may

@@ -11,9 +11,6 @@ import (
 // knownMisses are the cells that miss a bound for a reason that can't be mended. The other
 // figures of these cells are checked as usual. doc/guarantees.md names each reason.
 var knownMisses = []knownMiss{{
-	`^redis unordered`, `readers alone|readers of one process`, figures{progress.Share},
-	"without NoGaps, readers make way once a minute for released writers that leave no trace; these loads end before that",
-}, {
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
 	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",
 }}

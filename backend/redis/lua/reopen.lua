@@ -11,7 +11,7 @@ local group = groupOf(redis.call('GET', KEYS[1]), KEYS[5])
 if group then
   local cut, awaited = group.cut, group.awaited
   -- Without an order, other writers show only by their next poll, which the message brings about.
-  group.awaited = ARGV[4] ~= 'ordered' and math.min(group.awaited, ms() + gap / 2) or 0
+  group.awaited = ARGV[4] ~= '' and math.min(group.awaited, ms() + gap / 2) or 0
   summon(group)
   if group.cut == cut then -- the same writer is first, and only its own polls give it more time
     group.awaited = math.min(group.awaited, awaited)

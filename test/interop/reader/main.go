@@ -3,8 +3,8 @@
 //
 //	reader MODE KEY URL…
 //
-// It takes the arguments of the command client, and ignores MODE. For each line of its input, it asks for a new
-// lease, releases the last one, and answers "0 admitted" or "0 refused".
+// It takes the arguments of the command client. MODE "gaps" sets Options.Gaps. For each line of its input, it asks for
+// a new lease, releases the last one, and answers "0 admitted" or "0 refused".
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"reflect"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -22,13 +23,17 @@ import (
 )
 
 func main() {
-	if err := run(context.Background(), os.Args[2], os.Args[3:]); err != nil {
+	if err := run(context.Background(), os.Args[1], os.Args[2], os.Args[3:]); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, key string, urls []string) error {
-	b, err := redis.Open(ctx, &redis.Options{Unordered: true}, urls...)
+func run(ctx context.Context, mode, key string, urls []string) error {
+	options := &redis.Options{Unordered: true}
+	if gaps := reflect.ValueOf(options).Elem().FieldByName("Gaps"); gaps.IsValid() { // a released one always leaves them
+		gaps.SetBool(mode == "gaps")
+	}
+	b, err := redis.Open(ctx, options, urls...)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,8 @@
 -- ARGV[1]  the reader's owner, without the mark
 -- ARGV[2]  the caller's entry in the line; empty: none
 -- ARGV[3]  its entry in the queue; empty: none
--- ARGV[4]  'ordered' or 'unordered', as the caller's protocol is; 'gaps': unordered, with timed gaps
+-- ARGV[4]  empty if the caller's protocol keeps an order; otherwise the channel of the waiters, or
+--          'gaps' for Options.Gaps
 -- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
 -- ARGV[6]  how long a turn lasts, in milliseconds
 -- ARGV[7]  how long the line and the queue outlive this call, in milliseconds
@@ -26,10 +27,10 @@ local invitation = '\0reader\0'
 -- The milliseconds for which the last reader leaves the lock to a writer that waits without an entry.
 local gap = 500
 
--- Some writers of earlier releases only read the lock while they wait, so no script can notice them.
--- For their sake a group of minAge admits nobody during the drain at the end of each period. That goes
--- by the server's clock, so the nodes of a quorum drain together. Times are in milliseconds.
-local period, drain, minAge = 60000, 2000, 45000
+-- For a writer that can't remove the mark, a group admits nobody during the drain at the end of a period.
+-- That goes by the server's clock, so the nodes of a quorum drain together. The group has to be open for
+-- minOpen first, since readers that have waited stay subscribed for up to 6 s. Times are in milliseconds.
+local period, drain, minOpen = 20000, 2000, 10000
 
 -- invited returns the ID in an invitation, or nil for any other value.
 local function invited(value)
@@ -91,12 +92,22 @@ local function summon(group, silent)
   end
 end
 
+-- writerMayListen notices a writer without scripts, which can't remove the mark, by its subscription.
+-- Without the right to count subscribers, such a writer can't be ruled out.
+local function writerMayListen()
+  local counts = redis.pcall('PUBSUB', 'NUMSUB', ARGV[4])
+  return type(counts) ~= 'table' or counts[2] ~= 0
+end
+
 -- closedFor returns for how many milliseconds a group admits no new reader, or nil if it is open.
 local function closedFor(group)
-  local rest = period - ms() % period
   if group.awaited > ms() then
     return group.awaited - ms()
-  elseif ARGV[4] == 'gaps' and rest <= drain and ms() - group.since >= minAge then
+  end
+  local rest = period - ms() % period
+  local openFor = ms() - math.max(group.since, group.awaited)
+  local due = ARGV[4] ~= '' and rest <= drain and openFor >= minOpen
+  if due and (ARGV[4] == 'gaps' or writerMayListen()) then
     return rest
   end
 end
