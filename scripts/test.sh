@@ -57,6 +57,7 @@ case $level in
     fetch_redis
     mkdir -p .cache
     rm -f "$left_out"
+    export GOGC=${GOGC:-400} # saves the compiler and the tests nearly a tenth of their time
     record=$left_out run -short -timeout=25m ./backend/redis ./backend/quorum ./mutex ./conformance ./...
     echo 'Not checked: SQL servers, etcd, Kubernetes, S3, dmutex and released clients. make full checks them.'
     ;;
