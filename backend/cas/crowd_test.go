@@ -301,3 +301,14 @@ func TestManyWaitersOfOneProcess(t *testing.T) {
 		})
 	}
 }
+
+// Clients whose clocks are wrong see time pass only at the ticks of the store's.
+func TestFarWaiterIsServedOnACoarseClock(t *testing.T) {
+	eachCrowd(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
+		c.server.tick = time.Second
+		c.server.offset = 5 * time.Second
+		c.busy(3, 2*ms, 5*ms, context.WithCancel)
+		time.Sleep(200 * ms)
+		c.serves(40*ms, 15*time.Second)
+	})
+}

@@ -41,9 +41,9 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 		return left
 	}
 
-	// Nobody opens the gate early, so it is closed only for a few more races.
+	// Nobody opens the gate early, so it is closed only for a few more races, by any client's clock.
 	race := s.took + c.writeTime(s.took)
-	length := min(minGateFor+8*race, maxGateFor/2)
+	length := min(minGateFor+8*race+s.skew(), maxGateFor/2)
 	if stuck && left < length/2 {
 		g.until = s.now.Add(length)
 		s.note = gateNote(g)

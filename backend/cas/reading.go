@@ -41,6 +41,15 @@ func (r *reading) hasClock() bool { return !r.latest.IsZero() }
 // tick returns the uncertainty of the store's clock.
 func (r *reading) tick() time.Duration { return r.latest.Sub(r.earliest) }
 
+// skew returns the difference in now to allow for between two clients. The store's clock bounds it.
+func (r *reading) skew() time.Duration {
+	const most = time.Second
+	if !r.hasClock() {
+		return most
+	}
+	return min(r.tick(), most)
+}
+
 // endOf returns period.Ends for a period that begins at the read. It counts from the upper bound, so
 // the period may end late, but never early.
 func (r *reading) endOf(length time.Duration) int64 {
