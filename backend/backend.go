@@ -65,8 +65,8 @@ type Lease struct {
 	//   - Acquire refuses a new reader with ErrHeld while a writer waits, and if the backend has no
 	//     room for it. A backend that can't see every waiter may also do so now and then, to leave a gap.
 	//   - When a writer has left, the readers that are next in the queue all get the key.
-	//   - Its token serves Release, and fences nothing. Readers may have the same one, and a floor may
-	//     be ignored. The token of a later exclusive lease is larger. Revoke takes that of Inspect.
+	//   - Its token serves Release and Revoke, and fences nothing. Readers may have the same one, and
+	//     a floor may be ignored. The token of a later exclusive lease is larger.
 	//   - While others read, Release answers for a reader that has left as it does for a free key.
 	//   - Describe may store nothing. [ValidatePark] and [ValidateTransfer] refuse a reader.
 	Reader bool

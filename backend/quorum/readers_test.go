@@ -227,3 +227,19 @@ func TestTwins(t *testing.T) {
 		}
 	}
 }
+
+func TestRevokeTakesTheTokenOfAReadersLease(t *testing.T) {
+	for _, oneIsDown := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			nodes, _, held, _ := readOnAll(t)
+			nodes[1].setDown(oneIsDown)
+			other := quorumOf(t, nodes...)
+			if _, err := other.Revoke(t.Context(), "k", held.Token); err != nil {
+				t.Errorf("a node is down: %v; Revoke: %v", oneIsDown, err)
+			}
+			if seen, err := other.Inspect(t.Context(), "k"); err != nil || !seen.Revoked {
+				t.Errorf("a node is down: %v; got %+v, %v, want revoked readers", oneIsDown, seen, err)
+			}
+		})
+	}
+}

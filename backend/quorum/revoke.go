@@ -23,7 +23,8 @@ type revocation struct {
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
 //
-// Readers may have another token on each node. The one that Inspect returns names them all.
+// Readers may have another token on each node. Any of these names them all, unless it looks like that
+// of the hold before them: a node that has missed a hold can be one token behind the others.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
@@ -85,15 +86,16 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 var errOtherReaders = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
 // checkReadersToken returns nil if the token names the present readers: one node has it for them, and a
-// majority has it or a smaller one. It returns ErrLost if the missing nodes can't make that true.
+// majority has readers whose token is not the next one. It returns ErrLost if the missing nodes can't
+// make that true.
 //
 // One node is not enough. If it has missed a writer, it may give that writer's token to later readers.
-// The writer's own majority gives them larger ones.
+// The writer's own majority gives them the next. Other differences are normal, as between clocks.
 func checkReadersToken(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) error {
 	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
-	isNotAbove := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token <= token }
+	isNotNext := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token != token+1 }
 	namedWith := func(more int) bool {
-		return looks.countFunc(isAt)+more > 0 && looks.countFunc(isNotAbove)+more >= looks.need
+		return looks.countFunc(isAt)+more > 0 && looks.countFunc(isNotNext)+more >= looks.need
 	}
 	named := func() bool { return namedWith(0) }
 	ruledOut := func() bool { return !namedWith(looks.count(isOpen | isFailed)) }
