@@ -110,11 +110,24 @@ func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
 	if err != nil {
 		return nil, err
 	}
+	g.add(h)
+	return h, nil
+}
+
+// add makes a provisional hold one of the set.
+func (g *gathering) add(h *Hold) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()
 	h.section.Listen(&g.hs.onEnd)
-	return h, nil
+}
+
+// remove undoes add. The caller has to release the lock.
+func (g *gathering) remove(h *Hold) {
+	h.section.StopListening(&g.hs.onEnd)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.holds, h)
 }
 
 // except returns all locks but the given ones.

@@ -38,7 +38,7 @@ type sizeWatch struct {
 	scanned  time.Time    // when a waiter last tried all slots; likewise
 	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
 	reported atomic.Bool
-	turnLeft atomic.Pointer[time.Time] // by slotCall.leaveTurn; nil once it is taken
+	turn     doorTurn
 
 	// Only check uses these, and it never runs twice at once.
 	notice *Hold // of the board that this session holds, or nil

@@ -45,11 +45,12 @@ type slotCall struct {
 	try    bool
 	size   *sizeWatch
 
-	g      *gathering
-	next   int // the slot to look at next
-	probes prober
-	behind bool // the caller waits for the door, so its holder comes first
-	raced  bool // a slot that a probe had shown to be free was refused
+	g        *gathering
+	heldDoor *Hold // nil until the caller has passed the door
+	next     int   // the slot to look at next
+	probes   prober
+	behind   bool // the caller waits for the door, so its holder comes first
+	raced    bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the rest during requests in parallel
 	got       map[int]*Hold
@@ -59,6 +60,7 @@ type slotCall struct {
 // collect starts anew each time that gather calls it.
 func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
 	c.g = g
+	c.heldDoor = nil
 	c.got = make(map[int]*Hold)
 	c.probes = newProber(c.Semaphore, c.size)
 
@@ -127,9 +129,15 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 
 // waitForAll takes the slots, and waits for them if it has to.
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
-	if c.inheritsTurn() {
-		defer c.leaveTurn(ctx)
-		return c.await(ctx)
+	if c.mayKeepDoor() && ctx.Err() == nil {
+		var successor bool
+		c.heldDoor, successor = c.size.turn.take()
+		defer c.leaveTurn(ctx, time.Now(), successor)
+	}
+	if c.heldDoor != nil { // the session still has its places in the queues of the slots
+		c.g.add(c.heldDoor)
+		parallel.Alongside(ctx, func(ctx context.Context) { err = c.await(ctx) }, c.lookForLarger)
+		return err
 	}
 	if c.weight == 1 {
 		if err := c.takeAsNewcomer(ctx); err != nil || c.hasEnough() {
@@ -139,31 +147,27 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if err := c.waitAtDoor(ctx); err != nil || c.hasEnough() {
 		return err
 	}
-	defer c.leaveTurn(ctx)
 	parallel.Alongside(ctx, func(ctx context.Context) { err = c.waitWithDoor(ctx) }, c.lookForLarger)
 	return err
 }
 
-// leaveTurn lets the session's next caller skip the door, if this one has passed it and then reached its
-// deadline. That caller goes on with the session's places in the queues of the slots.
-func (c *slotCall) leaveTurn(ctx context.Context) {
-	if c.mayQueueWithoutDoor() && !c.hasEnough() && ctx.Err() == context.DeadlineExceeded {
-		now := time.Now()
-		c.size.turnLeft.Store(&now)
+// leaveTurn notes a missed deadline. From the second in a row, it leaves the door to the session's next
+// caller: a single call that fails should leave nothing behind.
+func (c *slotCall) leaveTurn(ctx context.Context, began time.Time, successor bool) {
+	if c.hasEnough() || ctx.Err() != context.DeadlineExceeded {
+		return
+	}
+	c.size.turn.noteMiss()
+	if successor && c.heldDoor != nil {
+		c.g.remove(c.heldDoor)
+		// A session that pauses for longer than it waits may miss every slot, and would block the door for ever.
+		c.size.turn.keep(ctx, c.heldDoor, min(time.Since(began), acquire.VacantFor))
 	}
 }
 
-// inheritsTurn takes the turn that another caller has just left, and reports whether there was one.
-func (c *slotCall) inheritsTurn() bool {
-	if !c.mayQueueWithoutDoor() {
-		return false
-	}
-	left := c.size.turnLeft.Swap(nil)
-	return left != nil && time.Since(*left) < acquire.VacantFor
-}
-
-// mayQueueWithoutDoor reports whether the caller would hold nothing while it waits, and need few queues.
-func (c *slotCall) mayQueueWithoutDoor() bool {
+// mayKeepDoor reports whether the next caller could go on where this one stops: it has no slot to give
+// back, and queues for all.
+func (c *slotCall) mayKeepDoor() bool {
 	return c.weight == 1 && c.n <= fewSlots && c.s.hasWaiter
 }
 
@@ -230,7 +234,7 @@ func (c *slotCall) waitAtDoor(ctx context.Context) (err error) {
 	defer func() { c.behind = false }()
 
 	lockDoor := func(ctx context.Context) {
-		_, err = c.g.lock(ctx, request{key: c.door(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
+		c.heldDoor, err = c.g.lock(ctx, request{key: c.door(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
 	}
 	lookAround := func(ctx context.Context) {
 		for c.weight < c.n && sleep.For(ctx, lookAgainAfter) {
