@@ -28,7 +28,7 @@ var needNoRow = []string{
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
-	"its readers have another token", "a proxy closes the connection at HELLO",
+	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO",
 	// They name a cause whose cure is plain.
 	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
