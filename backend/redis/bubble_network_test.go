@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 // network is one process's way to a server in a bubble.
 type network struct {
+	sent atomic.Int64 // the writes of the process
+
 	*bubble
 
 	mu     sync.Mutex
@@ -91,7 +94,18 @@ func (n *network) dial(context.Context, string, string) (net.Conn, error) {
 		defer n.mu.Unlock()
 		delete(n.conns, s)
 	}()
-	return process, nil
+	return tallied{process, &n.sent}, nil
+}
+
+// tallied is a connection that counts its writes.
+type tallied struct {
+	net.Conn
+	writes *atomic.Int64
+}
+
+func (c tallied) Write(b []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(b)
 }
 
 // stream is a connection, whose pieces arrive in order.

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +13,10 @@ import (
 // turnLife is the time for which a server of a quorum reserves a lock for the waiter whose turn it is.
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
+
+// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the second
+// waiter asks whose turn it is, since the first may have died or stopped.
+const firstWaiterLead = 50 * time.Millisecond
 
 // queue keeps a queue of the waiters on each server of a quorum, ordered by tickets that the
 // quorum makes. A release notifies the first waiter, and the lock is reserved for it for a
@@ -88,11 +91,10 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 		if !w.Live() {
 			r.position = -1 // without notifications, it polls often
 		}
-		told, err := w.Wait(ctx, r.pollDelay())
-		if err != nil {
+		switch turn, err := awaitTurn(ctx, w, &r, r.pollDelay()); {
+		case err != nil:
 			return seen, err
-		}
-		if givesTurn(told, r.position == 0) {
+		case turn:
 			return backend.Lease{Key: seen.Key, Ticket: want.Ticket}, nil
 		}
 	}
@@ -108,12 +110,30 @@ func (q queue) enqueue(ctx context.Context, want backend.Lease) (reply, error) {
 	})
 }
 
-// givesTurn reports whether a waiter has its turn by these messages. If not, it asks again.
-func givesTurn(told []wake.Message, first bool) bool {
-	return slices.ContainsFunc(told, func(m wake.Message) bool {
-		if !strings.HasPrefix(m.Channel, inboxPrefix) {
-			return first // the lock was released, and no waiter was named
+// awaitTurn returns true when it is the waiter's turn, and false when it is time to ask
+// again.
+func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duration) (bool, error) {
+	for end := time.Now().Add(pause); ; {
+		told, err := w.Wait(ctx, time.Until(end))
+		if err != nil {
+			return false, err
 		}
-		return !strings.HasPrefix(m.Text, "?") // with a question mark, it has only become the first
-	})
+		turn, free := false, false
+		for _, m := range told {
+			switch {
+			case !strings.HasPrefix(m.Channel, inboxPrefix):
+				free = true // the lock was released, and no waiter was named
+			case !strings.HasPrefix(m.Text, "?"): // with a question mark, it has only become the first
+				turn = true
+			}
+		}
+		switch {
+		case turn || free && r.position == 0:
+			return true, nil
+		case !free:
+			return false, nil
+		case r.position == 1:
+			end = time.Now().Add(min(time.Until(end), firstWaiterLead))
+		}
+	}
 }

@@ -1,11 +1,15 @@
 package redis_test
 
 import (
+	"context"
+	"fmt"
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
@@ -54,4 +58,85 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Another library announces no release, so the first waiter has to poll often, however far back it has begun.
+func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := (&network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}).client(t)
+		b := newBackend(t, client)
+		b.StandInQueues()
+		client.Set(t.Context(), "k", "another library's", time.Minute)
+
+		patience, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		ended := make(chan error, 1)
+		var waiters []backend.Lease
+		for i, ctx := range []context.Context{patience, patience, patience, t.Context()} {
+			want := lease("k", queueTerm)
+			want.Ticket = fmt.Sprint(1000+i, "-waiter")
+			waiters = append(waiters, want)
+			go func() {
+				_, err := b.Wait(ctx, want)
+				ended <- err
+			}()
+			time.Sleep(100 * time.Millisecond)
+		}
+		giveUp()
+		for range 3 {
+			<-ended
+		}
+		for _, want := range waiters[:3] {
+			_ = b.Release(t.Context(), want) // it reports that the lock is another's
+		}
+
+		client.Del(t.Context(), "k")
+		began := time.Now()
+		err := <-ended
+		if idle := time.Since(began); err != nil || idle > 300*time.Millisecond {
+			t.Errorf("the lock was idle for %v (%v), want one poll of a first waiter", idle, err)
+		}
+	})
+}
+
+// A writer that gives up behind readers sends a message to all waiters, which concerns only the first ones.
+func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newBubble(t, 1)
+		process := func() (*redis.Backend, *network) {
+			link := &network{bubble: server, dice: rand.New(rand.NewPCG(1, 2))}
+			b := newBackend(t, link.client(t))
+			b.StandInQueues()
+			return b, link
+		}
+		wait := func(b *redis.Backend, came int, patience time.Duration) {
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			want := lease("k", queueTerm)
+			want.Ticket = fmt.Sprint(came, "-waiter")
+			for ctx.Err() == nil {
+				_, _ = b.Wait(ctx, want)
+			}
+			_ = b.Release(t.Context(), want)
+		}
+		others, _ := process()
+		third, link := process()
+		reader := lease("k", queueTerm)
+		reader.Reader = true
+		mustAcquire(t, others, reader)
+		var all sync.WaitGroup
+		defer all.Wait()
+		for i, b := range []*redis.Backend{others, others, third} {
+			all.Go(func() { wait(b, 1000+i, 3*time.Second) })
+			time.Sleep(100 * time.Millisecond)
+		}
+
+		before := link.sent.Load()
+		for i := range 20 {
+			wait(others, 2000+i, 50*time.Millisecond)
+		}
+		if sent := link.sent.Load() - before; sent > 2 {
+			t.Errorf("the third waiter sent %d requests in a second, want at most 2", sent)
+		}
+	})
 }

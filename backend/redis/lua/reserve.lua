@@ -15,7 +15,9 @@
 --
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
+local led = false
 if ARGV[4] ~= '' then
+  led = redis.call('ZRANGE', KEYS[3], 0, 0)[1] == ARGV[4]
   redis.call('ZREM', KEYS[3], ARGV[4])
 end
 local holder = whose()
@@ -37,6 +39,11 @@ end
 if free then
   if not offer(KEYS[3], KEYS[4], ARGV[5]) then
     redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+  end
+elseif led then
+  local first = redis.call('ZRANGE', KEYS[3], 0, 0)[1]
+  if first then
+    tell(first, '?')
   end
 end
 
