@@ -117,8 +117,8 @@ var mutants = map[string]mutant{
 	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
 	"no gap":                                {"leave", "if closed then", "if false then", "readers-outsider"},
-	"timed gaps for all readers":            {"lib/admission", "counts[2] ~= 0", "true", "readers-alone"},
-	"a subscriber that is not noticed":      {"lib/admission", " or writerMayListen()", "", "readers-subscriber"},
+	"timed gaps for all readers":            {"lib/admission", "listeners > 0", "true", "readers-alone"},
+	"a subscriber that is not noticed":      {"lib/admission", "due and writerMayListen()", "false", "readers-subscriber"},
 	"no timed gaps":                         {"lib/admission", "rest <= drain", "false", "readers-gap"},
 }
 

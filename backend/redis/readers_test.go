@@ -636,3 +636,18 @@ func readerHasOneVote(l *library) {
 	l.refused("its repair through another node", twin)
 	l.acquire(onNode)
 }
+
+// Least rights must neither stop readers that nobody waits for, nor hide a subscriber from them.
+func TestGapsWithoutTheRightToCountSubscribers(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		s := redistest.StartClocked(t, f, 1)[0]
+		with := func(rights ...string) *library {
+			login := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, lineRights, rights, []string{"~*", "&*"})...)
+			return newLibrary(t, s, "unordered", func() *goredis.Client { return worst(t, s.Addr, login) })
+		}
+		readersAloneAreNeverRefused(with())
+		readersAloneAreNeverRefused(with(wakeRights...))
+		readersLeaveAGapToASubscriber(with(wakeRights...))
+	})
+}

@@ -93,10 +93,11 @@ local function summon(group, silent)
 end
 
 -- writerMayListen notices a writer without scripts, which can't remove the mark, by its subscription.
--- Without the right to count subscribers, such a writer can't be ruled out.
+-- PUBLISH counts subscribers too, for a user without the right to PUBSUB, but it wakes them.
 local function writerMayListen()
   local counts = redis.pcall('PUBSUB', 'NUMSUB', ARGV[4])
-  return type(counts) ~= 'table' or counts[2] ~= 0
+  local listeners = type(counts) == 'table' and counts[2] or redis.pcall('PUBLISH', ARGV[4], '')
+  return type(listeners) == 'number' and listeners > 0
 end
 
 -- closedFor returns for how many milliseconds a group admits no new reader, or nil if it is open.
@@ -107,7 +108,10 @@ local function closedFor(group)
   local rest = period - ms() % period
   local openFor = ms() - math.max(group.since, group.awaited)
   local due = ARGV[4] ~= '' and rest <= drain and openFor >= minOpen
-  if due and (ARGV[4] == 'gaps' or writerMayListen()) then
+  if due and ARGV[4] == 'gaps' then
+    return rest
+  elseif due and writerMayListen() then
+    group.awaited, group.changed = ms() + rest, true -- or the readers that wait would keep waking each other
     return rest
   end
 end
