@@ -137,7 +137,10 @@ func (c *lockCall) leaveGate() {
 
 // obtain gets a lease, and begins a hold on it.
 func (c *lockCall) obtain() (*Hold, error) {
-	defer c.turnstile.open(c.ctx)
+	if !c.opts.Reader && c.waits == acquire.ForHolder {
+		c.turnstile.resume(c.s, c.key)
+	}
+	defer c.turnstile.open()
 	inherited := c.passage.inherited
 	c.passage.inherited = acquire.Inheritance{} // Run answers for it from here on
 	err := c.call.Run(inherited, &acquire.Hooks{
@@ -148,8 +151,8 @@ func (c *lockCall) obtain() (*Hold, error) {
 		Followed: c.followed,
 		Starving: c.shutTurnstile,
 	})
-	if err != nil && c.ctx.Err() == context.DeadlineExceeded {
-		c.turnstile.leave(c.ctx, c.s, c.key)
+	if err != nil && c.ctx.Err() != nil {
+		c.turnstile.leave(c.ctx, c.s, c.key, c.followed())
 	}
 	return c.hold, err
 }
@@ -186,7 +189,7 @@ func (c *lockCall) overdueReaders() <-chan struct{} {
 	if readers == nil {
 		return nil
 	}
-	c.turnstile.open(c.ctx)
+	c.turnstile.open()
 	return readers.gone
 }
 
@@ -205,7 +208,7 @@ func (c *lockCall) setback(err error) {
 func (c *lockCall) followed() bool { return c.s.gates.hasHeir(c.passage.gate, c.opts) }
 
 // shutTurnstile stops the new readers that pass a writer.
-func (c *lockCall) shutTurnstile(ctx context.Context) { c.turnstile.shut(ctx, c.s, &c.request) }
+func (c *lockCall) shutTurnstile() { c.turnstile.shut(c.ctx, c.s, &c.request) }
 
 // cancelled returns an error if the session is closed or the caller's context has ended.
 func (c *lockCall) cancelled() error { return cmp.Or(c.s.checkOpen(), c.ctx.Err()) }

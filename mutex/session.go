@@ -29,7 +29,7 @@ type Session struct {
 
 	runs readRuns // for readers (turnstile.go)
 
-	turnstiles sync.Map    // by key, the *turnstile of a writer that has just timed out
+	turnstiles sync.Map    // by key, the *turnstile of a writer that has just given up
 	sizes      sizeWatches // for semaphores (size.go)
 
 	work         inflight.Counter // attempts and releases in progress, for which Close waits

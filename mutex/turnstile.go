@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -40,67 +41,100 @@ func atTurnstile(r *request) request {
 	return request{key: turnstileOf(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
 }
 
-// turnstile is a writer's part.
+// turnstile is a writer's part. It passes from a call that gives up to the session's next one. Otherwise
+// short deadlines would never shut it, or would let readers through after each.
 type turnstile struct {
-	hold *Hold
-	due  time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
+	due time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
 
-	since   time.Duration // when readers first refused this call
-	resumed bool          // it goes on from a call that timed out
+	// life lasts for an attempt and the hold that it gets. It is nil before the first attempt.
+	life context.Context
+	end  context.CancelFunc
+
+	since   time.Duration // when this call took it over, or was first refused by readers
+	resumed bool          // it comes from an earlier call
 }
 
-// shut follows each attempt of the writer that readers have refused.
+// resume takes over what the key's last writer has left. That can't wait for a refusal, which may come later
+// than the caller's deadline.
+func (t *turnstile) resume(s *Session, key string) {
+	if left, ok := s.turnstiles.LoadAndDelete(key); ok {
+		*t = *left.(*turnstile)
+		t.resumed = true
+		t.since = s.clock.Elapsed()
+	}
+}
+
+// shut follows each attempt of the writer that readers have refused. It works in the background, since the
+// caller may have less time left than a request takes. Only the values of ctx are used.
 func (t *turnstile) shut(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
 	if t.due == 0 {
 		t.due = now + turnstileEvery // most readers leave sooner by themselves
-		if left, ok := s.turnstiles.LoadAndDelete(writer.key); ok {
-			*t = *left.(*turnstile)
-			t.resumed = true
-		}
 		t.since = now
 	}
-	if now < t.due {
+	underWay := t.life != nil && t.life.Err() == nil
+	if now < t.due || underWay || !s.work.Begin() {
 		return
 	}
-	if t.hold != nil && t.hold.Err() == nil {
-		return // it is shut
-	}
-	t.open(ctx) // a hold that was lost still has to be unlocked
-	t.hold, _ = s.lock(ctx, atTurnstile(writer))
 	t.due = now + turnstileEvery
+	life, end := context.WithCancel(context.WithoutCancel(ctx))
+	t.life, t.end = life, end
+	r := atTurnstile(writer)
+	go parallel.Catch(func() { s.holdTurnstile(life, r) }, func(aborted error) {
+		defer s.work.End()
+		end()
+		if aborted != nil {
+			s.opts.Report(r.key, aborted)
+		}
+	})
+}
+
+// holdTurnstile tries to lock a turnstile, and keeps it until ctx, the hold or the session ends.
+func (s *Session) holdTurnstile(ctx context.Context, r request) {
+	h, err := s.lock(ctx, r)
+	if err != nil {
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-h.Lost():
+	case <-s.open.Done():
+	}
+	ended, cancel := context.WithCancel(ctx)
+	cancel() // nobody waits for the release of a provisional hold then
+	_ = h.Unlock(ended)
 }
 
 // open releases the turnstile in the background, if the writer has it.
-func (t *turnstile) open(ctx context.Context) {
-	if t.hold != nil {
-		ended, cancel := context.WithCancel(ctx)
-		cancel() // nobody waits for the release of a provisional hold then
-		_ = t.hold.Unlock(ended)
-		t.hold = nil
+func (t *turnstile) open() {
+	if t.end != nil {
+		t.end()
 	}
 }
 
-// leave follows a call that has timed out. The session's next writer goes on from there, if it comes soon.
-// Otherwise short deadlines would never shut the turnstile, or would let readers through after each.
-func (t *turnstile) leave(ctx context.Context, s *Session, key string) {
-	if t.due == 0 {
+// leave follows a call whose ctx has ended. It keeps the turnstile for the next writer, if that waits
+// already or is likely to come soon.
+func (t *turnstile) leave(ctx context.Context, s *Session, key string, followed bool) {
+	timedOut := ctx.Err() == context.DeadlineExceeded || context.Cause(ctx) == context.DeadlineExceeded
+	if t.due == 0 || !followed && !timedOut {
 		return
 	}
-	if !t.resumed {
-		t.open(ctx) // a single call leaves no lock behind
+	keepFor := comeBackWithin
+	if !followed {
+		// A writer that pauses for longer than it waits means to let readers in.
+		keepFor = min(keepFor, s.clock.Elapsed()-t.since)
+		if !t.resumed {
+			t.open() // a single call leaves no lock behind
+		}
 	}
-	left := &turnstile{hold: t.hold, due: t.due}
+	left := new(*t)
 	if _, exists := s.turnstiles.LoadOrStore(key, left); exists {
 		return
 	}
-	t.hold = nil
-
-	// A writer that pauses for longer than it waits means to let readers in.
-	waited := s.clock.Elapsed() - t.since
-	time.AfterFunc(min(waited, comeBackWithin), func() {
+	*t = turnstile{}
+	time.AfterFunc(keepFor, func() {
 		if s.turnstiles.CompareAndDelete(key, left) {
-			left.open(ctx)
+			left.open()
 		}
 	})
 }
@@ -163,7 +197,7 @@ type readRuns struct {
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
 	token  backend.Token // of the session's last shared lease
-	owed   bool          // a look is to come, because two leases in a row had one token
+	owed   int           // looks that are to come because two leases in a row had one token
 	looked time.Duration // when the turnstile was last seen open, or the key was first read
 	leases int           // since then
 
@@ -180,7 +214,7 @@ func (r *readRuns) granted(key string, token backend.Token, now time.Duration) {
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
-		run.owed = true
+		run.owed = 2 // the others may stop just after the first look, and then this session's tokens change
 	}
 	run.token = token
 	run.leases++
@@ -203,7 +237,7 @@ func (r *readRuns) due(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.byKey[key]
-	mayBeUnbroken := run.owed || run.leases >= blindLeases
+	mayBeUnbroken := run.owed > 0 || run.leases >= blindLeases
 	return mayBeUnbroken && now-run.looked >= turnstileEvery
 }
 
@@ -227,7 +261,7 @@ func (r *readRuns) looked(key string, now time.Duration) {
 	if run, known := r.byKey[key]; known {
 		run.looked = now
 		run.leases = 0
-		run.owed = false
+		run.owed = max(run.owed-1, 0)
 		r.byKey[key] = run
 	}
 }

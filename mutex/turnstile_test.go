@@ -2,6 +2,7 @@ package mutex_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/move"
 	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -90,6 +92,78 @@ func TestTurnstileOutlastsShortDeadlines(t *testing.T) {
 			}
 		})
 	}
+}
+
+// acrossALink delays each call of b by a round trip.
+func acrossALink(b backend.Backend, roundTrip time.Duration) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if !sleep.For(ctx, roundTrip) {
+			return backend.Reply{}, ctx.Err()
+		}
+		return c.Next(ctx)
+	}})(b)
+}
+
+func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
+	for name, c := range map[string]struct {
+		hints               bool // Wait returns about once a second, as on Redis with Plain
+		roundTrip, deadline time.Duration
+		goroutines          int
+	}{
+		"a Wait that outlasts the calls": {true, 2 * ms, 100 * ms, 1},
+		"a far store":                    {false, 300 * ms, 1500 * ms, 1},
+		"callers that queue":             {false, 30 * ms, 700 * ms, 40},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				b, err := quorum.New([]backend.Backend{threeVerbs{memory.New(nil)}}, nil)
+				wantNoErr(t, err)
+				t.Cleanup(func() { _ = b.Close(context.Background()) })
+				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
+				far := acrossALink(b, c.roundTrip)
+				if !c.hints {
+					far = threeVerbs{far}
+				}
+				writer := newRW(t, far, nil)
+
+				var wrote atomic.Bool
+				var all sync.WaitGroup
+				end := time.Now().Add(15 * time.Second)
+				for range c.goroutines {
+					all.Go(func() {
+						for !wrote.Load() && time.Now().Before(end) {
+							wrote.CompareAndSwap(false, writeWithin(t, writer, c.deadline))
+						}
+					})
+					time.Sleep(c.deadline / time.Duration(c.goroutines))
+				}
+				all.Wait()
+				if !wrote.Load() {
+					t.Error("the writers starve")
+				}
+			})
+		})
+	}
+}
+
+// The others stop between one session's look and its next lease, so that lease has a new token.
+func TestLastReaderNoticesATurnstileThatShutAfterItsLook(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		other := rhold(t, newRW(t, b, nil))
+		reader := newRW(t, b, nil)
+		read := func() error {
+			return reader.TryRDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil })
+		}
+		wantNoErr(t, read())
+		wantNoErr(t, read())
+		wantNoErr(t, other.Unlock(t.Context()))
+		wantNoErr(t, read())
+		hold(t, newSession(t, b, nil).Mutex("k#turnstile"))
+		if err := read(); !errors.Is(err, mutex.ErrHeld) {
+			t.Errorf("got %v, want ErrHeld", err)
+		}
+	})
 }
 
 func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {

@@ -220,7 +220,7 @@ func (c *Call) attempt(ctx *lazy.Context, hooks *Hooks) error {
 
 	c.place.contended = true
 	if c.place.starves() {
-		hooks.Starving(ctx)
+		hooks.Starving()
 	}
 	return c.wait(ctx, hooks)
 }

@@ -72,7 +72,7 @@ type Hooks struct {
 
 	// Starving says that readers have refused a writer for which the backend keeps no place. New readers
 	// could pass it for ever, unless the caller stops them in another way.
-	Starving func(ctx context.Context)
+	Starving func()
 }
 
 // Findings are what a call has learned, besides its result.

@@ -76,7 +76,7 @@ func (r *rig) run(ctx context.Context, waits acquire.WaitFor) error {
 		Obstacle: func() <-chan struct{} { return next(&r.obstacles) },
 		Failed:   func(error) {},
 		Followed: func() bool { return false },
-		Starving: func(context.Context) { r.Error("starving without readers") },
+		Starving: func() { r.Error("starving without readers") },
 		Begin: func(_ context.Context, k *lease.Keeper) error {
 			r.got = k
 			return next(&r.rejects)
