@@ -181,6 +181,9 @@ func (s *Stack) Waiter() Waiter {
 // Each [Batcher] promises that.
 func (s *Stack) MayWaitFirst() bool { return !s.waiter.skips && s.waiter.found && s.CanBatch() }
 
+// CanInspect reports whether Inspect reaches a backend that has it.
+func (s *Stack) CanInspect() bool { return s.inspector.open(s) }
+
 // CanPark reports whether Park is offered. A call may still find that it is unsupported.
 func (s *Stack) CanPark() bool { return s.parker.open(s) }
 

@@ -91,6 +91,28 @@ func TestInspectionsCostNoLock(t *testing.T) {
 	})
 }
 
+func TestRefusalsOfInspectDoNotWaitForTheStore(t *testing.T) {
+	for key, b := range map[string]backend.Backend{
+		"":  acrossALink(memory.New(nil), time.Second),
+		"k": threeVerbs{acrossALink(memory.New(nil), time.Second)},
+	} {
+		bubble(t, func(t *testing.T) {
+			s := newSession(t, b, nil)
+			var all sync.WaitGroup
+			defer all.Wait()
+			for i := range 100 {
+				all.Go(func() { _ = s.Mutex(strconv.Itoa(i)).Do(t.Context(), func(context.Context) error { return nil }) })
+			}
+			synctest.Wait()
+			began := time.Now()
+			_, err := s.Inspect(t.Context(), key)
+			if took := time.Since(began); err == nil || took > 0 {
+				t.Errorf("key %q: got %v after %v, want a refusal at once", key, err, took)
+			}
+		})
+	}
+}
+
 // As on etcd, each waiter sends a request a second from within Wait.
 func TestRequestsOfWaitCostNoLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
