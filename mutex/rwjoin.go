@@ -27,8 +27,9 @@ const acquireEvery = 5 * time.Second
 
 // clearance is the evidence that a shared lease still exists, and that no writer waits for it.
 type clearance struct {
-	openUntil time.Duration // readers join without a request before this time
-	acquireAt time.Duration // from this time on, Inspect is not enough
+	openUntil  time.Duration // readers join without a request before this time
+	acquireAt  time.Duration // from this time on, Inspect is not enough
+	blindUntil time.Duration // Inspect could not tell, and is not called before this time
 
 	// Inspect may show another token than the lease's: that of another reader, node or store. It stands for
 	// the lease too if a later grant has confirmed that.
@@ -57,7 +58,7 @@ func (c *readCall) joinShared(older *cohort) *Hold {
 		return older.admit(c.opts)
 	}
 	known.openUntil = 0
-	inspectWillDo := c.renews() && now < known.acquireAt
+	inspectWillDo := c.renews() && now >= known.blindUntil && now < known.acquireAt
 	if !inspectWillDo || !older.members.Pin() {
 		return nil
 	}
@@ -73,6 +74,7 @@ func (c *readCall) joinShared(older *cohort) *Hold {
 	seen, err := c.s.inspect(ctx, c.key)
 	now = c.s.clock.Elapsed()
 	if err != nil || seen.Waiting < 0 || seen.Token == 0 {
+		known.blindUntil = now + fail.SlowCall
 		return nil
 	}
 	known.lastSeen = seen.Token
