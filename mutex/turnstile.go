@@ -25,9 +25,6 @@ const (
 	// a session also looks after this many leases, whatever their tokens were.
 	blindLeases = 32
 
-	// comeBackWithin bounds the time for which a turnstile waits for its writer's next call.
-	comeBackWithin = 250 * time.Millisecond
-
 	// maxRuns bounds the keys whose runs a session remembers.
 	maxRuns = 1024
 )
@@ -119,7 +116,7 @@ func (t *turnstile) leave(ctx context.Context, s *Session, key string, followed 
 	if t.due == 0 || !followed && !timedOut {
 		return
 	}
-	keepFor := comeBackWithin
+	keepFor := acquire.VacantFor
 	if !followed {
 		// A writer that pauses for longer than it waits means to let readers in.
 		keepFor = min(keepFor, s.clock.Elapsed()-t.since)
