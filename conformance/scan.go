@@ -32,7 +32,11 @@ func (h *history) holds() []*hold {
 			asked[owner] = c.began
 		}
 		switch {
-		case c.granted() && a == nil:
+		case c.granted() && (a == nil || h.mayBeginAnew(c, a)):
+			if a != nil {
+				delete(of, owner)
+				asked[owner] = c.began
+			}
 			a = &hold{owner: owner, asked: asked[owner], told: c.ended, first: c.got.Token, last: c.got.Token, until: c.got.Until()}
 			if h.time(a.told).Before(a.until) {
 				of[owner], all = a, append(all, a)
@@ -49,6 +53,13 @@ func (h *history) holds() []*hold {
 	}
 	slices.SortFunc(all, func(a, b *hold) int { return cmp.Compare(a.told, b.told) })
 	return all
+}
+
+// mayBeginAnew reports whether others may have had the key between a hold and a later grant to its owner:
+// the answer came after the end of the validity, and no equal token shows that the lease went on.
+func (h *history) mayBeginAnew(grant *call, a *hold) bool {
+	lapsed := !h.time(grant.ended).Before(a.until)
+	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.last)
 }
 
 func (a *hold) extend(l backend.Lease) {

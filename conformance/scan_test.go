@@ -1,0 +1,43 @@
+package conformance
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// An owner whose lease has run out gets the key again, after another has had it with token 5.
+func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
+	for name, test := range map[string]struct {
+		token  backend.Token
+		took   time.Duration
+		broken bool
+	}{
+		"a larger token":          {token: 9},
+		"a larger token, late":    {token: 9, took: 2 * time.Second},
+		"its old token":           {token: 1, broken: true},
+		"a token that is too low": {token: 3, broken: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var h history
+				grant := func(owner string, token backend.Token, took time.Duration) {
+					c := h.begin("client", "acquire", backend.Lease{Key: "k", Owner: owner, TTL: time.Second})
+					got := c.asked
+					got.Token = token
+					time.Sleep(took)
+					h.end(c, got, nil)
+					time.Sleep(time.Second)
+				}
+				grant("a", 1, 0)
+				grant("b", 5, 0)
+				grant("a", test.token, test.took)
+				if v := h.scan(false); (v != nil) != test.broken {
+					t.Errorf("got the violation %+v; want one: %t", v, test.broken)
+				}
+			})
+		})
+	}
+}
