@@ -271,11 +271,12 @@ func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
 			<-server
 			return nil
 		}}).connect(t, "a")
+		ofSession := limit.Adaptive(100*time.Millisecond, 5*time.Second, backend.ErrUnavailable)
 		var waiters sync.WaitGroup
 		defer waiters.Wait()
 		for range 1000 {
 			waiters.Go(func() {
-				_, err := c.keepAlive(limit.WithClass(t.Context(), limit.Poll), 1, 0)
+				_, err := c.keepAlive(limit.WithPolls(t.Context(), ofSession), 1, 0)
 				is(t, "a waiter", err, nil)
 			})
 		}
