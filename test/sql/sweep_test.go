@@ -55,5 +55,9 @@ func testListAndSweep(t *testing.T, d *database) {
 	execute(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
 	next := d.backend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	acquire(t, next, "new", "a")
-	eventually(t, "only used rows are left", func() bool { return count(t, db, table) == len(keys)+2 })
+	used := len(keys) + 2
+	for left := unused; left > 0; left -= 1000 { // the time for all depends on the machine
+		eventually(t, "the sweep goes on", func() bool { return count(t, db, table) <= used+left })
+	}
+	eventually(t, "only used rows are left", func() bool { return count(t, db, table) == used })
 }
