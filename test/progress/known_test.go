@@ -13,6 +13,9 @@ import (
 var knownMisses = []knownMiss{{
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
 	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",
+}, {
+	`^basic`, `deadlines for two (keys|slots)`, figures{progress.Idle},
+	"where waiters only poll, the next such call takes those locks again, so they are neither free nor in use",
 }}
 
 type knownMiss struct {
