@@ -49,6 +49,7 @@ without() { go list $1 | grep -vxF "$(go list $2)"; }
 redis='./backend/redis/...'
 sim='./test/sim ./test/interrupt'
 model='./test/model'
+progress='./test/progress/...'
 chaos='./test/chaos/... ./test/endtoend'
 stores='./test/kubernetes ./test/s3 ./test/etcd ./test/stores ./test/sql'
 
@@ -85,6 +86,10 @@ case $level in
     fetch spin
     run_long $model
     ;;
+  long-progress)
+    fetch_all
+    run_long $progress
+    ;;
   long-chaos)
     fetch_redis
     run_long $chaos
@@ -95,7 +100,7 @@ case $level in
     ;;
   long-other)
     fetch_all
-    packages=$(without work "./... $sim $model $chaos $stores")
+    packages=$(without work "./... $sim $model $progress $chaos $stores")
     run_long ./cmd/dmutex $packages
     scripts/installs.sh --tags
     ;;
