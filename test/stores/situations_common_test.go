@@ -131,7 +131,11 @@ func testManyHoldsOfASession(t *testing.T, s *site) {
 	w := new(wire)
 	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{RenewEvery: 20 * time.Second})
 	each(t, 1000, func(i int) error {
-		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
+		var h *mutex.Hold
+		err := untilAnswered(t, func() (err error) { // a store that is behind may refuse a new lock, but lose none
+			h, err = locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
+			return err
+		})
 		if err != nil {
 			return err
 		}
