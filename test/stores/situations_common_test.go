@@ -161,7 +161,18 @@ func testManyWaiters(t *testing.T, s *site) {
 	waiters := session(t, s.connect(t, client{wire: w}), mutex.Options{})
 	var g errgroup.Group
 	for i := range n {
-		g.Go(func() error { return waiters.Mutex(key(i)).Do(t.Context(), func(context.Context) error { return nil }) })
+		g.Go(func() error {
+			h, err := waiters.Mutex(key(i)).Hold(t.Context())
+			if err != nil {
+				return err
+			}
+			// Redis hands a lock over with a first term of 2 s, which a stall can outlast.
+			until := h.Until()
+			if err := h.Unlock(t.Context()); time.Until(until) > time.Second {
+				return err
+			}
+			return nil
+		})
 	}
 	each(t, n, func(i int) error {
 		for end := time.Now().Add(2 * patience); time.Now().Before(end); time.Sleep(time.Second) {
