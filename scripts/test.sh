@@ -51,7 +51,7 @@ sim='./test/sim ./test/interrupt'
 model='./test/model'
 progress='./test/progress/...'
 chaos='./test/chaos/... ./test/endtoend'
-stores='./test/kubernetes ./test/s3 ./test/etcd ./test/stores ./test/sql'
+stores='./test/stores ./test/kubernetes ./test/etcd ./test/s3 ./test/sql'
 
 case $level in
   test)
