@@ -165,9 +165,12 @@ func TestPlaceEndsByItself(t *testing.T) {
 
 // heldAfterAWait makes the hold of the scene one that has come from the line, and so has the mark.
 func (s *scene) heldAfterAWait() {
-	w := wait(s.Context(), s.holder, "waited")
+	// One client might note its release after its grant, and would then have to read before the next.
+	next := s.client()
+	w := wait(s.Context(), next, "waited")
 	s.release()
 	s.held = served(s.T, w, 0)
+	s.holder = next
 }
 
 func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
