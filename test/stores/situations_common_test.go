@@ -129,13 +129,10 @@ func testManyHolds(t *testing.T, s *site) {
 func testManyHoldsOfASession(t *testing.T, s *site) {
 	effort.Long(t, "that a session keeps up with the renewals of 1,000 holds")
 	w := new(wire)
-	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{RenewEvery: 20 * time.Second})
+	// New locks wait behind the renewals, on a busy machine for minutes.
+	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{RenewEvery: 20 * time.Second, Patience: longTerm})
 	each(t, 1000, func(i int) error {
-		var h *mutex.Hold
-		err := untilAnswered(t, func() (err error) { // a store that is behind may refuse a new lock, but lose none
-			h, err = locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
-			return err
-		})
+		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
 		if err != nil {
 			return err
 		}
