@@ -39,6 +39,8 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 			c.looked = true
 			c.callNext(ctx, s)
 		}
+	case !a.waits && s.turnHasJustEnded():
+		// The waiters are about to pass it on. After a hold in between, the next dead one would get a full turn.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
 		s.moveOn()

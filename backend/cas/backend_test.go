@@ -221,7 +221,7 @@ func TestDeadWaitersCostATryOneTurn(t *testing.T) {
 		}
 		is(t, "Release", c.Release(t.Context(), held), nil)
 		refused(t, checked(t, c.server), "k")
-		time.Sleep(2*time.Second + time.Millisecond)
+		time.Sleep(2*time.Second + 41*time.Millisecond) // the turn, and the time for a waiter to pass it on
 		acquire(t, checked(t, c.server), lease("k", "cron", time.Second))
 	})
 }

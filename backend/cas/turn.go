@@ -28,6 +28,14 @@ func turnAfter(missed, needed time.Duration) time.Duration {
 	return min(pauseInTurn(missed)+needed, turnLength)
 }
 
+// turnHasJustEnded reports whether a turn has run out so recently that no waiter may have noticed.
+func (s *state) turnHasJustEnded() bool {
+	if s.reserved() || !s.Turn.isSet() || !s.hasClock() {
+		return false
+	}
+	return s.latest.Sub(time.UnixMicro(s.Turn.Ends)).Abs() < minPauseInTurn
+}
+
 // confirmTurn passes on the turn that this call has just written in s, if its waiter has gone.
 //
 // A waiter that leaves writes the line and then reads the lock. This call has written the lock, and

@@ -788,3 +788,15 @@ func TestWatchThatNeverBlocksCausesNoBusyLoop(t *testing.T) {
 		}
 	})
 }
+
+func TestTryLeavesAMissedTurnToTheWaitersAtFirst(t *testing.T) {
+	inScene(t, "but not for long", func(s scene) {
+		s.dieInARow("dead", 2)
+		s.release()
+		time.Sleep(2*time.Second + time.Millisecond)
+		_, err := s.client().Acquire(s.Context(), lease("k", "early", time.Second))
+		is(s.T, "Acquire", err, backend.ErrHeld)
+		time.Sleep(50 * time.Millisecond)
+		acquire(s.T, s.client(), lease("k", "later", time.Second))
+	})
+}
