@@ -124,10 +124,12 @@ func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 			s.Client().Set(t.Context(), redis.CounterKey("k"), ahead, keptLong)
 		}
 		held := mustInsist(t, q, lease("k", time.Minute))
-		eventually(t, "all nodes have the token", func() bool {
-			_ = q.Renew(t.Context(), held)
-			return servers[2].Look().Get(t.Context(), redis.CounterKey("k")).Val() == fmt.Sprint(int64(held.Token))
-		})
+		for _, s := range servers {
+			eventually(t, "the node has the token", func() bool {
+				_ = q.Renew(t.Context(), held)
+				return s.Look().Get(t.Context(), redis.CounterKey("k")).Val() == fmt.Sprint(int64(held.Token))
+			})
+		}
 		mustRelease(t, q, held)
 		for _, s := range servers {
 			eventually(t, "the release arrives", func() bool { return s.Look().Exists(t.Context(), "k").Val() == 0 })

@@ -3,9 +3,11 @@ package redis_test
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -56,7 +58,8 @@ func (l *route) to(addr string) {
 // party is one process's view of the nodes.
 type party struct {
 	*redis.Quorum
-	lines []*route
+	lines   []*route
+	reached []*redistest.Server // when it joined
 }
 
 // join makes a party that reaches the servers given; nil is one out of reach.
@@ -68,6 +71,7 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 		l := new(route)
 		if s != nil {
 			l.addr = s.Addr
+			p.reached = append(p.reached, s)
 		}
 		p.lines = append(p.lines, l)
 		name := "node" + string(rune('1'+i))
@@ -93,17 +97,25 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 	return p
 }
 
-// cycle makes a party know the servers: it holds another key for a moment.
+// cycle makes a party know all its servers: it holds a new key on each of them for a moment.
 func (p *party) cycle(t *testing.T) {
 	t.Helper()
-	p.cycleOf(t, "another")
+	eventually(t, "all servers grant a lock", func() bool {
+		held := acquireShort(t, p, rand.Text(), time.Second)
+		granted := onAll(held, p.reached)
+		releaseShort(t, p, held)
+		// A server gets the release only after the party has read its grant.
+		for _, s := range p.reached {
+			eventually(t, "the release arrives", func() bool { return without(held.Key)(s) })
+		}
+		return granted
+	})
 }
 
-func (p *party) cycleOf(t *testing.T, key string) {
+// cycleOnMajority holds a new key for a moment. The other servers may be asked after it has returned.
+func (p *party) cycleOnMajority(t *testing.T) {
 	t.Helper()
-	held := acquireShort(t, p, key, time.Second)
-	time.Sleep(10 * time.Millisecond) // so all nodes are asked
-	releaseShort(t, p, held)
+	releaseShort(t, p, acquireShort(t, p, rand.Text(), time.Second))
 }
 
 // acquireShort takes a free key for a term that a stall can use up. It asks again only then.
@@ -123,10 +135,11 @@ func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration
 	}
 }
 
-// releaseShort releases a lease whose term a stall can use up. Only then may it be lost.
+// releaseShort releases a lease whose term a stall can use up. Only then may that fail: with
+// ErrLost, or with an unknown outcome if the verdict depends on a server that is out of reach.
 func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
-	if err := b.Release(t.Context(), held); err != nil && (!errors.Is(err, backend.ErrLost) || time.Now().Before(held.Until())) {
+	if err := b.Release(t.Context(), held); err != nil && time.Now().Before(held.Until()) {
 		t.Fatalf("release: %v", err)
 	}
 }
@@ -160,4 +173,22 @@ func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time
 		_ = p.Release(t.Context(), want) // as after any unknown outcome
 	}
 	return backend.Lease{}, time.Time{}, r
+}
+
+// onAll waits until all servers have a lock. It says no if that ended before.
+func onAll(held backend.Lease, servers []*redistest.Server) bool {
+	for slices.ContainsFunc(servers, without(held.Key)) {
+		if time.Now().After(held.Until()) {
+			return false
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return true
+}
+
+// without finds servers that do not have a key.
+func without(key string) func(*redistest.Server) bool {
+	return func(s *redistest.Server) bool {
+		return s.Look().Exists(context.Background(), key).Val() == 0
+	}
 }

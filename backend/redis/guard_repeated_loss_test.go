@@ -1,9 +1,7 @@
 package redis_test
 
 import (
-	"context"
 	"errors"
-	"slices"
 	"testing"
 	"time"
 
@@ -114,7 +112,7 @@ func TestMinorityAndMajorityOfFiveForget(t *testing.T) {
 		case !errors.Is(err, backend.ErrHeld):
 			t.Errorf("two forgot: got %v, want that it is held", err)
 		}
-		next.cycle(t)
+		next.cycleOnMajority(t)
 		s[2].Restart()
 		return &ambush{held, next, struck}
 	})
@@ -170,22 +168,4 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 		s[2].Restart()
 		return &ambush{held, next, time.Now()}
 	})
-}
-
-// onAll waits until all servers have a lock. It says no if that ended before.
-func onAll(held backend.Lease, servers []*redistest.Server) bool {
-	for slices.ContainsFunc(servers, without(held.Key)) {
-		if time.Now().After(held.Until()) {
-			return false
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return true
-}
-
-// without finds servers that do not have a key.
-func without(key string) func(*redistest.Server) bool {
-	return func(s *redistest.Server) bool {
-		return s.Look().Exists(context.Background(), key).Val() == 0
-	}
 }

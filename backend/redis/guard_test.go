@@ -129,8 +129,8 @@ func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 		says := func(words ...string) {
 			t.Helper()
 			eventually(t, "the log says "+strings.Join(words, ", "), func() bool {
-				time.Sleep(50 * time.Millisecond)   // a replica refuses slowly, since go-redis asks it again
-				all.cycleOf(t, time.Now().String()) // with one key, each acquire would wait behind the last release, and be dropped
+				time.Sleep(50 * time.Millisecond) // a replica refuses slowly, since go-redis asks it again
+				all.cycleOnMajority(t)
 				return slices.ContainsFunc(strings.Split(log.String(), "\n"), func(line string) bool {
 					return !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(line, w) })
 				})

@@ -81,7 +81,9 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 func TestQuorumReleaseTellsOfALoss(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
 		held := mustAcquire(t, q, lease("k", 20*time.Second))
-		time.Sleep(10 * time.Millisecond) // until all servers have it
+		if !onAll(held, servers) {
+			t.Fatal("the lock did not reach all servers")
+		}
 		for i, s := range servers {
 			s.Client().Set(t.Context(), "k", "another", 20*time.Second)
 			ps[i].Cut()

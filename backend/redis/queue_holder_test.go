@@ -22,11 +22,7 @@ func TestHoldComesBeforeTheQueue(t *testing.T) {
 		if err := c.clients[0].Renew(c.t.Context(), held); err != nil {
 			c.t.Fatal(err)
 		}
-		for end := time.Now().Add(3 * time.Second); ownerOf(lost, "k") != owner; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				c.t.Fatal("the node was not given the lock back")
-			}
-		}
+		eventually(c.t, "the node is given the lock back", func() bool { return ownerOf(lost, "k") == owner })
 		c.each("del", redis.TurnKey("k"))
 		c.release(c.clients[0], held)
 	})
