@@ -366,7 +366,8 @@ func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sh := shellWithLocks(t)
-			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
+			// The handler may run after Ctrl-C has ended cat. A write to the pipe would then end the job with SIGPIPE.
+			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print STDERR "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
 			sh.enter(script(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
 			pid := sh.pidAfter("begun ")
 			dmutex := parentOf(parentOf(pid))
