@@ -68,14 +68,15 @@ func run(tb testing.TB, f Flavour, ps []*process) []*Server {
 	for i, p := range ps {
 		tb.Cleanup(func() {
 			p.close()
-			if tb.Failed() {
-				tb.Logf("log of %s at %s:\n%s", f, p.addr(), p.log.tail())
+			if log := p.log.tail(); tb.Failed() && log != "" {
+				tb.Logf("log of %s at %s since its start:\n%s", f, p.addr(), log)
 			}
 		})
 		wg.Go(func() {
 			if err := p.open(); err != nil {
 				tb.Errorf("start %s: %v", f, err)
 			}
+			p.log.reset() // what every start prints would bury a test's failure
 			all[i] = &Server{Addr: p.addr(), Flavour: f, tb: tb, proc: p}
 		})
 	}
