@@ -2,6 +2,7 @@ package cas_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -36,4 +37,35 @@ func TestReaderAtAGateThatStaysClosed(t *testing.T) {
 			is(t, "Acquire", err, want)
 		})
 	}
+}
+
+func TestReaderThatLostItsFirstRacePollsOften(t *testing.T) {
+	bubble(t, "for the last room", func(t *testing.T) {
+		s := newServer(exact)
+		others, c := checked(t, s), connect(t, s, false, nil)
+		is(t, "Check", c.Check(t.Context()), nil)
+		for i := range 47 {
+			read(t, others, fmt.Sprint(i), time.Hour)
+		}
+		c.setRoute(distant(2 * ms))
+		w := waitFor(t.Context(), c, reading("loser", time.Hour))
+		time.Sleep(2 * ms) // it has read the lock
+		winner := read(t, others, "winner", time.Hour)
+		time.Sleep(100 * ms)
+		is(t, "Release", others.Release(t.Context(), winner), nil)
+		served(t, w, 50*ms)
+	})
+}
+
+func TestReadersThatPollEnterAtASteadyPace(t *testing.T) {
+	inScene(t, "although their group grows old", func(s scene) {
+		var last <-chan outcome
+		for i := range 40 {
+			c := connect(s.T, s.server, false, nil)
+			is(s.T, "Check", c.Check(s.Context()), nil)
+			last = waitFor(s.Context(), c, reading(fmt.Sprint(i), time.Hour))
+		}
+		s.release()
+		served(s.T, last, 500*ms)
+	})
 }

@@ -22,7 +22,7 @@ type waiter struct {
 
 	contended bool          // another owner was seen
 	last      *state        // the result of the last step
-	since     time.Time     // when the present hold or turn was first seen
+	since     time.Time     // when the lock was last seen to move: see hasMoved
 	lastHold  time.Duration // the time for which the hold before that was seen
 	woken     bool          // the last Watch returned nil
 	lostRace  bool          // the last step tried to take the key, and ended in a conflict
@@ -42,6 +42,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
 		want:   want,
 		me:     digest(want.Owner),
+		since:  time.Now(),
 	}
 	w.joiner = joinerOf(want, w.me)
 	b.waiters.Add(1)
@@ -84,13 +85,14 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
-	w.lostRace = false
-	if last == nil || hasMoved(last, s) {
+	// The step that lost a race has not noted what it saw.
+	if last == nil || w.lostRace || hasMoved(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
 		}
 		w.since = time.Now()
 	}
+	w.lostRace = false
 	unchanged := last != nil && last.version == s.version
 
 	err = w.announce(ctx, s)
@@ -115,9 +117,10 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads.
+// hasMoved reports whether a hold or a turn has begun between two reads, or a reader has left the line.
 func hasMoved(before, after *state) bool {
-	return before.First != after.First || before.Turn != after.Turn
+	readerEntered := after.shared() && before.next != after.next
+	return before.First != after.First || before.Turn != after.Turn || readerEntered
 }
 
 // take writes the grant. After a conflict it returns neither a lease nor an error.
