@@ -11,8 +11,8 @@ import (
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
 const (
-	minRoom     = 4               // for readers, however slow the store is
-	maxGateWait = 2 * time.Second // of one read; then the reader is refused
+	minRoom       = 4 // for readers, however slow the store is
+	maxGatePauses = 4 // of one read; then the reader is refused
 )
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
@@ -56,7 +56,8 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 	if j == nil || j.passed {
 		return c.read(ctx)
 	}
-	for began := time.Now(); ; {
+	began := time.Now()
+	for pauses := 0; ; pauses++ {
 		s, err := c.read(ctx)
 		if err != nil || !s.shared() || s.reads(j.me) {
 			return s, err
@@ -66,7 +67,8 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 		}
 		closed := c.passGate(ctx, j.arrived, false)
 		j.passed = closed == 0
-		if j.passed || time.Since(began) >= maxGateWait {
+		tooLate := time.Since(began)+closed >= j.ttl/3 // the term of an Acquire is running already
+		if j.passed || tooLate || pauses == maxGatePauses {
 			return s, nil
 		}
 		sleep.For(ctx, closed)

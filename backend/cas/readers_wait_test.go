@@ -10,13 +10,13 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-func TestReaderAtAGateThatStaysClosed(t *testing.T) {
-	for closed, want := range map[time.Duration]error{time.Second: nil, 3 * time.Second: backend.ErrHeld} {
-		bubble(t, closed.String(), func(t *testing.T) {
+func TestReaderSpendsLittleOfItsTermAtTheGate(t *testing.T) {
+	for ttl, want := range map[time.Duration]error{time.Hour: nil, 100 * ms: backend.ErrHeld} {
+		bubble(t, ttl.String(), func(t *testing.T) {
 			s := newServer(exact)
 			stuck, busy, late := checked(t, s), checked(t, s), checked(t, s)
 			held, other := read(t, stuck, "stuck", time.Hour), read(t, busy, "busy", time.Hour)
-			until := time.Now().Add(closed)
+			until := time.Now().Add(350 * ms)
 			stuck.setRoute(func(ctx context.Context, r request) error {
 				if r.op == "swap" && r.key == "k" && time.Now().Before(until) {
 					time.Sleep(10 * ms)
@@ -32,7 +32,7 @@ func TestReaderAtAGateThatStaysClosed(t *testing.T) {
 				t.Error("the renewal has not closed the gate")
 			}
 
-			_, err := late.Acquire(t.Context(), reading("late", time.Hour))
+			_, err := late.Acquire(t.Context(), reading("late", ttl))
 			is(t, "Renew", <-renewed, nil)
 			is(t, "Acquire", err, want)
 		})
