@@ -26,6 +26,8 @@ type Options struct {
 	// eighth of the time for which it has seen the same hold, up to MaxPoll, and begins at up to twice
 	// Poll after a long hold. It also grows with the waiter's place in the line, but never exceeds a
 	// second. The default is 5 ms.
+	//
+	// For a reader, the pause starts anew whenever another enters from the line.
 	Poll time.Duration
 
 	// MaxPoll is the longest pause of the first waiter, from Poll to a second. If over 50 calls wait,

@@ -86,7 +86,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	}
 	w.contended = true
 	// The step that lost a race has not noted what it saw.
-	if last == nil || w.lostRace || hasMoved(last, s) {
+	if last == nil || w.lostRace || w.hasMoved(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
 		}
@@ -117,9 +117,10 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads, or a reader has left the line.
-func hasMoved(before, after *state) bool {
-	readerEntered := after.shared() && before.next != after.next
+// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, the entry of
+// another counts too, since its own may be next.
+func (w *waiter) hasMoved(before, after *state) bool {
+	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
 }
 
