@@ -414,3 +414,27 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 		}
 	})
 }
+
+// Node 0 has granted a larger token too late to count. It is the first to answer the second Acquire.
+func TestParkedLeaseKeepsItsToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		ahead := lease("a")
+		ahead.Token = backend.MaxToken / 2
+		earlier, err := nodes[0].Acquire(t.Context(), ahead)
+		if err := errors.Join(err, nodes[0].Release(t.Context(), earlier)); err != nil {
+			t.Fatal(err)
+		}
+		nodes[0].setDelay(10 * ms)
+		q := quorumOf(t, nodes...)
+		held := mustPark(t, q, lease("b"))
+
+		time.Sleep(time.Hour)
+		nodes[0].setDelay(0)
+		nodes[1].setDelay(10 * ms)
+		held.Start = time.Now()
+		if got, err := q.Acquire(t.Context(), held); err != nil || got.Token != held.Token {
+			t.Errorf("Acquire by the owner: token %d, %v; want %d as before", got.Token, err, held.Token)
+		}
+	})
+}
