@@ -139,7 +139,10 @@ func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration
 // ErrLost, or with an unknown outcome if the verdict depends on a server that is out of reach.
 func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
-	if err := b.Release(t.Context(), held); err != nil && time.Now().Before(held.Until()) {
+	err := b.Release(t.Context(), held)
+	_, noMajority := errors.AsType[*backend.QuorumError](err)
+	excused := errors.Is(err, backend.ErrLost) || noMajority
+	if err != nil && (!excused || time.Now().Before(held.Until())) {
 		t.Fatalf("release: %v", err)
 	}
 }
