@@ -22,16 +22,13 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 		return got, err
 	}
 
-	c.joiner = joinerOf(want, me)
 	a := applicant{me: me, ttl: want.TTL, number: ticketOf(want).number}
-	began := time.Now()
-	overtaken := overtakings{lastToken: backend.MaxToken}
+	c.joiner = joinerOf(want, a)
+	overtaken := overtakingsOf(want)
 	err = c.update(ctx, func(s *state) (err error) {
 		b.guesser.saw(want.Key, s)
 		overtaken.note(s, me)
-		// The callers that overtake a reader may be readers too, so it goes on for a while.
-		goesOn := overtaken.count < maxOvertaken || want.Reader && time.Since(began) < maxPause
-		if goesOn && c.admit(ctx, s, a) {
+		if !overtaken.tooOften() && c.admit(ctx, s, a) {
 			got, err = s.grant(me, want)
 			return err
 		}
@@ -49,11 +46,23 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 // each read, and has to get on to Wait.
 const maxOvertaken = 3
 
-// overtakings counts the reads of one Acquire before which another owner has taken the key.
+// overtakings counts the reads of one call before which another owner has taken the key.
 type overtakings struct {
 	count     int
 	lastToken backend.Token // MaxToken before the first read
+	grace     time.Time     // until then, no count is too large
 }
+
+func overtakingsOf(want backend.Lease) overtakings {
+	o := overtakings{lastToken: backend.MaxToken}
+	if want.Reader { // those that overtake it may be readers too
+		o.grace = time.Now().Add(min(maxPause, want.TTL/2))
+	}
+	return o
+}
+
+// tooOften reports whether the caller needs a place in the line to get its turn.
+func (o *overtakings) tooOften() bool { return o.count >= maxOvertaken && !time.Now().Before(o.grace) }
 
 func (o *overtakings) note(s *state, me string) {
 	switch {

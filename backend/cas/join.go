@@ -10,17 +10,17 @@ import (
 )
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
-const (
-	minRoom       = 4 // for readers, however slow the store is
-	maxGatePauses = 4 // of one read; then the reader is refused
-)
+
+// minRoom is the room for readers, however slow the store is.
+const minRoom = 4
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
 type joiner struct {
-	me, id  string // the digest of its owner, and the id of its ticket
-	ttl     time.Duration
-	arrived time.Time // by reading.now
-	passed  bool      // it has found the gate open
+	applicant           // as it was when the call began
+	id        string    // of its ticket
+	began     time.Time // the call, by the local clock
+	arrived   time.Time // by reading.now
+	passed    bool      // it has found the gate open
 
 	// It reads the line once for all its races, since a further read would make it lose the next.
 	line    *line // nil if that has failed
@@ -36,11 +36,11 @@ type stall struct {
 }
 
 // joinerOf returns nil unless want is a reader's.
-func joinerOf(want backend.Lease, me string) *joiner {
+func joinerOf(want backend.Lease, a applicant) *joiner {
 	if !want.Reader {
 		return nil
 	}
-	return &joiner{me: me, id: ticketOf(want).id, ttl: want.TTL}
+	return &joiner{applicant: a, id: ticketOf(want).id, began: time.Now(), passed: a.number > 0}
 }
 
 // room returns the number of readers that a record can keep alive. It takes one write at a time,
@@ -50,28 +50,49 @@ func (j *joiner) room(roundTrip time.Duration) int {
 	return int(min(max(readers, minRoom), maxReaders))
 }
 
+// timeToJoin returns the time for which a reader's Acquire competes with other readers. It owes a prompt
+// answer, and its term is running: the rest has to be enough for a renewal.
+func (c *call) timeToJoin(s *state) time.Duration {
+	return min(4*c.gateLength(&s.reading), c.joiner.ttl/2)
+}
+
+// outOfTime reports whether the reader has to give up, rather than try again after the pause. A Wait never
+// has to, since its term begins at its last read.
+func (c *call) outOfTime(s *state, pause time.Duration) bool {
+	j := c.joiner
+	return !j.waits && time.Since(j.began)+pause >= c.timeToJoin(s)
+}
+
+// arrival returns the reader's rank at the gate. A Wait may follow an Acquire that has run out of time, and
+// gets credit for that. More than a second of it would let too many readers compete with a renewal.
+func (c *call) arrival(s *state) time.Time {
+	if c.joiner.waits {
+		return s.now.Add(-min(c.timeToJoin(s), maxPause))
+	}
+	return s.now
+}
+
 // readAtGate is read, but a new reader that finds a group pauses while the gate is closed.
 func (c *call) readAtGate(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passed {
 		return c.read(ctx)
 	}
-	began := time.Now()
-	for pauses := 0; ; pauses++ {
+	for {
 		s, err := c.read(ctx)
 		if err != nil || !s.shared() || s.reads(j.me) {
 			return s, err
 		}
 		if j.arrived.IsZero() {
-			j.arrived = s.now
+			j.arrived = c.arrival(s)
 		}
 		closed := c.passGate(ctx, j.arrived, false)
 		j.passed = closed == 0
-		tooLate := time.Since(began)+closed >= j.ttl/3 // the term of an Acquire is running already
-		if j.passed || tooLate || pauses == maxGatePauses {
+		pause := min(closed, maxPause) // the group may end meanwhile
+		if j.passed || c.outOfTime(s, pause) {
 			return s, nil
 		}
-		sleep.For(ctx, closed)
+		sleep.For(ctx, pause)
 	}
 }
 
@@ -94,7 +115,8 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 	// A waiter of a client that knows no line is a writer.
 	writerInQueue := slices.ContainsFunc(s.Queue, func(entry string) bool { return entry != mark })
 	others := len(s.readers.without(j.me))
-	if j.passed && !writerInQueue && others < maxReaders {
+	givesUp := c.groupRaces.losses > 0 && c.outOfTime(s, 0)
+	if j.passed && !givesUp && !writerInQueue && others < maxReaders {
 		if !j.hasRead {
 			j.line, _ = c.readLine(ctx, s)
 		}

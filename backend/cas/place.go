@@ -75,6 +75,9 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 
 // getPastGate reports whether the member may write the line. If not, it sets the next attempt.
 func (m *member) getPastGate(ctx context.Context) bool {
+	if m.joiner != nil && m.joiner.passed { // by now its own lost races may have closed the gate
+		m.arrived = time.Time{}
+	}
 	if m.arrived.IsZero() && !m.stuck() {
 		return true
 	}

@@ -10,33 +10,97 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-func TestReaderSpendsLittleOfItsTermAtTheGate(t *testing.T) {
-	for ttl, want := range map[time.Duration]error{time.Hour: nil, 100 * ms: backend.ErrHeld} {
-		bubble(t, ttl.String(), func(t *testing.T) {
-			s := newServer(exact)
-			stuck, busy, late := checked(t, s), checked(t, s), checked(t, s)
-			held, other := read(t, stuck, "stuck", time.Hour), read(t, busy, "busy", time.Hour)
-			until := time.Now().Add(350 * ms)
-			stuck.setRoute(func(ctx context.Context, r request) error {
-				if r.op == "swap" && r.key == "k" && time.Now().Before(until) {
-					time.Sleep(10 * ms)
-					_ = busy.Renew(ctx, other) // wins the race
-				}
-				r.apply()
-				return nil
-			})
-			renewed := make(chan error, 1)
-			go func() { renewed <- stuck.Renew(t.Context(), held) }()
-			time.Sleep(300 * ms)
-			if s.data(cas.GateKey("k")) == "" {
-				t.Error("the renewal has not closed the gate")
-			}
+// loseRaces makes each write of the lock by c fail for the given time, since another reader renews first.
+func loseRaces(t *testing.T, s *server, c *client, d time.Duration) {
+	busy := checked(t, s)
+	other := read(t, busy, "busy", time.Hour)
+	until := time.Now().Add(d)
+	c.setRoute(func(ctx context.Context, r request) error {
+		if r.op == "swap" && r.key == "k" && time.Now().Before(until) {
+			time.Sleep(10 * ms)
+			_ = busy.Renew(ctx, other)
+		}
+		r.apply()
+		return nil
+	})
+}
 
-			_, err := late.Acquire(t.Context(), reading("late", ttl))
-			is(t, "Renew", <-renewed, nil)
-			is(t, "Acquire", err, want)
+// keepGateClosed has a reader's renewal lose its races, until about d after it returns.
+func keepGateClosed(t *testing.T, s *server, _ *client, d time.Duration) {
+	stuck := checked(t, s)
+	held := read(t, stuck, "stuck", time.Hour)
+	loseRaces(t, s, stuck, 300*ms+d)
+	renewed := make(chan error, 1)
+	go func() { renewed <- stuck.Renew(context.Background(), held) }()
+	t.Cleanup(func() { is(t, "Renew", <-renewed, nil) })
+	time.Sleep(300 * ms)
+	if s.data(cas.GateKey("k")) == "" {
+		t.Error("the renewal has not closed the gate")
+	}
+}
+
+// obstacles are the ways in which other readers hold up the client of a new one, for a time.
+var obstacles = map[string]func(*testing.T, *server, *client, time.Duration){"races": loseRaces, "gate": keepGateClosed}
+
+func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
+	for name, holdUp := range obstacles {
+		for _, test := range []struct {
+			ttl, heldUp, within time.Duration
+			want                error
+		}{
+			{time.Hour, 250 * ms, 500 * ms, nil},
+			{time.Hour, 3 * time.Second, 500 * ms, backend.ErrHeld},
+			{200 * ms, 250 * ms, 120 * ms, backend.ErrHeld},
+		} {
+			bubble(t, fmt.Sprint(name, " for ", test.heldUp, ",ttl=", test.ttl), func(t *testing.T) {
+				s := newServer(exact)
+				c := checked(t, s)
+				holdUp(t, s, c, test.heldUp)
+				ctx, cancel := context.WithTimeout(t.Context(), test.within)
+				defer cancel()
+				_, err := c.Acquire(ctx, reading("late", test.ttl))
+				is(t, "Acquire", err, test.want)
+			})
+		}
+	}
+}
+
+func TestOtherReadersPutNoWaiterInLine(t *testing.T) {
+	for name, holdUp := range obstacles {
+		bubble(t, name, func(t *testing.T) {
+			s := newServer(exact)
+			c := checked(t, s)
+			holdUp(t, s, c, 3*time.Second)
+			time.Sleep(time.Second)
+			got := served(t, waitFor(t.Context(), c, reading("late", time.Second)), 2500*ms)
+			if left := time.Until(got.Until()); left < 900*ms {
+				t.Errorf("only %v of the term are left", left)
+			}
+			if line := s.data(cas.LineKey("k")); line != "" {
+				t.Errorf("it has taken a place: %s", line)
+			}
 		})
 	}
+}
+
+// The near reader always finds the key free, so the gate does not stop it.
+func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
+	eachCrowd(t, "", func(t *testing.T, c *crowd) {
+		work := func(context.Context) error {
+			time.Sleep(20 * ms)
+			return nil
+		}
+		near := c.session(c.client(ms)).RWMutex("k")
+		c.running.Go(func() {
+			for c.ctx.Err() == nil {
+				_ = near.RDo(c.ctx, work)
+			}
+		})
+		far := c.session(c.client(100 * ms)).RWMutex("k")
+		ctx, cancel := context.WithTimeout(c.ctx, 10*time.Second)
+		defer cancel()
+		is(t, "the far reader", far.RDo(ctx, work), nil)
+	})
 }
 
 func TestReaderThatLostItsFirstRacePollsOften(t *testing.T) {

@@ -26,6 +26,7 @@ type waiter struct {
 	lastHold  time.Duration // the time for which the hold before that was seen
 	woken     bool          // the last Watch returned nil
 	lostRace  bool          // the last step tried to take the key, and ended in a conflict
+	overtaken overtakings
 }
 
 // Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
@@ -39,12 +40,13 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{
-		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
-		want:   want,
-		me:     digest(want.Owner),
-		since:  time.Now(),
+		member:    member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
+		want:      want,
+		me:        digest(want.Owner),
+		since:     time.Now(),
+		overtaken: overtakingsOf(want),
 	}
-	w.joiner = joinerOf(want, w.me)
+	w.joiner = joinerOf(want, w.applicant())
 	b.waiters.Add(1)
 	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
@@ -75,13 +77,14 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	}
 	last := w.last
 	w.last = s
+	w.overtaken.note(s, w.me)
 	if last == nil && w.number == 0 {
 		w.arrived = s.now
 	}
 	if s.isRetired(w.me) {
 		return &backend.Lease{}, nil // a hint: the Acquire that follows is refused
 	}
-	if w.admit(ctx, s, applicant{me: w.me, ttl: w.want.TTL, number: w.number, waits: true}) {
+	if w.admit(ctx, s, w.applicant()) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
@@ -106,6 +109,10 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		w.pause(ctx, s, joined, unchanged)
 	}
 	return nil, nil
+}
+
+func (w *waiter) applicant() applicant {
+	return applicant{me: w.me, ttl: w.want.TTL, number: w.number, waits: true}
 }
 
 // classOfRead keeps the many reads that are unlikely to find anything new from delaying the others.
@@ -138,7 +145,11 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 		return nil, err
 	}
 	// A far waiter may never see the key held. The first conflict may be with a copy of its own Swap.
-	if w.lostRace && w.number == 0 {
+	needsPlace := w.lostRace
+	if w.want.Reader { // its place puts all later readers in line, and the gate decides races within a group
+		needsPlace = w.overtaken.tooOften()
+	}
+	if needsPlace && w.number == 0 {
 		w.keepPlace(ctx, s)
 	}
 	w.lostRace = true
