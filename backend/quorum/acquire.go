@@ -73,10 +73,15 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	// A repeated call has the same answer, unless it asks for a larger token.
 	b.grantedBefore = again && before.granted
 	oldTokenSuffices := before.shared || before.token >= want.Token
-	if b.grantedBefore && oldTokenSuffices {
+	switch {
+	case b.grantedBefore && oldTokenSuffices:
 		b.choice = fixed
 		b.token = before.token
 		b.shared = before.shared
+	case want.Start.Before(before.parkEnds):
+		// Nobody relies on a parked lease, and it may be gone. So it keeps its token if a majority still can.
+		b.choice = chosen
+		b.token = max(before.token, want.Token)
 	}
 	if want.Reader {
 		// To a node, a reader's floor would be the sign of a repair, which passes the waiters.

@@ -48,9 +48,6 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	err := q.extend(ctx, "park", c, ask, restore)
 	switch {
 	case err == nil:
-		parked := held
-		parked.TTL = d
-		c.noteGrant(parked) // an Acquire by the owner gets the same token after its own term, too
 		q.awaitRequests(ctx, c)
 	case errors.Is(err, backend.ErrLost) && repeated:
 		// Another process may be halfway through a Transfer, and need the remaining nodes.

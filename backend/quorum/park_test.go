@@ -438,3 +438,17 @@ func TestParkedLeaseKeepsItsToken(t *testing.T) {
 		}
 	})
 }
+
+func TestOwnerOfARevokedParkGetsANewToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := quorumOf(t, newRemotes(3)...)
+		held := mustPark(t, q, lease("a"))
+		if _, err := q.Revoke(t.Context(), held.Key, held.Token); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Hour)
+		if got, err := q.Acquire(t.Context(), lease("a")); err != nil || got.Token <= held.Token {
+			t.Errorf("Acquire by the owner: token %d, %v; want more than %d", got.Token, err, held.Token)
+		}
+	})
+}
