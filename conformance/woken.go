@@ -109,11 +109,14 @@ func asksOften(t *trial, window time.Duration) bool {
 // just in time for each.
 func handOvers(t *trial) (hands, cycles []time.Duration, refusal time.Duration) {
 	t.Helper()
+	// A quorum answers before its last node has. If the holder misses that node, it wakes the waiter too early.
+	settle := func() { time.Sleep(quick) }
 	var refusals []time.Duration
 	for range 7 {
 		began := time.Now()
 		held := t.acquire(t.b, t.lease(long))
 		grant := time.Since(began)
+		settle()
 		w := t.waiters.queue(t.peer, long, 0)
 		began = time.Now()
 		t.refused(t.b)
@@ -126,6 +129,7 @@ func handOvers(t *trial) (hands, cycles []time.Duration, refusal time.Duration) 
 		began = time.Now()
 		t.release(t.peer, got)
 		cycles = append(cycles, grant+time.Since(began))
+		settle()
 	}
 	slices.Sort(hands)
 	slices.Sort(refusals)
