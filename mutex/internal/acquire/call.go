@@ -332,7 +332,9 @@ func (c *Call) retrySplitVote(ctx context.Context, err error) bool {
 	if c.onRetry != nil {
 		c.onRetry(err)
 	}
-	pause := fail.SplitBackOff(c.place.age()).Pause(c.place.owner(), c.patience.splits)
+	backOff := fail.SplitBackOff(c.place.age())
+	atLeast := backOff.Limit(c.patience.splits) / 4 // a release may still be on its way to some nodes
+	pause := atLeast + backOff.Pause(c.place.owner(), c.patience.splits)
 	if !sleep.For(ctx, pause) {
 		return false
 	}
