@@ -51,7 +51,7 @@ func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Lea
 func (m *RWMutex) RLock(ctx context.Context) error { return m.read.Lock(ctx) }
 
 // TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it,
-// and if the backend has no room for another reader or leaves a gap for writers.
+// and if the backend has no room for another reader, is too busy with others, or leaves a gap for writers.
 func (m *RWMutex) TryRLock(ctx context.Context) error { return m.read.TryLock(ctx) }
 
 // RUnlock undoes one RLock or TryRLock, as Hold.Unlock does. It returns ErrNotLocked if there is

@@ -11,6 +11,7 @@ import (
 // Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
 // seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
 // three times. A key has room for 48 readers, or fewer if the store is too slow for their renewals.
+// A reader also gets ErrHeld if their writes keep it out for half its TTL, or five seconds.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -23,12 +24,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 
 	a := applicant{me: me, ttl: want.TTL, number: ticketOf(want).number}
-	c.joiner = joinerOf(want, a)
-	overtaken := overtakingsOf(want)
+	c.joiner = joinerOf(ctx, want, a)
+	began := time.Now()
+	overtaken := overtakings{lastToken: backend.MaxToken}
 	err = c.update(ctx, func(s *state) (err error) {
 		b.guesser.saw(want.Key, s)
 		overtaken.note(s, me)
-		if !overtaken.tooOften() && c.admit(ctx, s, a) {
+		// The callers that overtake a reader may be readers too, so it goes on for a while.
+		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
+		goesOn := overtaken.count < maxOvertaken || persists
+		if goesOn && c.admit(ctx, s, a) {
 			got, err = s.grant(me, want)
 			return err
 		}
@@ -46,23 +51,11 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 // each read, and has to get on to Wait.
 const maxOvertaken = 3
 
-// overtakings counts the reads of one call before which another owner has taken the key.
+// overtakings counts the reads of one Acquire before which another owner has taken the key.
 type overtakings struct {
 	count     int
 	lastToken backend.Token // MaxToken before the first read
-	grace     time.Time     // until then, no count is too large
 }
-
-func overtakingsOf(want backend.Lease) overtakings {
-	o := overtakings{lastToken: backend.MaxToken}
-	if want.Reader { // those that overtake it may be readers too
-		o.grace = time.Now().Add(min(maxPause, want.TTL/2))
-	}
-	return o
-}
-
-// tooOften reports whether the caller needs a place in the line to get its turn.
-func (o *overtakings) tooOften() bool { return o.count >= maxOvertaken && !time.Now().Before(o.grace) }
 
 func (o *overtakings) note(s *state, me string) {
 	switch {

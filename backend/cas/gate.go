@@ -41,7 +41,9 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 		return left
 	}
 
-	length := c.gateLength(&s.reading)
+	// Nobody opens the gate early, so it is closed only for a few more races, by any client's clock.
+	race := s.took + c.writeTime(s.took)
+	length := min(minGateFor+8*race+s.skew(), maxGateFor/2)
 	if stuck && left < length/2 {
 		g.until = s.now.Add(length)
 		s.note = gateNote(g)
@@ -49,13 +51,6 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 		_ = via.writeOptional(ctx, s) // after a conflict, another caller has closed it
 	}
 	return 0
-}
-
-// gateLength returns the time for which a caller closes the gate. Nobody opens it early, so that is only
-// a few more races, by any client's clock.
-func (b *Backend) gateLength(r *reading) time.Duration {
-	race := r.took + b.writeTime(r.took)
-	return min(minGateFor+8*race+r.skew(), maxGateFor/2)
 }
 
 // closeGate is passGate for a stuck caller that the gate does not stop.

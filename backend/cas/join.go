@@ -7,18 +7,23 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/willwait"
 )
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
+const (
+	minRoom = 4 // for readers, however slow the store is
 
-// minRoom is the room for readers, however slow the store is.
-const minRoom = 4
+	joinBeforeWait = 400 * time.Millisecond // a session takes an Acquire of a second for a dead connection
+	maxTimeToJoin  = 5 * time.Second
+	joinAgainAfter = 30 * time.Second // with the help of the gate, if maxTimeToJoin was not enough
+)
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
 type joiner struct {
 	applicant           // as it was when the call began
 	id        string    // of its ticket
-	began     time.Time // the call, by the local clock
+	giveUp    time.Time // the end of timeToJoin
 	arrived   time.Time // by reading.now
 	passed    bool      // it has found the gate open
 
@@ -36,11 +41,12 @@ type stall struct {
 }
 
 // joinerOf returns nil unless want is a reader's.
-func joinerOf(want backend.Lease, a applicant) *joiner {
+func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 	if !want.Reader {
 		return nil
 	}
-	return &joiner{applicant: a, id: ticketOf(want).id, began: time.Now(), passed: a.number > 0}
+	giveUp := time.Now().Add(timeToJoin(ctx, want.TTL))
+	return &joiner{applicant: a, id: ticketOf(want).id, giveUp: giveUp, passed: a.number > 0}
 }
 
 // room returns the number of readers that a record can keep alive. It takes one write at a time,
@@ -50,24 +56,25 @@ func (j *joiner) room(roundTrip time.Duration) int {
 	return int(min(max(readers, minRoom), maxReaders))
 }
 
-// timeToJoin returns the time for which a reader's Acquire competes with other readers. It owes a prompt
-// answer, and its term is running: the rest has to be enough for a renewal.
-func (c *call) timeToJoin(s *state) time.Duration {
-	return min(4*c.gateLength(&s.reading), c.joiner.ttl/2)
+// timeToJoin returns the time for which a reader's Acquire competes with other readers. Its term is running,
+// and the rest has to be enough for a renewal.
+func timeToJoin(ctx context.Context, ttl time.Duration) time.Duration {
+	if willwait.IsMarked(ctx) {
+		return min(ttl/2, joinBeforeWait)
+	}
+	return min(ttl/2, maxTimeToJoin)
 }
 
 // outOfTime reports whether the reader has to give up, rather than try again after the pause. A Wait never
 // has to, since its term begins at its last read.
-func (c *call) outOfTime(s *state, pause time.Duration) bool {
-	j := c.joiner
-	return !j.waits && time.Since(j.began)+pause >= c.timeToJoin(s)
+func (j *joiner) outOfTime(pause time.Duration) bool {
+	return !j.waits && time.Until(j.giveUp) <= pause
 }
 
-// arrival returns the reader's rank at the gate. A Wait may follow an Acquire that has run out of time, and
-// gets credit for that. More than a second of it would let too many readers compete with a renewal.
-func (c *call) arrival(s *state) time.Time {
-	if c.joiner.waits {
-		return s.now.Add(-min(c.timeToJoin(s), maxPause))
+// arrival returns the reader's rank at the gate. A Wait takes that of an Acquire that has just run out of time.
+func (j *joiner) arrival(s *state) time.Time {
+	if j.waits {
+		return s.now.Add(-joinBeforeWait)
 	}
 	return s.now
 }
@@ -84,12 +91,12 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 			return s, err
 		}
 		if j.arrived.IsZero() {
-			j.arrived = c.arrival(s)
+			j.arrived = j.arrival(s)
 		}
 		closed := c.passGate(ctx, j.arrived, false)
 		j.passed = closed == 0
 		pause := min(closed, maxPause) // the group may end meanwhile
-		if j.passed || c.outOfTime(s, pause) {
+		if j.passed || j.outOfTime(pause) {
 			return s, nil
 		}
 		sleep.For(ctx, pause)
@@ -100,7 +107,9 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 // within each round trip of this call, which may be a renewal, so it makes new ones pause.
 func (c *call) loseToGroup(ctx context.Context) {
 	c.groupRaces.lose()
-	if c.groupRaces.stuck() {
+	// No gate stops renewals, so a far reader may never get in. It must not keep all others out for good.
+	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%joinAgainAfter > maxTimeToJoin
+	if c.groupRaces.stuck() && !rests {
 		c.closeGate(ctx)
 	}
 }
@@ -115,7 +124,7 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 	// A waiter of a client that knows no line is a writer.
 	writerInQueue := slices.ContainsFunc(s.Queue, func(entry string) bool { return entry != mark })
 	others := len(s.readers.without(j.me))
-	givesUp := c.groupRaces.losses > 0 && c.outOfTime(s, 0)
+	givesUp := c.groupRaces.losses > 0 && j.outOfTime(0)
 	if j.passed && !givesUp && !writerInQueue && others < maxReaders {
 		if !j.hasRead {
 			j.line, _ = c.readLine(ctx, s)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // loseRaces makes each write of the lock by c fail for the given time, since another reader renews first.
@@ -48,8 +49,8 @@ func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 			ttl, heldUp, within time.Duration
 			want                error
 		}{
-			{time.Hour, 250 * ms, 500 * ms, nil},
-			{time.Hour, 3 * time.Second, 500 * ms, backend.ErrHeld},
+			{time.Hour, 3 * time.Second, 3500 * ms, nil},
+			{time.Hour, 6 * time.Second, 5100 * ms, backend.ErrHeld},
 			{200 * ms, 250 * ms, 120 * ms, backend.ErrHeld},
 		} {
 			bubble(t, fmt.Sprint(name, " for ", test.heldUp, ",ttl=", test.ttl), func(t *testing.T) {
@@ -65,14 +66,14 @@ func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 	}
 }
 
-func TestOtherReadersPutNoWaiterInLine(t *testing.T) {
+func TestOtherReadersPutNoWaiterInLineWithinASecond(t *testing.T) {
 	for name, holdUp := range obstacles {
 		bubble(t, name, func(t *testing.T) {
 			s := newServer(exact)
 			c := checked(t, s)
-			holdUp(t, s, c, 3*time.Second)
+			holdUp(t, s, c, 1900*ms)
 			time.Sleep(time.Second)
-			got := served(t, waitFor(t.Context(), c, reading("late", time.Second)), 2500*ms)
+			got := served(t, waitFor(t.Context(), c, reading("late", time.Second)), 1500*ms)
 			if left := time.Until(got.Until()); left < 900*ms {
 				t.Errorf("only %v of the term are left", left)
 			}
@@ -97,9 +98,46 @@ func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
 			}
 		})
 		far := c.session(c.client(100 * ms)).RWMutex("k")
-		ctx, cancel := context.WithTimeout(c.ctx, 10*time.Second)
-		defer cancel()
-		is(t, "the far reader", far.RDo(ctx, work), nil)
+		for _, deadline := range []time.Duration{5 * time.Second, 500 * ms} {
+			err := context.DeadlineExceeded
+			for began := time.Now(); err != nil && time.Since(began) < 5*time.Second; {
+				ctx, cancel := context.WithTimeout(c.ctx, deadline)
+				err = far.RDo(ctx, work)
+				cancel()
+			}
+			is(t, fmt.Sprint("the far reader with deadlines of ", deadline), err, nil)
+			time.Sleep(5 * time.Second)
+		}
+	})
+}
+
+func TestRLockDoesNotTakeOtherReadersForAnOutage(t *testing.T) {
+	for name, holdUp := range obstacles {
+		bubble(t, name, func(t *testing.T) {
+			s := newServer(exact)
+			c := checked(t, s)
+			holdUp(t, s, c, 3*time.Second)
+			session, err := mutex.NewSession(c.Backend, &mutex.Options{Patience: time.Second})
+			is(t, "NewSession", err, nil)
+			is(t, "RDo", session.RWMutex("k").RDo(t.Context(), func(context.Context) error { return nil }), nil)
+			is(t, "Close", session.Close(t.Context()), nil)
+		})
+	}
+}
+
+func TestReaderThatLosesToRenewalsKeepsNobodyOut(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		s := newServer(exact)
+		far := checked(t, s)
+		loseRaces(t, s, far, time.Hour)
+		ctx, giveUp := context.WithCancel(t.Context())
+		gone := waitFor(ctx, far, reading("far", time.Hour))
+		defer func() {
+			giveUp()
+			<-gone
+		}()
+		time.Sleep(time.Second)
+		served(t, waitFor(t.Context(), checked(t, s), reading("near", time.Hour)), 5*time.Second)
 	})
 }
 

@@ -25,8 +25,7 @@ type waiter struct {
 	since     time.Time     // when the lock was last seen to move: see hasMoved
 	lastHold  time.Duration // the time for which the hold before that was seen
 	woken     bool          // the last Watch returned nil
-	lostRace  bool          // the last step tried to take the key, and ended in a conflict
-	overtaken overtakings
+	keyRaces  races         // the last steps, as far as they tried to take the key and ended in a conflict
 }
 
 // Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
@@ -40,13 +39,12 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{
-		member:    member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
-		want:      want,
-		me:        digest(want.Owner),
-		since:     time.Now(),
-		overtaken: overtakingsOf(want),
+		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
+		want:   want,
+		me:     digest(want.Owner),
+		since:  time.Now(),
 	}
-	w.joiner = joinerOf(want, w.applicant())
+	w.joiner = joinerOf(ctx, want, w.applicant())
 	b.waiters.Add(1)
 	defer b.waiters.Add(-1)
 	err := w.ensureTrusted(ctx)
@@ -77,7 +75,6 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	}
 	last := w.last
 	w.last = s
-	w.overtaken.note(s, w.me)
 	if last == nil && w.number == 0 {
 		w.arrived = s.now
 	}
@@ -89,13 +86,13 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	}
 	w.contended = true
 	// The step that lost a race has not noted what it saw.
-	if last == nil || w.lostRace || w.hasMoved(last, s) {
+	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
 		}
 		w.since = time.Now()
 	}
-	w.lostRace = false
+	w.keyRaces = races{}
 	unchanged := last != nil && last.version == s.version
 
 	err = w.announce(ctx, s)
@@ -144,16 +141,22 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	if !errors.Is(err, ErrConflict) {
 		return nil, err
 	}
-	// A far waiter may never see the key held. The first conflict may be with a copy of its own Swap.
-	needsPlace := w.lostRace
-	if w.want.Reader { // its place puts all later readers in line, and the gate decides races within a group
-		needsPlace = w.overtaken.tooOften()
-	}
-	if needsPlace && w.number == 0 {
+	w.keyRaces.lose()
+	if w.number == 0 && w.needsPlace() {
 		w.keepPlace(ctx, s)
 	}
-	w.lostRace = true
+	if s.wasShared && w.number == 0 { // renewals and releases don't pause, and so get ahead
+		sleep.For(ctx, backOff(s.took, min(w.keyRaces.losses, 5)))
+	}
 	return nil, nil
+}
+
+// needsPlace reports whether lost races alone are a reason to join the line. A far waiter may never see the key held.
+func (w *waiter) needsPlace() bool {
+	if w.want.Reader { // its place puts all later readers in line, so the gate gets a chance first
+		return time.Since(w.keyRaces.firstLoss) > maxPause
+	}
+	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
 // announce writes what admit has changed, and the mark if it is missing. The mark is the only write

@@ -25,7 +25,7 @@ type layer struct {
 var layers = map[string]layer{
 	"":                     {}, // the root package has only documentation
 	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
-	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask", "internal/limit"}},
+	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask", "internal/limit", "internal/willwait"}},
 	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
@@ -65,7 +65,7 @@ var layers = map[string]layer{
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
-	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/inflight", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/inflight", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 

@@ -49,7 +49,7 @@ type Call struct {
 // NewCall returns a call that has sent nothing yet. ctx is the caller's.
 func (c *Client) NewCall(ctx context.Context, r Request) Call {
 	return Call{
-		place:     place{client: c, key: r.Key, policy: r.Policy},
+		place:     place{client: c, key: r.Key, policy: r.Policy, waits: r.Waits == ForHolder},
 		patience:  patience{client: c, ctx: ctx, key: r.Key, waits: r.Waits, keyOutage: r.Outage, onAttempt: r.OnAttempt},
 		route:     r.Route,
 		onRetry:   r.OnRetry,

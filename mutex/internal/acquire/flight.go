@@ -7,6 +7,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/internal/willwait"
 )
 
 // verb names a call of the backend that a place makes.
@@ -30,7 +31,16 @@ func (p *place) send(ctx context.Context, v verb) (backend.Lease, error) {
 		p.unused.ReserveTokens(ctx) // Keeper.Begin shows whether it has failed
 		return backend.Lease{}, nil
 	}
+	if p.prefersWait() {
+		ctx = willwait.Mark(ctx)
+	}
 	return cfg.Backend.Acquire(ctx, p.want.Lease)
+}
+
+// prefersWait reports whether this is a reader that has yet to try Wait. After a mere hint from there, it
+// depends on Acquire.
+func (p *place) prefersWait() bool {
+	return p.policy.Reader && p.waits && p.client.waiter != nil && !p.contended
 }
 
 // flight is a call of the backend that can outlive its caller. Passing a ticket on would not do: a Wait that

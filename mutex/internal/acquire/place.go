@@ -18,6 +18,7 @@ type place struct {
 	client *Client
 	key    string
 	policy *lease.Policy // only TTL and Reader reach the store
+	waits  bool          // its callers wait for the holder
 
 	want    lease.Term    // the request of this attempt; it has no owner before the first one
 	flight  *flight       // the call whose answer is not noted yet; or nil

@@ -1,0 +1,16 @@
+// Package willwait tells a backend that a refusal of an Acquire will be followed by a Wait.
+//
+// A reader may need seconds to get its write in between those of other readers. TryRLock has to spend
+// them in Acquire. RLock does better in Wait, which uses up no term, can outlive the caller's deadline,
+// and is not taken for an outage.
+package willwait
+
+import "context"
+
+type key struct{}
+
+// Mark returns the context for such an Acquire.
+func Mark(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
+
+// IsMarked reports whether ctx comes from Mark.
+func IsMarked(ctx context.Context) bool { return ctx.Value(key{}) != nil }
