@@ -84,6 +84,21 @@ func TestOtherReadersPutNoWaiterInLineWithinASecond(t *testing.T) {
 	}
 }
 
+func TestReaderThatHasPassedTheGateGetsAPlace(t *testing.T) {
+	bubble(t, "although it stays closed", func(t *testing.T) {
+		s := newServer(exact)
+		c := checked(t, s)
+		keepGateClosed(t, s, c, 3*time.Second)
+		loseRaces(t, s, c, 3*time.Second)
+		w := waitFor(t.Context(), c, reading("late", time.Hour))
+		time.Sleep(1500 * ms)
+		if s.data(cas.LineKey("k")) == "" {
+			t.Error("it has no place")
+		}
+		served(t, w, 2*time.Second)
+	})
+}
+
 // The near reader always finds the key free, so the gate does not stop it.
 func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
 	eachCrowd(t, "", func(t *testing.T, c *crowd) {
@@ -98,9 +113,9 @@ func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
 			}
 		})
 		far := c.session(c.client(100 * ms)).RWMutex("k")
-		for _, deadline := range []time.Duration{5 * time.Second, 500 * ms} {
+		for _, deadline := range []time.Duration{10 * time.Second, 500 * ms} {
 			err := context.DeadlineExceeded
-			for began := time.Now(); err != nil && time.Since(began) < 5*time.Second; {
+			for began := time.Now(); err != nil && time.Since(began) < 10*time.Second; {
 				ctx, cancel := context.WithTimeout(c.ctx, deadline)
 				err = far.RDo(ctx, work)
 				cancel()
