@@ -159,8 +159,11 @@ func TestRoomForReaders(t *testing.T) {
 		}
 		refused(t, c, "k")
 	})
-	eachCrowd(t, "as many as a slow store keeps alive", func(t *testing.T, c *crowd) {
-		effort.Full(t, "what many keys or clients cost")
+}
+
+func TestRoomForReadersOfASlowStore(t *testing.T) {
+	effort.Full(t, "what many keys or clients cost")
+	eachCrowd(t, "as many as it keeps alive", func(t *testing.T, c *crowd) {
 		for range 48 {
 			m := c.session(c.client(100 * ms)).RWMutex("k")
 			c.running.Go(func() {

@@ -99,12 +99,8 @@ func (r *report) whole(s *suite, e event) {
 			s.printed.WriteString(e.Output)
 		}
 	case "fail":
-		for _, name := range slices.Sorted(maps.Keys(s.running)) {
-			r.failed = append(r.failed, testID{e.Package, name})
-			r.show(e.Package+" "+name+", which did not end", cmp.Or(s.running[name].printed.String(), "no output\n"))
-		}
 		if len(s.running) > 0 {
-			r.show(e.Package+", during or after the last test that passed", s.last)
+			r.cutShort(e.Package, s)
 		}
 		r.show(e.Package, s.printed.String())
 		r.failPackage(e.Package)
@@ -112,6 +108,24 @@ func (r *report) whole(s *suite, e event) {
 	case "pass", "skip":
 		delete(r.suites, e.Package)
 	}
+}
+
+// cutShort handles a package that has crashed or timed out while tests were running. None of them need be
+// the cause, which may be a goroutine of an earlier test. So the failure is that of the whole package.
+func (r *report) cutShort(pkg string, s *suite) {
+	for _, name := range slices.Sorted(maps.Keys(s.running)) {
+		r.skip(testID{pkg, name}, notChecked+": its package has ended early")
+		if t := s.running[name]; !t.waits {
+			r.show(pkg+" "+name+", which did not end", cmp.Or(t.printed.String(), "no output\n"))
+		}
+	}
+	r.show(pkg+", during or after the last test that passed", s.last)
+	r.say("%s has ended early. Its tests that had not begun are not counted.\n", pkg)
+	r.failed = append(r.failed, testID{pkg: pkg})
+}
+
+func (r *report) skip(id testID, why string) {
+	r.skipped[why] = append(r.skipped[why], id)
 }
 
 // failPackage counts a package as a failure, unless one of its tests accounts for that.
@@ -136,7 +150,7 @@ func (r *report) single(s *suite, e event) {
 	}
 	switch e.Action {
 	case "output":
-		if !strings.HasPrefix(e.Output, "=== ") { // as it begins, pauses and goes on
+		if !framing.MatchString(e.Output) {
 			t.printed.WriteString(e.Output)
 		}
 		return
@@ -144,13 +158,17 @@ func (r *report) single(s *suite, e event) {
 		t.waits = e.Action == "pause"
 		return
 	case "pass":
-		r.passed++
+		// Package testing reports a test that skips in a synctest bubble as passed.
+		if why := reason(t.printed.String()); strings.HasPrefix(why, notChecked) {
+			r.skip(testID{e.Package, e.Test}, why)
+		} else {
+			r.passed++
+		}
 		if s.last = t.printed.String(); strings.Contains(s.last, "WARNING: DATA RACE") { // of whatever test ran then
 			r.show(e.Package+", a race while "+e.Test+" passed", s.last)
 		}
 	case "skip":
-		why := reason(t.printed.String())
-		r.skipped[why] = append(r.skipped[why], testID{e.Package, e.Test})
+		r.skip(testID{e.Package, e.Test}, reason(t.printed.String()))
 	case "fail":
 		r.failed = append(r.failed, testID{e.Package, e.Test})
 		r.show(e.Package+" "+e.Test, t.printed.String())
@@ -159,6 +177,12 @@ func (r *report) single(s *suite, e event) {
 	}
 	delete(s.running, e.Test)
 }
+
+// notChecked begins the reason for a skip that leaves something unchecked.
+const notChecked = "not checked"
+
+// framing matches the lines with which go test says that a test begins, pauses or goes on.
+var framing = regexp.MustCompile(`^=== (RUN|PAUSE|CONT|NAME) `)
 
 // place matches the source position at the start of a test's log line.
 var place = regexp.MustCompile(`^ +\S+\.go:\d+: `)

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/effort"
 )
 
 // said returns what a run prints for these events, which arrive a second apart.
@@ -130,5 +132,42 @@ func TestHangIsShownWithItsStacks(t *testing.T) {
 	)
 	if !strings.Contains(got, "==== a TestHangs, which did not end\n") || !strings.Contains(got, "SIGQUIT: quit\n") {
 		t.Errorf("got:\n%s\nwant the test's name and the stacks", got)
+	}
+}
+
+// The panic may come from a goroutine of an earlier test, so only the whole package is sure to repeat it.
+func TestCrashIsOneFailureOfThePackage(t *testing.T) {
+	got := said(t,
+		`{"Action":"start","Package":"a"}`,
+		`{"Action":"run","Package":"a","Test":"TestPaused"}`,
+		`{"Action":"pause","Package":"a","Test":"TestPaused"}`,
+		`{"Action":"run","Package":"a","Test":"TestRunning"}`,
+		`{"Action":"output","Package":"a","Test":"TestRunning","Output":"=== its own line\n"}`,
+		`{"Action":"fail","Package":"a"}`,
+	)
+	want := `
+==== a TestRunning, which did not end
+=== its own line
+
+a has ended early. Its tests that had not begun are not counted.
+
+Took 6s. Skipped tests (SKIPS=1 lists the reasons):
+     2 not checked here
+To repeat what failed:
+  go test a
+0 passed, 1 failed, 2 skipped
+`
+	if got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+}
+
+func TestSkipInABubbleIsNoPass(t *testing.T) {
+	r := newReport(io.Discard)
+	r.add(event{Action: "start", Package: "a"})
+	r.add(event{Action: "output", Package: "a", Test: "TestA", Output: "    a_test.go:1: " + effort.LeftToFull + ": a load\n"})
+	r.add(event{Action: "pass", Package: "a", Test: "TestA"})
+	if got, want := r.leftToFull(), "a ^TestA$\n"; r.passed != 0 || got != want {
+		t.Errorf("%d passed and %q is left to make full, want 0 and %q", r.passed, got, want)
 	}
 }
