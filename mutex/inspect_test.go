@@ -91,6 +91,64 @@ func TestShortHoldsAreNotDescribed(t *testing.T) {
 	})
 }
 
+// Without a park, the key may end only with the process, so an operator has to find that.
+func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
+	for name, test := range map[string]struct {
+		minHold time.Duration
+		canPark bool
+		calls   int32
+	}{
+		"the term covers it":     {minHold: 5 * time.Second, canPark: true, calls: 1},
+		"the backend can't park": {minHold: 150 * time.Second, calls: 3},
+		"the park describes it":  {minHold: 150 * time.Second, canPark: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				registry := newRegistry(nil)
+				var b backend.Backend = registry
+				if !test.canPark {
+					b = parkless{registry}
+				}
+				m := newMutex(t, b, &mutex.Options{Label: "nightly", MinHold: test.minHold, Report: func(string, error) {}})
+				wantNoErr(t, hold(t, m).Unlock(t.Context()))
+				for _, pause := range []time.Duration{time.Second + ms, test.minHold - 2*time.Second} {
+					time.Sleep(pause)
+					seen, err := m.Session().Inspect(t.Context(), "k")
+					if err != nil || seen.Holder == nil || seen.Holder.Label != "nightly" {
+						t.Errorf("got %+v, %v; want the holder's label", seen, err)
+					}
+				}
+				time.Sleep(time.Hour)
+				if got := registry.calls.Load(); got != test.calls {
+					t.Errorf("Describe was called %d times, want %d", got, test.calls)
+				}
+			})
+		})
+	}
+}
+
+// parkless is a registry that can't park, like the file locks of dmutex.
+type parkless struct{ *registry }
+
+func (parkless) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
+	return errors.ErrUnsupported
+}
+
+func TestCloseEndsADescribeDuringMinHold(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := newRegistry(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		m := newMutex(t, parkless{b}, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})
+		wantNoErr(t, hold(t, m).Unlock(t.Context()))
+		time.Sleep(time.Second + ms)
+		if got := b.calls.Load(); got != 1 {
+			t.Fatalf("Describe was called %d times, want once", got)
+		}
+		begin := time.Now()
+		wantNoErr(t, m.Session().Close(t.Context()))
+		wantNow(t, begin, 0)
+	})
+}
+
 // Nothing but the description depends on Describe: not Unlock, not renewals, not Close.
 func TestDescribeThatHangsDelaysNothing(t *testing.T) {
 	bubble(t, func(t *testing.T) {

@@ -1,7 +1,6 @@
 package mutex
 
 import (
-	"context"
 	"time"
 
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -115,11 +114,6 @@ func (s seat) Forget() {
 	if g := s.h.gate; g != nil && g.holder != s.h { // otherwise its Unlock is still to come
 		s.detach()
 	}
-}
-
-// Context is Hold.Context.
-func (s seat) Context(ctx context.Context) (context.Context, context.CancelFunc) {
-	return s.h.Context(ctx)
 }
 
 // detach drops the references between the hold and its gate. gateTable.mu is locked.

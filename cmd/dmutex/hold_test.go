@@ -3,8 +3,10 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -82,6 +84,10 @@ func TestMinHoldKeepsDmutexRunningOnFileLocks(t *testing.T) {
 	awaitFile(t, file)
 	time.Sleep(2500 * time.Millisecond) // past the term
 	start(t, run(flags, "-n", "a", "--", "true")...).want(75, "")
+
+	// The job was too short to be described, but only its dmutex can end the lock.
+	holder := fmt.Sprintf("sh (process %d)", first.Process.Pid)
+	await(t, "holder in the list", func() bool { return strings.Contains(printed(t, "list", flags[0], flags[1]), holder) })
 	first.signal(syscall.SIGTERM)
 	first.want(4, "")
 }

@@ -47,6 +47,34 @@ func (k *Keeper) planDescription(now clock.Moment) {
 	k.describeAt = now.At + wait
 }
 
+// planMinHoldDescription describes the holder of a key that only its term keeps for MinHold. An operator
+// has to find that process, since the key may end only with it. A park carries its own description.
+func (k *Keeper) planMinHoldDescription() {
+	if k.pool.Anonymous() || !k.keepsUnparked() {
+		return
+	}
+	now := k.now()
+	k.describeAt = max(k.section.since+describeAfter, now.At)
+	k.schedule(now)
+}
+
+// keepsUnparked reports whether the key is kept for MinHold without a park.
+func (k *Keeper) keepsUnparked() bool { return k.state == minHolding && !k.wasParked() }
+
+// isHolder reports whether the key is locked for s, and Describe is the way to say so.
+func (k *Keeper) isHolder(s *Section) bool {
+	return k.section == s && (s.lasts(k.now()) || k.keepsUnparked())
+}
+
+// stopDescription drops the description that is planned, and ends one in progress without waiting for it.
+func (k *Keeper) stopDescription() {
+	k.describeAt = 0
+	if k.cancelDescription != nil {
+		k.cancelDescription()
+		k.cancelDescription = nil
+	}
+}
+
 // startDescription has the description that is due sent in the background.
 func (k *Keeper) startDescription() {
 	k.describeAt = 0
@@ -70,15 +98,14 @@ func (s *Section) Describe(ctx context.Context) {
 	defer p.cfg.Work.End()
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	ctx, stop := s.seat.Context(ctx) // Unlock does not wait for the call, but ends it
-	defer stop()
 
 	k.mu.Lock()
 	defer k.unlockAndReport(s)
-	if s.over {
+	if !k.isHolder(s) {
 		return
 	}
-	k.describeAt = 0
+	k.stopDescription()
+	k.cancelDescription = cancel
 	k.described = true
 
 	own := k.term.Lease
@@ -92,10 +119,11 @@ func (s *Section) Describe(ctx context.Context) {
 		return
 	}
 
-	now := k.now()
-	if !s.lasts(now) {
+	nextIsPlanned := k.describeAt != 0 // as by an Unlock that has stopped this one
+	if nextIsPlanned || !k.isHolder(s) {
 		return
 	}
+	now := k.now()
 	wait := describeEvery
 	if fail.MayPass(err) || errors.Is(err, context.DeadlineExceeded) {
 		wait = describeTimeout

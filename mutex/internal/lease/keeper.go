@@ -47,6 +47,9 @@ type Keeper struct {
 	cancelRenewal context.CancelFunc // ends it if it is a renewal
 	calling       bool
 
+	// A Describe may overlap that call (describe.go).
+	cancelDescription context.CancelFunc
+
 	// The release (release.go).
 	releaseSent  bool            // a Release may have arrived; only the call in progress uses this, without mu
 	firstReceipt receipt.Receipt // see newReceipt
@@ -58,7 +61,8 @@ type Keeper struct {
 	minHoldNews fail.Series // what Config.Report was told about MinHold
 }
 
-// enter changes the state. It drops what was planned in the last one, and cancels a renewal in progress.
+// enter changes the state. It drops what was planned in the last one, and cancels a renewal or a
+// description in progress.
 func (k *Keeper) enter(next state) {
 	if next == k.state {
 		return
@@ -69,8 +73,8 @@ func (k *Keeper) enter(next state) {
 	k.state = next
 
 	k.renewAt = 0
-	k.describeAt = 0
 	k.lingerEnd = 0
+	k.stopDescription()
 	if k.cancelRenewal != nil {
 		k.cancelRenewal()
 	}

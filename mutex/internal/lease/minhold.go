@@ -44,6 +44,9 @@ func (k *Keeper) beginMinHold(ctx, bound context.Context) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err
 	}
+	if err == nil {
+		k.planMinHoldDescription()
+	}
 	k.reportMinHold(err)
 	return nil
 }

@@ -152,7 +152,3 @@ func (g *gate) Offer(o Offer) Answer {
 	}
 	return Declined
 }
-
-func (g *gate) Context(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithCancel(ctx)
-}

@@ -1,9 +1,6 @@
 package lease
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // Seat is a section's place at the gate, where other goroutines wait for the same key. The gate stays
 // shut until the holder unlocks, whatever becomes of the lease.
@@ -25,10 +22,6 @@ type Seat interface {
 
 	// Forget says that a repeated Unlock has nothing to do any more.
 	Forget()
-
-	// Context returns a copy of ctx that ends with the section, and has the values that its holder sees.
-	// Unlike the other methods, it is called without the keeper's mutex.
-	Context(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // Offer is a lease that is good enough for another section. The goroutine that gets it from the gate has
