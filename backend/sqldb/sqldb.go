@@ -37,10 +37,11 @@ var (
 	// database has refused to create it.
 	ErrNoTable = errors.New("no table")
 
-	// ErrSearchPath reports that a SET of search_path on a connection to PostgreSQL hides the table,
-	// or that behind a pooler it would put a new one where other connections don't look. The SET may
-	// be another client's, so the backend creates nothing. Name the schema in Options.Table.
-	ErrSearchPath = errors.New("a SET search_path on the connection hides the table of locks")
+	// ErrSearchPath reports that the search_path of a connection to PostgreSQL hides the table, has no
+	// schema for a new one, or behind a pooler would put it where other connections don't look. The cause
+	// may be another client's SET of the path or the role, so the backend creates nothing. Name the schema
+	// in Options.Table.
+	ErrSearchPath = errors.New("the connection's search_path hides the table of locks")
 )
 
 // Options configure the backend. Nil and zero values mean the defaults.

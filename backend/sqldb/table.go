@@ -82,7 +82,7 @@ func (s *store) createTable(ctx context.Context) error {
 	case err != nil || exists:
 		return err
 	case schema == "":
-		return errors.New("search_path names no schema that this user may use, as after a file of pg_dump behind a pooler; set Options.Table to schema.name")
+		return fmt.Errorf("%w: it names no schema that this user may use, as after a file of pg_dump behind a pooler; set Options.Table to schema.name", ErrSearchPath)
 	}
 	if _, err = s.execOn(ctx, t.in(schema), create, nil); err == nil {
 		t.schema.CompareAndSwap(nil, &schema)
@@ -151,7 +151,7 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 			byDefault = path[i]
 		}
 		wasSet := rows[0].path != rows[0].defaultPath
-		astray = wasSet && current != "" && !slices.Contains(path, current)
+		astray = current != "" && !slices.Contains(path, current) // SET ROLE does that too, through $user
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
 		hidden = wasSet && rows[0].pathIsEmpty() && rows[0].tables > 0
 	}

@@ -24,7 +24,7 @@ var needNoRow = []string{
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
 	"it is time for another attempt", "the caller can't use the grant yet", "the lease was granted for other options",
 	// They say what to do.
-	"search_path names no schema", "the database is in memory", "notifications do not arrive", "the connection does not commit",
+	"the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",

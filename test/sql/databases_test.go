@@ -74,6 +74,7 @@ func TestPgBouncer(t *testing.T) {
 	d.run(t, "errors", testPgBouncerErrors)
 	d.run(t, "modes of pgx", testModesOfPgx)
 	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
+	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
 	d.common(t)
 	d.long(t, "goose", testGoose)
 	d.long(t, "conformance", testConformance)

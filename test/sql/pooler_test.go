@@ -71,6 +71,25 @@ func testModesOfPgx(t *testing.T, d *database) {
 	}
 }
 
+// There is no table yet, and another client has left its role on the pooler's connection. That changes
+// what $user in the default path means.
+func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
+	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1")
+	stranger := pooler.Open(t)
+	execute(t, stranger, "CREATE ROLE visitor")
+	execute(t, stranger, "CREATE SCHEMA AUTHORIZATION visitor")
+	table := newTable()
+	try := func(db *sql.DB) error {
+		_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+		return err
+	}
+	execute(t, stranger, "SET ROLE visitor")
+	is(t, try(pooler.Open(t)), sqldb.ErrSearchPath)
+	execute(t, stranger, "RESET ROLE")
+	must(t, try(pooler.Open(t)))
+	is(t, try(d.primary.Open(t)), backend.ErrHeld)
+}
+
 // There is no table yet, and another client has left its search_path on the pooler's connection.
 func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
