@@ -94,6 +94,22 @@ func TestPgBouncer(t *testing.T) {
 	h.doctor(0, "healthy +is behind a pooler, so waiters poll", "healthy +a lock was taken")
 }
 
+// A file of pg_dump empties search_path, and that stays on the pooler's connection.
+func TestEmptiedSearchPath(t *testing.T) {
+	long(t)
+	t.Parallel()
+	pooler := sqltest.PgBouncer(t, sqltest.PostgreSQL(t), "default_pool_size = 1")
+	h := newHost(t, "postgres://postgres@"+pooler.Addr+"/postgres")
+	execute(t, pooler.Open(t), "SELECT pg_catalog.set_config('search_path', '', false)")
+
+	h.refuses(69, "in the URL, write ?table=schema.name")
+	h.doctor(69, `BROKEN .*search_path.*\?table=schema.name`)
+
+	h.at("postgres://postgres@" + pooler.Addr + "/postgres?table=public.distmutex_locks").locks()
+	h.locks()
+	h.doctor(0, "AT RISK .*set fsync = on", "healthy +a lock was taken")
+}
+
 func TestMySQLCredentials(t *testing.T) {
 	long(t)
 	t.Parallel()

@@ -49,6 +49,15 @@ func (d *database) postgres(ctx context.Context) {
 	d.notifications(ctx)
 }
 
+// schemaOfOnlyTable returns the table's schema as SQL, or "" unless exactly one schema has such a table. The
+// backend uses that one even if a dump has emptied search_path.
+func (d *database) schemaOfOnlyTable(ctx context.Context) (schema string) {
+	// After an error, the statements on the table report what is wrong.
+	_ = d.DB.QueryRowContext(ctx, "SELECT min(relnamespace::regnamespace::text) FROM pg_class WHERE relname = $1 HAVING count(*) = 1",
+		d.Table).Scan(&schema)
+	return schema
+}
+
 // otherTables looks for tables of the same name, which clients with another search_path would use.
 func (d *database) otherTables(ctx context.Context, schema string) {
 	var others string

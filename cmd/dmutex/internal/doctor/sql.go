@@ -29,7 +29,7 @@ type Database struct {
 func SQL(ctx context.Context, db Database) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	d := &database{notes{name: db.Name}, db}
+	d := &database{notes: notes{name: db.Name}, Database: db}
 	if err := d.measure(ctx, slow, func(ctx context.Context) error { return d.exec(ctx, "SELECT 1") }); err != nil {
 		d.unusable(err)
 		return d.found
@@ -48,6 +48,7 @@ func SQL(ctx context.Context, db Database) []Finding {
 type database struct {
 	notes
 	Database
+	schema string // as SQL; empty if the table's name is enough to find it
 }
 
 // exec runs a statement. It repeats it while another process is writing to SQLite's file.
@@ -72,25 +73,47 @@ func (d *database) quotedTable() string {
 	if d.Dialect == sqldb.MySQL {
 		quote = "`"
 	}
-	return quote + strings.Replace(d.Table, ".", quote+"."+quote, 1) + quote
+	table := quote + strings.Replace(d.Table, ".", quote+"."+quote, 1) + quote
+	if d.schema != "" {
+		return d.schema + "." + table
+	}
+	return table
+}
+
+// readNothing returns a statement that reads no row of the table.
+func (d *database) readNothing() string {
+	return "SELECT name, version, record FROM " + d.quotedTable() + " WHERE 1 = 0"
+}
+
+// findTable finds the table as a lock would, and creates it if it is missing. It reports whether there is one.
+func (d *database) findTable(ctx context.Context) bool {
+	if !isMissingTable(d.exec(ctx, d.readNothing())) {
+		return true
+	}
+	// The backend knows where a table belongs, and when a second one would split the locks.
+	switch err := d.Check(ctx); {
+	case errors.Is(err, sqldb.ErrSearchPath):
+		d.block(Broken, "%v", err)
+		return false
+	case err != nil && d.exec(ctx, d.readNothing()) != nil:
+		create, _ := sqldb.Schema(d.Dialect, d.Table)
+		d.block(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, answer(err), create)
+		return false
+	}
+	if d.Dialect == sqldb.PostgreSQL {
+		d.schema = d.schemaOfOnlyTable(ctx)
+	}
+	return true
 }
 
 // table checks the table and the rights on it, with statements that match no row. It reports
 // whether locks can use the table.
 func (d *database) table(ctx context.Context) bool {
-	table := d.quotedTable()
-	read := "SELECT name, version, record FROM " + table + " WHERE 1 = 0"
-	if err := d.exec(ctx, read); isMissingTable(err) {
-		// The backend knows where a table belongs, and when a second one would split the locks.
-		if err := d.Check(ctx); errors.Is(err, sqldb.ErrSearchPath) {
-			d.block(Broken, "%v", err)
-			return false
-		} else if err != nil && d.exec(ctx, read) != nil {
-			create, _ := sqldb.Schema(d.Dialect, d.Table)
-			d.block(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, answer(err), create)
-			return false
-		}
+	if !d.findTable(ctx) {
+		return false
 	}
+	table := d.quotedTable()
+	read := d.readNothing()
 	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has this one
 	var denied []string
 	for _, statement := range []string{
