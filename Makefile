@@ -27,7 +27,7 @@ each    = set -e; for dir in $(MODULES); do cd "$$dir"; $(1); done
 CORE = ./mutex/... ./backend ./backend/memory ./backend/cas ./backend/quorum ./backend/sqldb ./fencing ./retry
 
 # scripts/test.sh says what each of them runs.
-LONG_PARTS = long-core long-redis long-sim long-model long-progress long-chaos long-stores long-other
+LONG_PARTS = long-core long-redis long-sim long-interrupt long-model long-progress long-chaos long-stores long-other
 
 # Tests on real servers need the machine for themselves.
 .NOTPARALLEL:

@@ -47,7 +47,8 @@ run_long() { DISTMUTEX_LONG=1 DISTMUTEX_REPORTS=${DISTMUTEX_REPORTS-$PWD/doc/sto
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
 redis='./backend/redis/...'
-sim='./test/sim ./test/interrupt'
+sim='./test/sim'
+interrupt='./test/interrupt'
 model='./test/model'
 progress='./test/progress/...'
 chaos='./test/chaos/... ./test/endtoend'
@@ -80,7 +81,10 @@ case $level in
     ;;
   long-sim)
     run_long $sim
-    go test -count=1 -timeout=30m ./test/interrupt -all # under the race detector, this would take too long
+    ;;
+  long-interrupt)
+    run_long $interrupt
+    go test -count=1 -timeout=30m $interrupt -all # under the race detector, this would take too long
     ;;
   long-model)
     fetch spin
@@ -100,7 +104,7 @@ case $level in
     ;;
   long-other)
     fetch_all
-    packages=$(without work "./... $sim $model $progress $chaos $stores")
+    packages=$(without work "./... $sim $interrupt $model $progress $chaos $stores")
     run_long ./cmd/dmutex $packages
     scripts/installs.sh --tags
     ;;
