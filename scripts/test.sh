@@ -56,10 +56,14 @@ stores='./test/stores ./test/kubernetes ./test/etcd ./test/s3 ./test/sql'
 
 case $level in
   test)
+    export GOGC=${GOGC:-400} # saves the compiler and the tests nearly a tenth of their time
+
+    # On a fresh machine, the longest chain of compiles runs while the servers arrive. run reports its errors.
+    go build -race ./backend/redis 2>/dev/null &
     fetch_redis
+    wait
     mkdir -p .cache
     rm -f "$left_out"
-    export GOGC=${GOGC:-400} # saves the compiler and the tests nearly a tenth of their time
     record=$left_out run -short -timeout=25m ./backend/redis ./backend/quorum ./mutex ./conformance ./...
     echo 'Not checked: SQL servers, etcd, Kubernetes, S3, dmutex and released clients. make full checks them.'
     ;;
