@@ -14,6 +14,10 @@ func (u *use) give(ctx context.Context, h *mutex.Hold) error {
 	c.point(int(opApp), u.name[0], u.name[1])
 	w.resources[gift].write(rec)
 	text, _, err := h.Export(ctx, w.plan.exportFor())
+	if err != nil {
+		// A renewal that has waited for the park begins in this instant, and would race with Unlock.
+		c.point(int(opApp), 6, u.name[0], u.name[1])
+	}
 	rec.end(h.Until(), h.Err() == nil)
 	if c.dead() {
 		return nil

@@ -37,20 +37,11 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// again runs a plan once more and compares.
+// again runs a plan once more and compares. r needs its timeline, since a rare difference may not come again.
 func (s *tally) again(t *testing.T, p sim.Plan, r sim.Report) {
-	if sim.Run(t, p, false).Hash == r.Hash {
-		return
+	if second := sim.Run(t, p, true); second.Hash != r.Hash {
+		s.Broken = append(s.Broken, broken{p.Seed, "replay", "two runs differ" + sim.Difference(r, second)})
 	}
-	text := "two runs differ"
-	a := sim.Run(t, p, true)
-	for range 50 {
-		if b := sim.Run(t, p, true); a.Hash != b.Hash {
-			text += sim.Difference(a, b)
-			break
-		}
-	}
-	s.Broken = append(s.Broken, broken{p.Seed, "replay", text})
 }
 
 // All laws hold on thousands of schedules, without the race detector.

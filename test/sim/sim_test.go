@@ -125,7 +125,7 @@ func TestSchedules(t *testing.T) {
 		if *readers && !p.Readers {
 			continue
 		}
-		r := sim.Run(t, p, false)
+		r := sim.Run(t, p, *twice)
 		all.add(p, r)
 		if *twice {
 			all.again(t, p, r)
