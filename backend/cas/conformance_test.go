@@ -16,6 +16,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	effort.Full(t, "the suite on package cas")
 	for name, store := range map[string]struct {
 		tick time.Duration
 		full bool
@@ -24,9 +25,6 @@ func TestConformance(t *testing.T) {
 		"clock in seconds, two methods": {time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if !store.full {
-				effort.Full(t, "the suite on a store whose waiters poll")
-			}
 			conformance.Run(t, harness(store.tick, store.full))
 		})
 	}
