@@ -64,6 +64,7 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 
 	b := &ballot{q: q, ctx: ctx, call: c, want: want, ticket: ticket, votes: newVotes[backend.Lease](q, "acquire", want.Key)}
 	b.tally = &b.votes.tally
+	b.proposed = backend.Token(want.Start.UnixMicro())
 	if shared != nil {
 		// One goroutine collects for the whole batch, and any vote may wake it.
 		b.votes.wakeUp = shared.wakeUp

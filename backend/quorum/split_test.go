@@ -117,6 +117,35 @@ func TestEqualTokensOfSeveralAreASplitVote(t *testing.T) {
 	}
 }
 
+// Attempts of the same microsecond have equal tokens. Each may hear of its own grant only after the
+// refusals, which then look like those for one holder.
+func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(0, 0, 0)
+		for _, s := range c {
+			s.tells = true
+			s.clocked = true
+		}
+		var clients sync.WaitGroup
+		for i := range c {
+			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+				if node == i {
+					return fate{there: ms / 4, back: 50 * ms}
+				}
+				return fate{there: ms}
+			})
+			clients.Go(func() {
+				began := time.Now()
+				_, err := q.Acquire(t.Context(), lease(fmt.Sprint(i)))
+				if took := time.Since(began); !errors.Is(err, backend.ErrSplit) || took > ms {
+					t.Errorf("client %d: got %v after %v, want ErrSplit without a wait for the slow node", i, err, took)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
 // Of many that try at the same moment one gets the lock.
 func TestOneOfThoseWhoTryGetsIt(t *testing.T) {
 	for round := range 30 {

@@ -133,6 +133,7 @@ type standing struct {
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
 	choice        choice
 	token         backend.Token // the token that a majority must reach
+	proposed      backend.Token // the token that nodes which follow the time draw from the attempt's Start
 	floor         backend.Token // a reader's, which the nodes get only in a raise
 	shared        bool          // the lease is a shared one
 }
@@ -204,8 +205,9 @@ func (s *standing) stillPossible() (n int) {
 
 // seesHolder reports whether another client was seen to have a majority. A holder has the same token
 // on a majority, so a majority that refuses with one token indicates a holder. There are two
-// exceptions. If another node granted that same token to this attempt, the nodes' counters are
-// merely equal. And refusals without a token prove nothing if another node granted the key.
+// exceptions. If another node grants that same token to this attempt, or may be about to, several
+// attempts merely have equal tokens. And refusals without a token prove nothing if another node
+// granted the key.
 //
 // Readers have no common token, so a majority that has readers counts as a holder too.
 func (s *standing) seesHolder() bool {
@@ -215,7 +217,12 @@ func (s *standing) seesHolder() bool {
 	return slices.ContainsFunc(s.replies, func(a grant) bool {
 		token := a.value.Token
 		supports := func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }
-		contradicts := func(r *grant) bool { return r.has(isOK) && (r.value.Token == token || token == 0) }
+		contradicts := func(r *grant) bool {
+			if mayYetGrant(r) {
+				return token != 0 && token == s.proposed
+			}
+			return r.has(isOK) && (r.value.Token == token || token == 0)
+		}
 		return s.countFunc(supports) >= s.need && s.countFunc(contradicts) == 0
 	})
 }

@@ -85,6 +85,8 @@ func TestVerdictOnAnAcquire(t *testing.T) {
 		"a holder without tokens":           {"h h !", standing{}, refused},
 		"no tokens, and a grant":            {"h h +7", standing{}, split},
 		"equal counters":                    {"h4 h4 +4", standing{}, split},
+		"rivals of the same microsecond":    {"h4 h4 ?", standing{proposed: 4}, split},
+		"a holder of the same microsecond":  {"h4 h4 h4", standing{proposed: 4}, refused},
 		"two other clients":                 {"h4 h5 !", standing{}, split},
 		"the last node is set aside":        {"+5 h4 ?", standing{aside: []int{2}}, split},
 		"a repeat waits for that node":      {"+5 h4 ?", standing{aside: []int{2}, grantedBefore: true}, undecided},
