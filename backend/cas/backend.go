@@ -88,6 +88,9 @@ type Backend struct {
 	// lastWrite is the time.Duration of the last successful write. A read says little about it, since a
 	// write may wait for a disk or for replicas.
 	lastWrite atomic.Int64
+
+	// usualWrite is the shorter of the last two, so that one stall does not count.
+	usualWrite atomic.Int64
 }
 
 var (

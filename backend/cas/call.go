@@ -24,10 +24,11 @@ type call struct {
 	sent    bool // a Swap may have taken effect
 
 	// The order of callers.
-	looked     bool    // it has read the line without a mark
-	line       *call   // see lineCall
-	joiner     *joiner // nil unless a reader asks for the key
-	groupRaces races   // for the record while readers held the key
+	looked     bool      // it has read the line without a mark
+	line       *call     // see lineCall
+	joiner     *joiner   // nil unless a reader asks for the key
+	groupRaces races     // for the record while readers held the key
+	gateDue    time.Time // from then on, the gate that it last saw would have to be closed anew
 
 	// Its conflicts.
 	refused  string // the version of the last Swap that ended in a conflict
@@ -198,13 +199,20 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	c.lastWrite.Store(int64(time.Since(began)))
+	c.noteWrite(time.Since(began))
 	if c.key != controlKey {
 		c.startSweep()
 	}
 	s.stored(next, data)
 	c.seen.wrote(c.key, s)
 	return nil
+}
+
+// noteWrite records the time that a successful write took.
+func (b *Backend) noteWrite(took time.Duration) {
+	last := int64(took)
+	before := cmp.Or(b.lastWrite.Swap(last), last) // the first write has none before it
+	b.usualWrite.Store(min(before, last))
 }
 
 // writeTime returns the time that the next write should take, given that of a recent read.

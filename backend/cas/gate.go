@@ -49,12 +49,19 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 		s.note = gateNote(g)
 		s.keep(length)
 		_ = via.writeOptional(ctx, s) // after a conflict, another caller has closed it
+		left = length
 	}
+	c.gateDue = s.asked.Add(left - length/2)
 	return 0
 }
 
-// closeGate is passGate for a stuck caller that the gate does not stop.
-func (c *call) closeGate(ctx context.Context) { c.passGate(ctx, time.Time{}, true) }
+// closeGate is passGate for a stuck caller that the gate does not stop. It sends nothing while the gate
+// is known to stay closed, since a renewal needs its time for races.
+func (c *call) closeGate(ctx context.Context) {
+	if time.Now().After(c.gateDue) {
+		c.passGate(ctx, time.Time{}, true)
+	}
+}
 
 // races counts the attempts to write a record that were lost in a row.
 type races struct {

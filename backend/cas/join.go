@@ -49,10 +49,12 @@ func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 	return &joiner{applicant: a, id: ticketOf(want).id, giveUp: giveUp, passed: a.number > 0}
 }
 
-// room returns the number of readers that a record can keep alive. It takes one write at a time,
-// for two round trips each, and a reader renews three times in a term.
-func (j *joiner) room(roundTrip time.Duration) int {
-	readers := j.ttl / max(6*roundTrip, 1)
+// room returns the number of readers that a record can keep alive. A renewal loses its race if another
+// succeeds during its write, and has no priority in the next. A reader renews about three times in a
+// term, so at this number a race is lost less than half of the time.
+func (c *call) room(read time.Duration) int {
+	write := max(read, time.Duration(c.usualWrite.Load()), 1)
+	readers := c.joiner.ttl / (8 * write)
 	return int(min(max(readers, minRoom), maxReaders))
 }
 
@@ -129,24 +131,26 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 		if !j.hasRead {
 			j.line, _ = c.readLine(ctx, s)
 		}
-		admitted = j.passLine(s, others, lastStall)
+		admitted = c.passLine(s, others, lastStall)
 	}
 	j.hasRead = admitted // after a refusal, only a newer line can change the answer
 	return admitted
 }
 
 // passLine is the part of join that depends on the line. others is the number of readers in the group.
-func (j *joiner) passLine(s *state, others int, lastStall stall) bool {
+func (c *call) passLine(s *state, others int, lastStall stall) bool {
+	j := c.joiner
+
 	// A mark without a number is all that a writer can set if it is refused the line.
 	if j.line == nil || s.marked() && s.next == 0 {
-		return !s.marked() && others < j.room(s.took)
+		return !s.marked() && others < c.room(s.took)
 	}
 
 	// The mark alone would not do to see a writer: a far one can't set it, and it outlasts one that
 	// gives up.
 	ahead, own, behind := j.line.around(j.id, s.next)
 	writerAhead := slices.ContainsFunc(ahead, func(p place) bool { return !p.isReader() })
-	full := others >= j.room(min(s.took, j.line.took))
+	full := others >= c.room(min(s.took, j.line.took))
 	if writerAhead || full {
 		return false
 	}

@@ -159,29 +159,85 @@ func TestRoomForReaders(t *testing.T) {
 		}
 		refused(t, c, "k")
 	})
+	bubble(t, "slow writes make it smaller, and one stall does not", func(t *testing.T) {
+		c := checked(t, newServer(exact))
+		c.setRoute(distant(ms))
+		for i := range 10 {
+			read(t, c, fmt.Sprint(i), time.Hour)
+		}
+		c.setRoute(func(_ context.Context, r request) error {
+			if r.op == "swap" {
+				time.Sleep(time.Second)
+			}
+			r.apply()
+			return nil
+		})
+		read(t, c, "stalls", time.Minute)
+		read(t, c, "stalls too", time.Minute)
+		readerRefused(t, c)
+	})
+}
+
+// A renewal that loses its races has few tries left, and a visit to the gate costs half of one.
+func TestStuckRenewalSeldomReadsTheGate(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		const races = 20
+		s := newServer(exact)
+		far, near := checked(t, s), checked(t, s)
+		stuck, rival := read(t, far, "stuck", time.Hour), read(t, near, "rival", time.Hour)
+		var lost, visits int
+		far.setRoute(func(ctx context.Context, r request) error {
+			switch {
+			case r.key == "k" && r.op == "swap" && lost < races:
+				lost++
+				is(t, "the rival's Renew", near.Renew(ctx, rival), nil)
+			case strings.HasPrefix(r.key, "distmutex-gate/") && r.op == "get":
+				visits++
+			}
+			return distant(100*ms)(ctx, r)
+		})
+		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
+		if visits < 2 || visits > races/3 {
+			t.Errorf("it has read the gate %d times in %d races, want 2 to %d", visits, lost, races/3)
+		}
+	})
 }
 
 func TestRoomForReadersOfASlowStore(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
-	eachCrowd(t, "as many as it keeps alive", func(t *testing.T, c *crowd) {
-		for range 48 {
-			m := c.session(c.client(100 * ms)).RWMutex("k")
-			c.running.Go(func() {
-				if h, err := m.RHold(c.ctx); err == nil {
+	for name, store := range map[string]struct{ roundTrip, commit time.Duration }{
+		"far":         {100 * ms, 0},
+		"slow writes": {20 * ms, 80 * ms},
+	} {
+		eachCrowd(t, name, func(t *testing.T, c *crowd) {
+			c.commit = store.commit
+			clients := make([]*client, 48)
+			for i := range clients {
+				clients[i] = c.client(store.roundTrip)
+				is(t, "Check", clients[i].Check(c.ctx), nil) // the rig's own self-test took no time
+			}
+			for _, cl := range clients {
+				m := c.session(cl).RWMutex("k")
+				c.running.Go(func() {
+					h, err := m.RHold(c.ctx)
+					if err != nil {
+						return
+					}
+					defer h.Unlock(c.ctx)
 					c.holds.Add(1)
 					select {
 					case <-h.Lost():
-						t.Error("a reader has lost its lease")
+						t.Error("a reader has lost its lease:", h.Err())
 					case <-c.ctx.Done():
 					}
-				}
-			})
-		}
-		time.Sleep(time.Minute)
-		if n := c.holds.Load(); n < 12 || n > 21 {
-			t.Errorf("%d read, want about 17", n)
-		}
-	})
+				})
+			}
+			time.Sleep(time.Minute)
+			if n := c.holds.Load(); n < 12 || n > 15 {
+				t.Errorf("%d read, want 12 to 15", n)
+			}
+		})
+	}
 }
 
 func TestReadersAndWritersTakeTurns(t *testing.T) {
