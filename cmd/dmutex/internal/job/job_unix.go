@@ -250,21 +250,35 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	// The terminal has stopped only one group of the job, and nothing renews the lock from now on.
 	// The guard of an inner dmutex has to stay awake, since its lock may end first.
 	j.halt(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
-	command := slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.PID != j.tree.Command || !p.stopped })
-	j.leftToFg = j.shared() && (len(command) == 0 || command[0].group == j.home)
-	if canListProcesses() && len(command) == 0 {
+	command, stopped := j.stoppedCommand()
+	j.leftToFg = j.shared() && (!stopped || command.group == j.home)
+	if canListProcesses() && !stopped {
 		return // it was continued or killed meanwhile
 	}
 	defer ignore(syscall.SIGCONT, signals)() // Resume answers it, and a second answer could undo the next Ctrl-Z
 	if j.shared() {
 		defer ignore(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
 		j.joinSharedGroup()
-		stopSelf(os.Getpid()) // the others got the signal from the terminal
+		// The others got the signal from the terminal, so the shell may continue them at any moment.
+		stopSelfIf(func() bool {
+			_, stopped := j.stoppedCommand()
+			return stopped
+		})
 		j.leaveSharedGroup()
 	} else {
 		j.tty.take(j.group)
 		stopSelf(0) // this process's whole group, since a shell reports a job only when all of it has stopped
 	}
+}
+
+// stoppedCommand returns the command's process, if that is stopped.
+func (j *Job) stoppedCommand() (process, bool) {
+	for _, p := range j.tree.scan() {
+		if p.PID == j.tree.Command && p.stopped {
+			return p, true
+		}
+	}
+	return process{}, false
 }
 
 // ignore discards a signal until restore is called. From then on, c is notified of it.
@@ -296,7 +310,8 @@ func (j *Job) halt(all []process, s syscall.Signal) (denied []Process) {
 }
 
 // awaitInner gives each dmutex in the job time to stop itself. If it were stopped on its way there,
-// it would stop again after fg. One that the terminal has not reached never stops itself.
+// one whose stopSelfIf is not atomic could stop again after fg. One that the terminal has not reached
+// never stops itself.
 func (j *Job) awaitInner() {
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		all := j.tree.scan()

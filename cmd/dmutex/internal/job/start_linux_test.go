@@ -14,10 +14,12 @@ import (
 	"time"
 )
 
-// TestMain lets this program be a guard, or a dmutex that gets a signal while it starts a job.
+// TestMain lets this program be a guard, a dmutex that stops itself, or one that gets a signal while it starts a job.
 func TestMain(m *testing.M) {
 	switch {
 	case Guard(os.Args):
+	case os.Args[0] == "stopper":
+		runStopper(os.Args[1])
 	case os.Args[0] == "starter":
 		signal, _ := strconv.Atoi(os.Args[1])
 		term, _ := time.ParseDuration(os.Args[2])
