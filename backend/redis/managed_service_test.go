@@ -198,6 +198,54 @@ func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
 	}, "--repl-diskless-sync-delay", "0")
 }
 
+// An old connection leads to a replica that lags. It lacks a held lock, or has one that is free.
+func TestReplicaThatLagsDecidesNothing(t *testing.T) {
+	real(t, func(t *testing.T, old *redistest.Server) {
+		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
+		direct := newBackend(t, worst(t, next.Addr))
+		held := func(key string, reader bool) backend.Lease {
+			want := lease(key, 20*time.Second)
+			want.Reader = reader
+			return mustAcquire(t, direct, want)
+		}
+		release := func(b *redis.Backend, l backend.Lease) error {
+			err := b.Release(ctx, l)
+			if err == nil && ownerOf(next.Client(), l.Key) != "" {
+				return errors.New("the primary still has the lock")
+			}
+			return err
+		}
+		calls := map[string]func(b *redis.Backend, key string) error{
+			"Renew":            func(b *redis.Backend, key string) error { return b.Renew(ctx, held(key, false)) },
+			"reader's Renew":   func(b *redis.Backend, key string) error { return b.Renew(ctx, held(key, true)) },
+			"Release":          func(b *redis.Backend, key string) error { return release(b, held(key, false)) },
+			"reader's Release": func(b *redis.Backend, key string) error { return release(b, held(key, true)) },
+			"Park": func(b *redis.Backend, key string) error {
+				return b.Park(ctx, held(key, false), time.Minute, backend.Holder{})
+			},
+			"Acquire": func(b *redis.Backend, _ string) error {
+				_, err := b.Acquire(ctx, lease("released", 20*time.Second))
+				return err
+			},
+		}
+
+		name := redistest.NewProxy(t, old.Addr)
+		connected := make(map[string]*redis.Backend)
+		for verb := range calls {
+			connected[verb] = newBackend(t, worst(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+			warm(t, connected[verb])
+		}
+		old.Client().Set(ctx, "released", "another", time.Hour)
+		demote(t, old.Client())
+		name.Lead(next.Addr)
+		for verb, call := range calls {
+			if err := call(connected[verb], verb); err != nil {
+				t.Errorf("%s: %v", verb, err)
+			}
+		}
+	})
+}
+
 // A program may wait for jobs on all connections of the client that it shares with its locks.
 func TestLocksOfAClientWhosePoolIsBusy(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {

@@ -9,15 +9,15 @@ import (
 // The scripts: the files in the folder lua that each is made of, and what its replies mean.
 // The head of the last file lists KEYS and ARGV.
 var (
-	acquireScript = newScript(lua("lib/park", "acquire"), forms{
+	acquireScript = primaryScript(lua("lib/park", "acquire"), forms{
 		2:  means(asProposed, timeField),
 		1:  means(succeeded, tokenField, timeField, firstField),
 		0:  means(lockTaken, tokenField, leftField, timeField),
 		-1: means(ownerReleased, tokenField, timeField),
 		-3: means(lockTaken, tokenField, leftField, timeField).byReaders(),
 	})
-	renewScript   = newScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
-	releaseScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
+	renewScript   = primaryScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
+	releaseScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
 	waitScript    = newScript(lua("lib/holder", "lib/foreign", "wait"), forms{
 		1:  means(succeeded),
 		0:  means(lockTaken, leftField),
@@ -25,7 +25,7 @@ var (
 	})
 
 	// The queue of a single server.
-	passScript = newScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
+	passScript = primaryScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
 	joinScript = newScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
@@ -39,7 +39,7 @@ var (
 	guardedScript = newScript(lua("lib/guard", "lib/turn")+
 		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/line", "lib/admission", "read")+"end\n"+
 		lua("lib/park", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
-	reserveScript = newScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
+	reserveScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
 	enqueueScript = newScript(lua("lib/holder", "lib/turn", "lib/foreign", "enqueue"), forms{
 		1:  means(succeeded),
 		0:  means(lockTaken, leftField, positionField),
@@ -48,7 +48,7 @@ var (
 
 	// Readers: see readers.go.
 	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
-	readScript = newScript(admission+lua("read"), forms{
+	readScript = primaryScript(admission+lua("read"), forms{
 		2:  means(succeeded),
 		1:  means(succeeded, tokenField, timeField).byReaders(),
 		0:  means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField),
@@ -56,10 +56,10 @@ var (
 		-2: means(serverChanged),
 		-3: means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField).byReaders(),
 	})
-	leaveScript          = newScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
+	leaveScript          = primaryScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
 	reopenScript         = newScript(admission+lua("reopen"), forms{1: means(succeeded)})
-	renewReaderScript    = newScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
-	describeReaderScript = newScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
+	renewReaderScript    = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
+	describeReaderScript = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
 
 	// Many locks at once: see many.go. The forms are those of one lock's answer.
 	acquireManyScript = newScript(lua("lib/many", "acquire_many"), acquireScript.forms)
@@ -68,8 +68,8 @@ var (
 	releaseManyScript = newScript(lua("lib/many", "lib/counter", "release_many"), forms{1: means(succeeded)})
 
 	// The optional verbs.
-	parkScript     = newScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
-	describeScript = newScript(lua("lib/holder", "describe"), doneIfOwned)
+	parkScript     = primaryScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
+	describeScript = primaryScript(lua("lib/holder", "describe"), doneIfOwned)
 	inspectScript  = newScript(lua("lib/holder", "lib/readers", "lib/description", "lib/park", "inspect"), forms{
 		0:  means(lockFree, positionField),
 		-1: means(lockTaken, positionField, tokenField, leftField, textField),
@@ -77,11 +77,11 @@ var (
 		-3: means(lockParked, positionField, tokenField, leftField, textField),
 		-4: means(lockTaken, positionField, tokenField, leftField, textField, readersField),
 	})
-	revokeScript = newScript(lua("lib/holder", "lib/tombstone", "lib/readers", "lib/description", "lib/park", "revoke"), forms{
+	revokeScript = primaryScript(lua("lib/holder", "lib/tombstone", "lib/readers", "lib/description", "lib/park", "revoke"), forms{
 		0:  means(notOwned),
 		-1: means(lockRevoked, leftField),
 	})
-	transferScript = newScript(lua("lib/holder", "lib/tombstone", "transfer"), forms{
+	transferScript = primaryScript(lua("lib/holder", "lib/tombstone", "transfer"), forms{
 		1: means(succeeded, tokenField),
 		0: means(notOwned),
 	})
@@ -101,6 +101,11 @@ type script struct {
 }
 
 func newScript(text string, f forms) script { return script{text, goredis.NewScript(text).Hash(), f} }
+
+// primaryScript is newScript for a script whose refusals only a primary may give. See lua/lib/primary.lua.
+func primaryScript(text string, f forms) script {
+	return newScript("local reply = (function()\n"+text+"end)()\n"+lua("lib/primary"), f)
+}
 
 //go:embed lua
 var luaFiles embed.FS
