@@ -84,13 +84,7 @@ type Backend struct {
 	trust    trust
 	sweeps   schedule
 	waiters  atomic.Int64 // the calls of Wait in progress
-
-	// lastWrite is the time.Duration of the last successful write. A read says little about it, since a
-	// write may wait for a disk or for replicas.
-	lastWrite atomic.Int64
-
-	// usualWrite is the shorter of the last two, so that one stall does not count.
-	usualWrite atomic.Int64
+	writes   writeTimes
 }
 
 var (

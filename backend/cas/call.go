@@ -199,25 +199,13 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	c.noteWrite(time.Since(began))
+	c.writes.note(time.Since(began))
 	if c.key != controlKey {
 		c.startSweep()
 	}
 	s.stored(next, data)
 	c.seen.wrote(c.key, s)
 	return nil
-}
-
-// noteWrite records the time that a successful write took.
-func (b *Backend) noteWrite(took time.Duration) {
-	last := int64(took)
-	before := cmp.Or(b.lastWrite.Swap(last), last) // the first write has none before it
-	b.usualWrite.Store(min(before, last))
-}
-
-// writeTime returns the time that the next write should take, given that of a recent read.
-func (b *Backend) writeTime(read time.Duration) time.Duration {
-	return max(read, time.Duration(b.lastWrite.Load()))
 }
 
 // send makes a request when the limiter has room for it. Options.Timeout includes that wait, except

@@ -42,14 +42,16 @@ func (c *call) passGate(ctx context.Context, arrived time.Time, stuck bool) (clo
 	}
 
 	// Nobody opens the gate early, so it is closed only for a few more races, by any client's clock.
-	race := s.took + c.writeTime(s.took)
+	race := s.took + c.writes.next(s.took)
 	length := min(minGateFor+8*race+s.skew(), maxGateFor/2)
 	if stuck && left < length/2 {
 		g.until = s.now.Add(length)
 		s.note = gateNote(g)
 		s.keep(length)
-		_ = via.writeOptional(ctx, s) // after a conflict, another caller has closed it
-		left = length
+		err := via.writeOptional(ctx, s)
+		if ignoreConflict(err) == nil { // after a conflict, another caller has closed it
+			left = length
+		}
 	}
 	c.gateDue = s.asked.Add(left - length/2)
 	return 0

@@ -12,7 +12,8 @@ import (
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
 const (
-	minRoom = 4 // for readers, however slow the store is
+	minRoom        = 4 // for readers, however slow the store is
+	writeTimeLasts = 30 * time.Second
 
 	joinBeforeWait = 400 * time.Millisecond // a session takes an Acquire of a second for a dead connection
 	maxTimeToJoin  = 5 * time.Second
@@ -26,6 +27,7 @@ type joiner struct {
 	giveUp    time.Time // the end of timeToJoin
 	arrived   time.Time // by reading.now
 	passed    bool      // it has found the gate open
+	onlyTries bool      // it is an Acquire that no Wait will follow
 
 	// It reads the line once for all its races, since a further read would make it lose the next.
 	line    *line // nil if that has failed
@@ -45,26 +47,31 @@ func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 	if !want.Reader {
 		return nil
 	}
-	giveUp := time.Now().Add(timeToJoin(ctx, want.TTL))
-	return &joiner{applicant: a, id: ticketOf(want).id, giveUp: giveUp, passed: a.number > 0}
+	j := &joiner{applicant: a, id: ticketOf(want).id, passed: a.number > 0}
+	j.onlyTries = !a.waits && !willwait.IsMarked(ctx)
+	j.giveUp = time.Now().Add(j.timeToJoin())
+	return j
 }
 
 // room returns the number of readers that a record can keep alive. A renewal loses its race if another
 // succeeds during its write, and has no priority in the next. A reader renews about three times in a
 // term, so at this number a race is lost less than half of the time.
 func (c *call) room(read time.Duration) int {
-	write := max(read, time.Duration(c.usualWrite.Load()), 1)
-	readers := c.joiner.ttl / (8 * write)
+	write, age := c.writes.usual()
+	if c.joiner.onlyTries && age > writeTimeLasts {
+		write = 0 // a refused try writes nothing, so it would never learn that the store has recovered
+	}
+	readers := c.joiner.ttl / (8 * max(read, write, 1))
 	return int(min(max(readers, minRoom), maxReaders))
 }
 
 // timeToJoin returns the time for which a reader's Acquire competes with other readers. Its term is running,
 // and the rest has to be enough for a renewal.
-func timeToJoin(ctx context.Context, ttl time.Duration) time.Duration {
-	if willwait.IsMarked(ctx) {
-		return min(ttl/2, joinBeforeWait)
+func (j *joiner) timeToJoin() time.Duration {
+	if j.onlyTries {
+		return min(j.ttl/2, maxTimeToJoin)
 	}
-	return min(ttl/2, maxTimeToJoin)
+	return min(j.ttl/2, joinBeforeWait)
 }
 
 // outOfTime reports whether the reader has to give up, rather than try again after the pause. A Wait never

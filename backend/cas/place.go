@@ -61,7 +61,7 @@ func (m *member) keepPlace(ctx context.Context, lock *state) bool {
 		return false
 	}
 	l.places[i].until = l.now.Add(placeLife)
-	l.places[i].needs = turnNeeded(lock.took, m.writeTime(lock.took))
+	l.places[i].needs = turnNeeded(lock.took, m.writes.next(lock.took))
 	l.claims = true
 	m.sent = true // from now on, a caller that gives up has to release
 	if err := m.writeLine(ctx, l); err != nil {

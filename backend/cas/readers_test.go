@@ -175,6 +175,10 @@ func TestRoomForReaders(t *testing.T) {
 		read(t, c, "stalls", time.Minute)
 		read(t, c, "stalls too", time.Minute)
 		readerRefused(t, c)
+
+		c.setRoute(distant(ms))
+		time.Sleep(31 * time.Second)
+		read(t, c, "after the store has recovered", time.Minute)
 	})
 }
 
@@ -199,6 +203,31 @@ func TestStuckRenewalSeldomReadsTheGate(t *testing.T) {
 		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
 		if visits < 2 || visits > races/3 {
 			t.Errorf("it has read the gate %d times in %d races, want 2 to %d", visits, lost, races/3)
+		}
+	})
+}
+
+func TestGateIsClosedAgainAfterAFailedWrite(t *testing.T) {
+	bubble(t, "", func(t *testing.T) {
+		s := newServer(exact)
+		far, near := checked(t, s), checked(t, s)
+		stuck, rival := read(t, far, "stuck", time.Hour), read(t, near, "rival", time.Hour)
+		var gateWrites, lostBetween int
+		far.setRoute(func(ctx context.Context, r request) error {
+			switch {
+			case r.op != "swap" || gateWrites == 2:
+			case r.key == "k":
+				lostBetween += gateWrites
+				is(t, "the rival's Renew", near.Renew(ctx, rival), nil)
+			default:
+				gateWrites++
+				return errReset
+			}
+			return distant(100*ms)(ctx, r)
+		})
+		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
+		if lostBetween != 1 {
+			t.Errorf("it has written the gate again after %d races, want 1", lostBetween)
 		}
 	})
 }

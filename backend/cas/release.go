@@ -117,7 +117,7 @@ func (r *release) decide(ctx context.Context, s *state) error {
 // confirmTurn makes it afterwards. But if the waiter has left, that costs a second write.
 func (r *release) passOn(ctx context.Context, s *state) {
 	s.free()
-	readIsCheap := r.writeTime(s.took) > 4*s.took
+	readIsCheap := r.writes.next(s.took) > 4*s.took
 	unconfirmed := !s.callsLine() // a client that knows no line comes first
 	if s.marked() && (readIsCheap || unconfirmed) {
 		r.callNext(ctx, s)
