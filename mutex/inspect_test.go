@@ -134,6 +134,34 @@ func (parkless) Park(context.Context, backend.Lease, time.Duration, backend.Hold
 	return errors.ErrUnsupported
 }
 
+// interruptible is a parkless registry whose renewals fail while it is down.
+type interruptible struct {
+	parkless
+	down atomic.Bool
+}
+
+func (b *interruptible) Renew(ctx context.Context, held backend.Lease) error {
+	if b.down.Load() {
+		return backend.ErrUnavailable
+	}
+	return b.parkless.Renew(ctx, held)
+}
+
+func TestKeyThatMinHoldKeepsIsDescribedAfterAnOutageAtUnlock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := &interruptible{parkless: parkless{newRegistry(nil)}}
+		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})
+		h := hold(t, m)
+		b.down.Store(true)
+		wantNoErr(t, h.Unlock(t.Context()))
+		b.down.Store(false)
+		time.Sleep(time.Minute)
+		if seen, err := m.Session().Inspect(t.Context(), "k"); err != nil || seen.Holder == nil {
+			t.Errorf("got %+v, %v; want the holder", seen, err)
+		}
+	})
+}
+
 func TestCloseEndsADescribeDuringMinHold(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := newRegistry(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })

@@ -44,9 +44,7 @@ func (k *Keeper) beginMinHold(ctx, bound context.Context) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err
 	}
-	if err == nil {
-		k.planMinHoldDescription()
-	}
+	k.planMinHoldDescription()
 	k.reportMinHold(err)
 	return nil
 }
