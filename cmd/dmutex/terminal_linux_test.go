@@ -421,6 +421,18 @@ func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 	sh.shows("code 76")
 }
 
+// Programs such as top restore the screen at Ctrl-Z, and then stop themselves with SIGSTOP.
+func TestCommandThatHandlesCtrlZ(t *testing.T) {
+	t.Parallel()
+	sh := shellWithLocks(t)
+	sh.enter("dmutex run a -- " + script(t, `trap 'kill -STOP $$; echo continued; exit' TSTP; echo begun; while :; do read -t 0.1 x; done`) + "\n")
+	sh.shows("begun")
+	sh.enter(ctrlZ)
+	sh.shows("Stopped")
+	sh.enter("fg\n")
+	sh.shows("continued")
+}
+
 // The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run again.
 func TestCtrlZRightAfterFg(t *testing.T) {
 	long(t)

@@ -227,10 +227,13 @@ func (j *Job) Alive() bool {
 	return false
 }
 
-// Suspends reports whether a signal from Stopped comes from the terminal. SIGSTOP does not, unless
-// the job has another dmutex, which answers Ctrl-Z with it.
+// Suspends reports whether a signal from Stopped comes from the terminal. SIGSTOP does only if it may be
+// the job's own answer to Ctrl-Z, as with top or another dmutex.
 func (j *Job) Suspends(s syscall.Signal) bool {
-	return s != syscall.SIGSTOP || j.tty != nil && slices.ContainsFunc(j.tree.scan(), isGuard)
+	answersCtrlZ := func(p process) bool {
+		return isGuard(p) || p.stopped && p.handlesCtrlZ && j.HasTerminal()
+	}
+	return s != syscall.SIGSTOP || j.tty != nil && slices.ContainsFunc(j.tree.scan(), answersCtrlZ)
 }
 
 // Suspend stops the rest of the job and then this process, after the terminal has stopped the

@@ -43,9 +43,9 @@ func readProcess(pid int) (p process, ok bool) {
 	if err != nil || open < 0 || end < open {
 		return p, false
 	}
-	const state, parent, group, threads, started = 0, 1, 2, 17, 19 // the fields after the name; see proc(5)
+	const state, parent, group, threads, started, caught = 0, 1, 2, 17, 19, 31 // the fields after the name; see proc(5)
 	fields := strings.Fields(string(stat[end+1:]))
-	if len(fields) <= started || fields[state] == "Z" && fields[threads] == "1" {
+	if len(fields) <= caught || fields[state] == "Z" && fields[threads] == "1" {
 		return p, false
 	}
 	p = process{Process: Process{PID: pid, Name: string(stat[open+1 : end])}}
@@ -53,6 +53,8 @@ func readProcess(pid int) (p process, ok bool) {
 	p.parent, _ = strconv.Atoi(fields[parent])
 	p.group, _ = strconv.Atoi(fields[group])
 	p.started, _ = strconv.ParseInt(fields[started], 10, 64)
+	handled, _ := strconv.ParseUint(fields[caught], 10, 64)
+	p.handlesCtrlZ = handled&(1<<(unix.SIGTSTP-1)) != 0
 	return p, true
 }
 

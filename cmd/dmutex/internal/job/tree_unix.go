@@ -14,6 +14,7 @@ type process struct {
 	parent, group int
 	started       int64 // tells it from a later process with the same PID
 	stopped       bool
+	handlesCtrlZ  bool // it has a handler for SIGTSTP
 }
 
 // tree finds the processes of a job: the command, its process group, and all their descendants.
