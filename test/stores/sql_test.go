@@ -103,7 +103,7 @@ func TestEmptiedSearchPath(t *testing.T) {
 	execute(t, pooler.Open(t), "SELECT pg_catalog.set_config('search_path', '', false)")
 
 	h.refuses(69, "in the URL, write ?table=schema.name")
-	h.doctor(69, `BROKEN .*search_path.*\?table=schema.name`)
+	h.doctor(69, `BROKEN .*search_path.*\?table=schema.name.*CREATE TABLE`)
 
 	h.at("postgres://postgres@" + pooler.Addr + "/postgres?table=public.distmutex_locks").locks()
 	h.locks()
