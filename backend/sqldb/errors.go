@@ -97,11 +97,20 @@ func containsAny(err error, phrases ...string) bool {
 	return slices.ContainsFunc(phrases, func(p string) bool { return strings.Contains(message, p) })
 }
 
+// postgresError is an error that PostgreSQL has sent, in pgx and in lib/pq.
+type postgresError interface {
+	error
+	SQLState() string
+}
+
+// isInaccessible reports whether PostgreSQL lacks something that a statement names, or denies access to it.
+func isInaccessible(err error) bool {
+	reply, ok := errors.AsType[postgresError](err)
+	return ok && strings.HasPrefix(reply.SQLState(), "42")
+}
+
 func classifyPostgreSQL(err error) class {
-	var reply interface {
-		error
-		SQLState() string
-	}
+	var reply postgresError
 	if !errors.As(err, &reply) {
 		return unknown
 	}

@@ -129,6 +129,8 @@ func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedVa
 		return &oneRow{readOnly, !b.noAutocommit}, err
 	case strings.Contains(text, "pg_settings"):
 		return new(c.catalog), err
+	case strings.Contains(text, "pg_db_role_setting"):
+		return &oneRow{}, err
 	case strings.HasPrefix(text, "SELECT file"):
 		return &oneRow{"locks.db"}, err
 	}

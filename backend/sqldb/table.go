@@ -101,10 +101,19 @@ func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error
 		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false),`+
 		` (SELECT count(*) FROM pg_catalog.pg_class WHERE relname = '`+s.table.name+`')`+
 		` FROM pg_catalog.pg_settings s LEFT JOIN (pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)`+
-		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.pg_table_is_visible(c.oid) OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
+		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.has_schema_privilege(n.oid, 'USAGE') OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
 		` WHERE s.name = 'search_path'`, nil)
 	if err != nil {
 		return "", false, err
+	}
+	if !slices.ContainsFunc(rows, func(r catalogRow) bool { return r.visible }) {
+		role, err := s.defaultRole(ctx)
+		if err != nil {
+			return "", false, err
+		}
+		for i := range rows {
+			rows[i].user = cmp.Or(role, rows[i].user)
+		}
 	}
 	for {
 		known := s.table.schema.Load()
@@ -115,10 +124,29 @@ func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error
 	}
 }
 
+// defaultRole returns the role that ALTER ROLE or ALTER DATABASE gives each connection of this login. It is
+// empty if there is none, or if the catalog is closed to the user. pg_settings does not list the role.
+func (s *store) defaultRole(ctx context.Context) (string, error) {
+	roles, err := queryOn(ctx, s, func(rows *sql.Rows) (role string, err error) {
+		err = rows.Scan(&role)
+		return role, err
+	}, "", `SELECT substr(setting, 6) FROM pg_catalog.pg_db_role_setting, unnest(setconfig) setting WHERE substr(setting, 1, 5) = 'role='`+
+		` AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = session_user))`+
+		` AND setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()))`+
+		` ORDER BY setrole DESC, setdatabase DESC`, nil) // the server's precedence
+	switch {
+	case err != nil && !isInaccessible(err):
+		return "", err
+	case len(roles) == 0 || roles[0] == "none":
+		return "", nil
+	}
+	return roles[0], nil
+}
+
 // catalogRow describes a connection, and one schema that has a table of the right name.
 type catalogRow struct {
 	current     string // the first schema of the present path; empty if it has none
-	user        string
+	user        string // what $user means without any SET
 	defaultPath string // search_path without any SET
 	path        string // the present search_path
 	schema      string // empty if no schema has such a table

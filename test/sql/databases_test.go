@@ -75,6 +75,7 @@ func TestPgBouncer(t *testing.T) {
 	d.run(t, "modes of pgx", testModesOfPgx)
 	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
 	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
+	d.run(t, "default role", testLoginWithADefaultRole)
 	d.common(t)
 	d.long(t, "goose", testGoose)
 	d.long(t, "conformance", testConformance)

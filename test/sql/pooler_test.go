@@ -90,6 +90,28 @@ func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	is(t, try(d.primary.Open(t)), backend.ErrHeld)
 }
 
+// Each connection of the login has the role, so $user in the default path means that role.
+func testLoginWithADefaultRole(t *testing.T, d *database) {
+	server := sqltest.PostgreSQL(t)
+	admin := server.Open(t)
+	execute(t, admin, "CREATE ROLE team")
+	execute(t, admin, "CREATE SCHEMA AUTHORIZATION team")
+	execute(t, admin, "GRANT ALL ON SCHEMA public TO team")
+	execute(t, admin, "ALTER ROLE postgres SET role team")
+	pooler := sqltest.PgBouncer(t, server, "default_pool_size = 1")
+	try := func(table string) error {
+		_, err := d.backend(t, pooler.Open(t), sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+		return err
+	}
+	table := newTable()
+	must(t, try(table))
+	execute(t, pooler.Open(t), "SET search_path = public")
+	is(t, try(table), sqldb.ErrSearchPath)
+
+	execute(t, admin, "SET ROLE NONE; REVOKE SELECT ON pg_db_role_setting FROM PUBLIC")
+	must(t, try(newTable()))
+}
+
 // There is no table yet, and another client has left its search_path on the pooler's connection.
 func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
