@@ -119,7 +119,10 @@ func TestWindowFollowsTheStore(t *testing.T) {
 			connections := make(chan struct{}, store.connections)
 			var inFlight atomic.Int64
 			var all sync.WaitGroup
-			for range callers {
+			for i := range callers {
+				// The window keeps no more than a burst of unused room. If all answers came at one instant,
+				// the order of the goroutines would decide how much is unused.
+				roundTrip := store.roundTrip + time.Duration(i)
 				all.Go(func() {
 					for ctx.Err() == nil {
 						slot, err := l.Enter(ctx, Poll)
@@ -128,7 +131,7 @@ func TestWindowFollowsTheStore(t *testing.T) {
 						}
 						inFlight.Add(1)
 						connections <- struct{}{}
-						time.Sleep(store.roundTrip)
+						time.Sleep(roundTrip)
 						<-connections
 						inFlight.Add(-1)
 						slot.Answered()
