@@ -199,17 +199,26 @@ func TestNewServers(t *testing.T) {
 		if err := all.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("the second time: got %v", err)
 		}
+
+		restarted := time.Now()
 		for _, x := range s {
 			x.Restart()
 		}
-		later := join(t, o, s...)
-		_, err := later.Acquire(t.Context(), lease("k", time.Second))
+		_, at, told := join(t, o, s...).persist(t, "k", time.Second, 30*time.Second)
+		if at.Sub(restarted) < o.MaxTTL {
+			t.Errorf("undeclared: restarted at %v, let in at %v, told %+v", restarted, at, told)
+		}
+
+		for _, x := range s {
+			x.Restart()
+		}
+		o.MaxTTL = 10 * time.Minute // a quarantine that no stall outlasts
+		_, err := join(t, o, s...).Acquire(t.Context(), lease("k", time.Minute))
 		if left := backend.UnavailableFor(err); !errors.Is(err, backend.ErrUnavailable) || left <= 0 || !strings.Contains(err.Error(), "DeclareNew") {
 			t.Errorf("undeclared: got %v for %v, want until when, and what helps", err, left)
 		}
-		_, at, told := later.persist(t, "k", time.Second, 30*time.Second)
-		if at.IsZero() || told.uncounted[quorum.Recovering] == 0 {
-			t.Errorf("undeclared: let in at %v, told %+v", at, told)
+		if e, ok := errors.AsType[*quorum.UncountedError](err); !ok || e.Reason != quorum.Recovering {
+			t.Errorf("undeclared: got %v, want the reason %q", err, quorum.Recovering)
 		}
 	})
 }
