@@ -153,9 +153,10 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			real(t, func(t *testing.T, s *redistest.Server) {
 				c := s.Client()
-				b := newBackend(t, worst(t, s.Addr, edit))
+				haste := new(haste)
+				b := newBackend(t, worst(t, s.Addr, edit, haste.control))
 				for range 30 {
-					overtake(t, s, b)
+					overtake(t, s, b, haste)
 				}
 				// What the server read last may be carried out last: let it come.
 				for range 20 {
@@ -169,16 +170,18 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	}
 }
 
-func overtake(t *testing.T, s *redistest.Server, b *redis.Backend) {
+func overtake(t *testing.T, s *redistest.Server, b *redis.Backend, haste *haste) {
 	t.Helper()
 	warm(t, b)
 	s.Freeze()
+	haste.on.Store(true)
 	l := lease("k", 30*time.Second)
 	for _, verb := range []string{"acquire", "release"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 		_ = verbs(b, l)[verb](ctx) // the server says nothing
 		cancel()
 	}
+	haste.on.Store(false)
 	s.Thaw()
 	eventually(t, "nothing is left on its way", func() bool { return b.OwnerStates() == 0 || b.Release(t.Context(), l) == nil })
 }
@@ -194,15 +197,18 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 	for name, edit := range clients {
 		t.Run(name, func(t *testing.T) {
 			behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-				b := newBackend(t, worst(t, p.Addr, edit))
+				haste := new(haste)
+				b := newBackend(t, worst(t, p.Addr, edit, haste.control))
 				warm(t, b)
 				p.Delay(500*time.Millisecond, 0)
+				haste.on.Store(true)
 				l := lease("k", 30*time.Second)
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 				defer cancel()
 				if _, err := b.Acquire(ctx, l); err == nil {
 					t.Fatal("the acquire was not delayed")
 				}
+				haste.on.Store(false)
 				p.Delay(0, 0)
 				eventually(t, "the release is carried out", func() bool { return b.Release(t.Context(), l) == nil })
 				time.Sleep(600 * time.Millisecond) // the acquire has arrived

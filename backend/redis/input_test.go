@@ -35,8 +35,12 @@ func TestServerThatIsAway(t *testing.T) {
 // A time-out of the client's own is not the caller's deadline.
 func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
+		haste := new(haste)
 		clients := map[string]func(*goredis.Options){
-			"read": func(o *goredis.Options) { o.ReadTimeout = 20 * time.Millisecond },
+			"read": func(o *goredis.Options) {
+				o.ReadTimeout = 20 * time.Millisecond
+				haste.control(o)
+			},
 			"pool": func(o *goredis.Options) {
 				o.ReadTimeout, o.PoolSize, o.PoolTimeout = 2*time.Second, 1, 100*time.Millisecond
 			},
@@ -56,6 +60,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		}
 		s.Freeze()
 		defer s.Thaw()
+		haste.on.Store(true)
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, _ = backends["pool"].Acquire(short, lease("first", time.Second)) // has the only connection
