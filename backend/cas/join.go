@@ -12,8 +12,7 @@ import (
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
 const (
-	minRoom        = 4 // for readers, however slow the store is
-	writeTimeLasts = 30 * time.Second
+	minRoom = 4 // for readers, however slow the store is
 
 	joinBeforeWait = 400 * time.Millisecond // a session takes an Acquire of a second for a dead connection
 	maxTimeToJoin  = 5 * time.Second
@@ -57,11 +56,7 @@ func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 // succeeds during its write, and has no priority in the next. A reader renews about three times in a
 // term, so at this number a race is lost less than half of the time.
 func (c *call) room(read time.Duration) int {
-	write, age := c.writes.usual()
-	if c.joiner.onlyTries && age > writeTimeLasts {
-		write = 0 // a refused try writes nothing, so it would never learn that the store has recovered
-	}
-	readers := c.joiner.ttl / (8 * max(read, write, 1))
+	readers := c.joiner.ttl / (8 * max(read, c.writes.usual(), 1))
 	return int(min(max(readers, minRoom), maxReaders))
 }
 
@@ -137,6 +132,10 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 	if j.passed && !givesUp && !writerInQueue && others < maxReaders {
 		if !j.hasRead {
 			j.line, _ = c.readLine(ctx, s)
+		}
+		// A refused try writes nothing, so it would never learn that a slow store has recovered.
+		if j.onlyTries && others >= c.room(s.took) && c.writes.outdated() {
+			c.measureWrite(ctx)
 		}
 		admitted = c.passLine(s, others, lastStall)
 	}

@@ -2,9 +2,12 @@ package cas
 
 import (
 	"cmp"
+	"context"
 	"sync"
 	"time"
 )
+
+const writeTimesLast = 30 * time.Second
 
 // writeTimes has the durations of the last two successful writes. A read says little about them, since a
 // write may wait for a disk or for replicas.
@@ -29,9 +32,29 @@ func (w *writeTimes) next(read time.Duration) time.Duration {
 	return max(read, w.last)
 }
 
-// usual returns the shorter of the two, so that one stall does not count, and the age of that knowledge.
-func (w *writeTimes) usual() (took, age time.Duration) {
+// usual returns the shorter of the two, so that one stall does not count.
+func (w *writeTimes) usual() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return min(w.last, w.before), time.Since(w.ended)
+	return min(w.last, w.before)
+}
+
+// outdated reports whether the store's speed may have changed since the last write.
+func (w *writeTimes) outdated() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.last > 0 && time.Since(w.ended) > writeTimesLast
+}
+
+// measureWrite brings the write times up to date. It writes an open gate that belongs to no lock, and so
+// disturbs no other call.
+func (c *call) measureWrite(ctx context.Context) {
+	via := c.call(c.op, gatePrefix+digest(controlKey))
+	s, err := via.readOptional(ctx)
+	if err != nil {
+		return
+	}
+	s.note = gateNote(gate{since: s.now, until: s.now})
+	s.keep(minGateFor)
+	_ = via.writeOptional(ctx, s) // after a failure the old times count, and the next try measures again
 }

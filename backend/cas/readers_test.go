@@ -175,6 +175,8 @@ func TestRoomForReaders(t *testing.T) {
 		read(t, c, "stalls", time.Minute)
 		read(t, c, "stalls too", time.Minute)
 		readerRefused(t, c)
+		time.Sleep(31 * time.Second)
+		readerRefused(t, c) // the store is still slow
 
 		c.setRoute(distant(ms))
 		time.Sleep(31 * time.Second)
