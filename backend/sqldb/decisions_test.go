@@ -87,7 +87,7 @@ func TestChooseSchema(t *testing.T) {
 		{name: "a tenant's was dropped", known: "a", path: []string{"a"}, tables: []string{"public"}, want: "a"},
 		{name: "moved within the path", known: "public", path: []string{"me", "public"}, tables: []string{"me"}, want: "me", exists: true},
 	} {
-		row := catalogRow{user: "me", defaultPath: `"$user", public`, path: strings.Join(test.path, ", "), tables: len(test.tables)}
+		row := catalogRow{login: "me", role: "me", defaultPath: `"$user", public`, path: strings.Join(test.path, ", "), tables: len(test.tables)}
 		if len(test.path) > 0 {
 			row.current = test.path[0]
 		}

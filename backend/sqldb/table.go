@@ -95,13 +95,14 @@ func (s *store) createTable(ctx context.Context) error {
 func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error) {
 	// One statement, since the next one may get a connection with another path.
 	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
-		err = rows.Scan(&r.current, &r.user, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
+		err = rows.Scan(&r.current, &r.login, &r.role, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
 		return r, err
-	}, "", `SELECT coalesce(current_schema(), ''), session_user, s.reset_val, s.setting,`+
+	}, "", `SELECT coalesce(current_schema(), ''), session_user, current_user, s.reset_val, s.setting,`+
 		` coalesce(n.nspname, ''), coalesce(pg_catalog.pg_table_is_visible(c.oid), false),`+
 		` (SELECT count(*) FROM pg_catalog.pg_class WHERE relname = '`+s.table.name+`')`+
 		` FROM pg_catalog.pg_settings s LEFT JOIN (pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace)`+
-		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.has_schema_privilege(n.oid, 'USAGE') OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE'))`+
+		` ON c.relname = '`+s.table.name+`' AND (pg_catalog.has_schema_privilege(n.oid, 'USAGE') OR pg_catalog.has_schema_privilege(session_user, n.oid, 'USAGE')`+
+		` OR pg_catalog.pg_has_role(session_user, n.nspowner, 'MEMBER'))`+
 		` WHERE s.name = 'search_path'`, nil)
 	if err != nil {
 		return "", false, err
@@ -112,7 +113,7 @@ func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error
 			return "", false, err
 		}
 		for i := range rows {
-			rows[i].user = cmp.Or(role, rows[i].user)
+			rows[i].defaultRole = role
 		}
 	}
 	for {
@@ -146,7 +147,9 @@ func (s *store) defaultRole(ctx context.Context) (string, error) {
 // catalogRow describes a connection, and one schema that has a table of the right name.
 type catalogRow struct {
 	current     string // the first schema of the present path; empty if it has none
-	user        string // what $user means without any SET
+	login       string
+	role        string // the present one
+	defaultRole string // empty if that is the login
 	defaultPath string // search_path without any SET
 	path        string // the present search_path
 	schema      string // empty if no schema has such a table
@@ -159,25 +162,36 @@ func (r catalogRow) pathIsEmpty() bool {
 	return r.path == "" || r.path == `""`
 }
 
+// defaultPathAs returns the schemas of the default path for a role.
+func (r catalogRow) defaultPathAs(role string) []string {
+	return parseSearchPath(r.defaultPath, role)
+}
+
 // chooseSchema decides where the table is, or else where to create it. known is the schema in
 // which it was found before, if any.
 func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, exists bool, _ error) {
 	var current, present, byDefault string
-	var astray bool      // connections without the SET would not find a table in current
-	var unambiguous bool // the present path chooses no table, and there is only one
-	var hidden bool      // a SET has emptied the path, so any table may be the right one
+	var byOtherRole string // the default path leads there if $user is another role of this connection
+	var astray bool        // connections without the SET would not find a table in current
+	var unambiguous bool   // the present path chooses no table, and there is only one
+	var hidden bool        // a SET has emptied the path, so any table may be the right one
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
+	}
+	findIn := func(path []string) string {
+		if i := slices.IndexFunc(path, has); i >= 0 {
+			return path[i]
+		}
+		return ""
 	}
 	if i := slices.IndexFunc(rows, func(r catalogRow) bool { return r.visible }); i >= 0 {
 		present = rows[i].schema
 	}
 	if len(rows) > 0 {
 		current = rows[0].current
-		path := parseSearchPath(rows[0].defaultPath, rows[0].user)
-		if i := slices.IndexFunc(path, has); i >= 0 {
-			byDefault = path[i]
-		}
+		path := rows[0].defaultPathAs(cmp.Or(rows[0].defaultRole, rows[0].login))
+		byDefault = findIn(path)
+		byOtherRole = cmp.Or(findIn(rows[0].defaultPathAs(rows[0].login)), findIn(rows[0].defaultPathAs(rows[0].role)))
 		wasSet := rows[0].path != rows[0].defaultPath
 		astray = current != "" && !slices.Contains(path, current) // SET ROLE does that too, through $user
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
@@ -192,8 +206,8 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		return known, false, nil
 	case byDefault != "" && unambiguous:
 		return byDefault, true, nil
-	case byDefault != "": // a tenant's own SET looks just like one that a pooler has passed on
-		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, byDefault)
+	case byDefault != "" || byOtherRole != "": // a tenant's own SET looks just like one that a pooler has passed on
+		return "", false, fmt.Errorf("%w in the schema %q; set Options.Table to schema.name", ErrSearchPath, cmp.Or(byDefault, byOtherRole))
 	case hidden:
 		return "", false, fmt.Errorf("%w: the path is empty; set Options.Table to schema.name", ErrSearchPath)
 	case astray && pooled:

@@ -76,6 +76,7 @@ func TestPgBouncer(t *testing.T) {
 	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
 	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
 	d.run(t, "default role", testLoginWithADefaultRole)
+	d.run(t, "table of another role", testTableOfAnotherRole)
 	d.common(t)
 	d.long(t, "goose", testGoose)
 	d.long(t, "conformance", testConformance)

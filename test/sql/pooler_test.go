@@ -112,6 +112,35 @@ func testLoginWithADefaultRole(t *testing.T, d *database) {
 	must(t, try(newTable()))
 }
 
+// The table is in the schema of $user. Then the role or the path changes, and public would take a second table.
+func testTableOfAnotherRole(t *testing.T, d *database) {
+	server := sqltest.PostgreSQL(t)
+	admin := server.Open(t)
+	execute(t, admin, "GRANT ALL ON SCHEMA public TO PUBLIC")
+	const defaultRole = "ALTER ROLE app SET role team;"
+	for name, test := range map[string]struct{ owner, setUp, query, change string }{
+		"default role is new":     {owner: "app", change: defaultRole + "SET ROLE team"},
+		"default role is revoked": {owner: "app", setUp: defaultRole + "REVOKE team FROM app", change: "SET search_path = public"},
+		"default role is left":    {owner: "team", setUp: defaultRole, change: "SET ROLE NONE"},
+		"role in the URL":         {owner: "team", query: "&role=team", change: "SET search_path = public"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			execute(t, admin, "CREATE ROLE team; CREATE USER app NOINHERIT IN ROLE team; CREATE SCHEMA AUTHORIZATION "+test.owner+";"+test.setUp)
+			defer execute(t, admin, "DROP OWNED BY app, team; DROP ROLE app, team")
+			db := sqltest.Open(t, "pgx", "postgres://app@"+server.Addr+"/postgres?sslmode=disable"+test.query)
+			db.SetMaxOpenConns(1)
+			table := newTable()
+			try := func(owner string) error {
+				_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", owner))
+				return err
+			}
+			must(t, try("first"))
+			execute(t, db, test.change)
+			is(t, try("second"), sqldb.ErrSearchPath)
+		})
+	}
+}
+
 // There is no table yet, and another client has left its search_path on the pooler's connection.
 func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
