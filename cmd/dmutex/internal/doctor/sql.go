@@ -94,8 +94,8 @@ func (d *database) findTable(ctx context.Context) bool {
 	switch err := d.Check(ctx); {
 	case errors.Is(err, sqldb.ErrSearchPath) && errors.Is(err, sqldb.ErrNoTable):
 		create, _ := sqldb.Schema(d.Dialect, "public."+d.Table)
-		d.block(Broken, "has no table %s, and search_path names no schema that this user may use: write ?table=schema.name in the URL, "+
-			"GRANT USAGE on that schema, and create the table there, as in %s", d.Table, create)
+		d.block(Broken, "shows no table %s, since search_path names no schema that this user may use: write ?table=schema.name in the URL, "+
+			"and GRANT USAGE on that schema. Only if no other client has a table yet, create it there, as in %s", d.Table, create)
 		return false
 	case errors.Is(err, sqldb.ErrSearchPath):
 		d.block(Broken, "%v", err)
