@@ -424,13 +424,26 @@ func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
 // Programs such as top restore the screen at Ctrl-Z, and then stop themselves with SIGSTOP.
 func TestCommandThatHandlesCtrlZ(t *testing.T) {
 	t.Parallel()
+	if _, err := exec.LookPath("perl"); err != nil {
+		t.Skip("not checked: there is no perl")
+	}
 	sh := shellWithLocks(t)
-	sh.enter("dmutex run a -- " + script(t, `trap 'kill -STOP $$; echo continued; exit' TSTP; echo begun; while :; do read -t 0.1 x; done`) + "\n")
+	const likeTop = `exec perl -E '$SIG{TSTP} = sub { kill STOP => $$; say "continued"; exit }; say "begun"; sleep 1 while 1'`
+	sh.enter("dmutex run a -- " + script(t, likeTop) + "\n")
 	sh.shows("begun")
 	sh.enter(ctrlZ)
 	sh.shows("Stopped")
 	sh.enter("fg\n")
 	sh.shows("continued")
+}
+
+// Nothing would continue a dmutex that took a pause from outside for Ctrl-Z, and its lock would end.
+func TestPauseOfACommandThatHandlesCtrlZ(t *testing.T) {
+	t.Parallel()
+	sh := shellWithLocks(t)
+	const paused = `trap : TSTP; (sleep 0.5; kill -STOP $$; sleep 0.5; kill -CONT $$) & wait; exit 7`
+	sh.enter("dmutex run a -- " + script(t, paused) + "; echo code $?\n")
+	sh.shows("code 7")
 }
 
 // The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run again.

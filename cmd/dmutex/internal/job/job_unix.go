@@ -231,7 +231,7 @@ func (j *Job) Alive() bool {
 // the job's own answer to Ctrl-Z, as with top or another dmutex.
 func (j *Job) Suspends(s syscall.Signal) bool {
 	answersCtrlZ := func(p process) bool {
-		return isGuard(p) || p.stopped && p.handlesCtrlZ && j.HasTerminal()
+		return isGuard(p) || p.stopped && p.inStopHandler
 	}
 	return s != syscall.SIGSTOP || j.tty != nil && slices.ContainsFunc(j.tree.scan(), answersCtrlZ)
 }

@@ -22,12 +22,11 @@ func listProcesses() (all []process) {
 	for _, info := range infos {
 		if info.Proc.P_stat != zombie {
 			all = append(all, process{
-				Process:      Process{PID: int(info.Proc.P_pid), Name: unix.ByteSliceToString(info.Proc.P_comm[:])},
-				parent:       int(info.Eproc.Ppid),
-				group:        int(info.Eproc.Pgid),
-				started:      info.Proc.P_starttime.Nano(),
-				stopped:      info.Proc.P_stat == stopped,
-				handlesCtrlZ: info.Proc.P_sigcatch&(1<<(unix.SIGTSTP-1)) != 0,
+				Process: Process{PID: int(info.Proc.P_pid), Name: unix.ByteSliceToString(info.Proc.P_comm[:])},
+				parent:  int(info.Eproc.Ppid),
+				group:   int(info.Eproc.Pgid),
+				started: info.Proc.P_starttime.Nano(),
+				stopped: info.Proc.P_stat == stopped,
 			})
 		}
 	}

@@ -43,7 +43,7 @@ func readProcess(pid int) (p process, ok bool) {
 	if err != nil || open < 0 || end < open {
 		return p, false
 	}
-	const state, parent, group, threads, started, caught = 0, 1, 2, 17, 19, 31 // the fields after the name; see proc(5)
+	const state, parent, group, threads, started, blocked, caught = 0, 1, 2, 17, 19, 29, 31 // the fields after the name; see proc(5)
 	fields := strings.Fields(string(stat[end+1:]))
 	if len(fields) <= caught || fields[state] == "Z" && fields[threads] == "1" {
 		return p, false
@@ -53,8 +53,12 @@ func readProcess(pid int) (p process, ok bool) {
 	p.parent, _ = strconv.Atoi(fields[parent])
 	p.group, _ = strconv.Atoi(fields[group])
 	p.started, _ = strconv.ParseInt(fields[started], 10, 64)
-	handled, _ := strconv.ParseUint(fields[caught], 10, 64)
-	p.handlesCtrlZ = handled&(1<<(unix.SIGTSTP-1)) != 0
+
+	// The kernel blocks a signal while its handler runs.
+	const stopSignals = 1<<(unix.SIGTSTP-1) | 1<<(unix.SIGTTIN-1) | 1<<(unix.SIGTTOU-1)
+	blockedSignals, _ := strconv.ParseUint(fields[blocked], 10, 64)
+	caughtSignals, _ := strconv.ParseUint(fields[caught], 10, 64)
+	p.inStopHandler = blockedSignals&caughtSignals&stopSignals != 0
 	return p, true
 }
 

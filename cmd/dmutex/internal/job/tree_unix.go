@@ -14,7 +14,7 @@ type process struct {
 	parent, group int
 	started       int64 // tells it from a later process with the same PID
 	stopped       bool
-	handlesCtrlZ  bool // it has a handler for SIGTSTP
+	inStopHandler bool // it is handling a stop signal of the terminal; known on Linux only
 }
 
 // tree finds the processes of a job: the command, its process group, and all their descendants.
