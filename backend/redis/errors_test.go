@@ -193,20 +193,29 @@ func TestServerThatTakesNoWrites(t *testing.T) {
 			set("min-replicas-to-write", "1")
 			acquire("NOREPLICAS")
 			set("min-replicas-to-write", "0")
-			// A snapshot can't be renamed to what is a folder.
-			dump := filepath.Join(c.ConfigGet(ctx, "dir").Val()["dir"], "dump.rdb", "in the way")
-			if err := os.MkdirAll(dump, 0o700); err != nil {
-				t.Fatal(err)
-			}
-			set("save", "1 1")
-			_ = c.Do(ctx, "bgsave").Err()
-			eventually(t, "a snapshot fails", func() bool {
-				return strings.Contains(c.Info(ctx, "persistence").Val(), "rdb_last_bgsave_status:err")
-			})
+			failSave(t, c)
 			acquire("MISCONF")
 			set("save", "")
 		})
 		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+	})
+}
+
+// failSave makes a server refuse writes with MISCONF.
+func failSave(t *testing.T, c *goredis.Client) {
+	t.Helper()
+	ctx := t.Context()
+	// A snapshot can't be renamed to what is a folder.
+	dump := filepath.Join(c.ConfigGet(ctx, "dir").Val()["dir"], "dump.rdb", "in the way")
+	if err := os.MkdirAll(dump, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.ConfigSet(ctx, "save", "1 1").Err(); err != nil {
+		t.Fatal(err)
+	}
+	_ = c.Do(ctx, "bgsave").Err()
+	eventually(t, "a snapshot fails", func() bool {
+		return strings.Contains(c.Info(ctx, "persistence").Val(), "rdb_last_bgsave_status:err")
 	})
 }
 

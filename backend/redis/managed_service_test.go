@@ -223,6 +223,12 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			"Park": func(b *redis.Backend, key string) error {
 				return b.Park(ctx, held(key, false), time.Minute, backend.Holder{})
 			},
+			"Wait": func(b *redis.Backend, _ string) error {
+				ctx, cancel := context.WithTimeout(ctx, redistest.Patience)
+				defer cancel()
+				_, err := b.Wait(ctx, lease("awaited", 20*time.Second))
+				return err
+			},
 			"Acquire": func(b *redis.Backend, _ string) error {
 				_, err := b.Acquire(ctx, lease("released", 20*time.Second))
 				return err
@@ -236,12 +242,31 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			warm(t, connected[verb])
 		}
 		old.Client().Set(ctx, "released", "another", time.Hour)
+		old.Client().Set(ctx, "awaited", "another", time.Hour)
+		next.Client().ACLSetUser(ctx, "default", "-subscribe") // so a waiter only polls, and writes nothing
 		demote(t, old.Client())
 		name.Lead(next.Addr)
 		for verb, call := range calls {
 			if err := call(connected[verb], verb); err != nil {
 				t.Errorf("%s: %v", verb, err)
 			}
+		}
+	})
+}
+
+// Valkey answers a write with MISCONF, and not with READONLY, if both apply.
+func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
+	real(t, func(t *testing.T, old *redistest.Server) {
+		next := redistest.Start(t, old.Flavour, 1)[0]
+		held := mustAcquire(t, newBackend(t, worst(t, next.Addr)), lease("k", 30*time.Second))
+		name := redistest.NewProxy(t, old.Addr)
+		b := newBackend(t, worst(t, name.Addr))
+		warm(t, b)
+		failSave(t, old.Client())
+		demote(t, old.Client())
+		name.Lead(next.Addr)
+		if err := b.Renew(t.Context(), held); err != nil {
+			t.Errorf("Renew: %v", err)
 		}
 	})
 }

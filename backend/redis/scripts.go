@@ -26,7 +26,7 @@ var (
 
 	// The queue of a single server.
 	passScript = primaryScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
-	joinScript = newScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
+	joinScript = primaryScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
 		-4: means(lockTaken, leftField, positionField, joinedAtField, timeField).byForeigner(),

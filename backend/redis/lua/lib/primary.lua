@@ -9,8 +9,13 @@ if reply[1] and reply[1] <= 0 then
     write = {'DEL', KEYS[1]}
   end
   local result = redis.pcall(unpack(write))
-  if type(result) == 'table' and string.find(result.err or '', 'READONLY', 1, true) then
-    redis.call(unpack(write)) -- fails in the words that clients know
+  local failure = type(result) == 'table' and result.err or ''
+  local isReplica = string.find(failure, 'READONLY', 1, true)
+  if string.find(failure, 'MISCONF', 1, true) then -- Valkey reports a failed save before its role
+    isReplica = string.find(tostring(redis.pcall('INFO', 'replication')), 'role:slave', 1, true)
+  end
+  if isReplica then
+    return redis.error_reply('READONLY this server is a replica')
   end
 end
 return reply
