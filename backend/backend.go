@@ -141,6 +141,7 @@ type Waiter interface {
 	// owner was seen holding the lock. A hint with Shared says that the backend can't keep new readers
 	// behind the caller, so that a writer has to stop them as it does without Wait.
 	//
-	// A caller that gives up must release want, even after an error.
+	// A caller that gives up must release want, even after an error. With an error, Wait may return a
+	// [RankTicket], so that a caller with short deadlines does not start at the end of the queue each time.
 	Wait(ctx context.Context, want Lease) (Lease, error)
 }

@@ -39,7 +39,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{
-		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want)},
+		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want), rank: backend.RankOf(want.Ticket)},
 		want:   want,
 		me:     digest(want.Owner),
 		since:  time.Now(),
@@ -62,7 +62,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
 	}
 	if w.contended {
-		return backend.Lease{Key: want.Key}, w.fail(ctx, err)
+		return backend.Lease{Key: want.Key, Ticket: backend.RankTicket(w.number)}, w.fail(ctx, err)
 	}
 	return backend.Lease{}, w.fail(ctx, err)
 }

@@ -17,13 +17,26 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	s := b.sides[b.survey(ctx, want.Key).queue(b.lastGranter(want.Ticket))]
+	store := b.survey(ctx, want.Key).queue(b.lastGranter(want.Ticket))
+	s := b.sides[store]
 	waiter := s.Waiter()
 	if waiter == nil {
 		sleep.For(ctx, poll)
 		return backend.Lease{Shared: true}, backend.WrapError(ctx, "wait", want.Key, "", ctx.Err())
 	}
-	got, err := waiter.Wait(ctx, s.own(want))
+	// A rank means something only to its own store, so its lowest bit says which that is.
+	rank := backend.RankOf(want.Ticket)
+	want = s.own(want)
+	if rank > 0 && rank&1 == int64(store) {
+		want.Ticket = backend.RankTicket(rank >> 1)
+	}
+	got, err := waiter.Wait(ctx, want)
+	if rank := backend.RankOf(got.Ticket); rank > 0 {
+		if err != nil {
+			return backend.Lease{Key: got.Key, Ticket: backend.RankTicket(rank<<1 | int64(store))}, err
+		}
+		got.Ticket = "" // a grant repeats its request, and a rank is only for Wait
+	}
 	return backend.Lease{Key: got.Key, Ticket: s.ticket(got), Shared: got.Shared && got.TTL == 0}, err
 }
 
