@@ -15,9 +15,6 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// vacantFor is the time for which a session keeps a place in the store's queue without a caller.
-const vacantFor = 250 * ms
-
 // doFunc is Do or RDo.
 type doFunc func(context.Context, func(context.Context) error) error
 
@@ -26,14 +23,6 @@ func doWithin(t *testing.T, d time.Duration, do doFunc) error {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	return do(ctx, func(context.Context) error { return nil })
-}
-
-// leaveVacant gives up on a held lock twice, so that the session keeps its place for a third call.
-func leaveVacant(t *testing.T, do doFunc) {
-	t.Helper()
-	for range 2 {
-		wantErr(t, doWithin(t, 20*ms, do), context.DeadlineExceeded, mutex.ErrHeld)
-	}
 }
 
 // keepQueueBusy has three other processes hold "k" in turn, for 101 ms each, until the test ends.
@@ -138,7 +127,7 @@ func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 	})
 }
 
-func TestPlaceEndsSoonAfterTheLastGoroutineThatWaited(t *testing.T) {
+func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		hold(t, newMutex(t, w.Inner, nil))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -149,72 +138,7 @@ func TestPlaceEndsSoonAfterTheLastGoroutineThatWaited(t *testing.T) {
 		}
 		wantInQueue(t, w.Inner, 1)
 		cancel()
-		time.Sleep(vacantFor)
 		wantInQueue(t, w.Inner, 0)
-	})
-}
-
-func TestVacantPlaceEnds(t *testing.T) {
-	for name, end := range map[string]func(*testing.T, *mutex.Session){
-		"by itself": func(*testing.T, *mutex.Session) { time.Sleep(vacantFor) },
-		"with Close": func(t *testing.T, s *mutex.Session) {
-			defer wantNow(t, time.Now(), 7*ms) // that of the release
-			wantNoErr(t, s.Close(t.Context()))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w, _ := newWaiting(t)
-				slowRelease(w.Double, 7*ms)
-				m := newMutex(t, w, nil)
-				leaveVacant(t, m.Do)
-				wantInQueue(t, w.Inner, 1)
-				end(t, m.Session())
-				wantInQueue(t, w.Inner, 0)
-				time.Sleep(time.Second)
-				if got := w.Calls("release"); len(got) != 2 {
-					t.Errorf("got %v; want a release of each place", got)
-				}
-			})
-		})
-	}
-}
-
-func TestVacantPlacesDelayALockByABoundedTime(t *testing.T) {
-	for processes, want := range map[int]time.Duration{1: 5 * ms, 200: vacantFor} {
-		bubble(t, func(t *testing.T) {
-			b := memory.New(nil)
-			h := hold(t, newMutex(t, b, nil))
-			var all sync.WaitGroup
-			for range processes {
-				m := newMutex(t, b, nil)
-				all.Go(func() { leaveVacant(t, m.Do) })
-			}
-			all.Wait()
-			wantNoErr(t, h.Unlock(t.Context()))
-			begin := time.Now()
-			hold(t, newMutex(t, b, nil))
-			wantNow(t, begin, want)
-		})
-	}
-}
-
-func TestVacantPlaceOutlastsHints(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, other := newWaiting(t)
-		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			sleep.For(ctx, 50*ms)
-			return backend.Lease{Ticket: l.Ticket + "+"}, ctx.Err()
-		})
-		m := newMutex(t, w, nil)
-		leaveVacant(t, m.Do)
-		time.Sleep(120 * ms)
-		wantNoErr(t, other.Unlock(t.Context()))
-		hold(t, m)
-		asked := w.Calls("acquire")
-		if got := asked[len(asked)-1].Lease.Ticket; got != "+++" {
-			t.Errorf("the ticket is %q; want that of three Waits in a row", got)
-		}
 	})
 }
 
@@ -226,7 +150,9 @@ func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
 			return n.Inner.Acquire(ctx, l)
 		})
 		m := newMutex(t, n, nil)
-		wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
+		for range 3 {
+			wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
+		}
 		asked := time.Now()
 		wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
 		if got, want := hold(t, m).Until(), asked.Add(validity); !got.Equal(want) {
@@ -239,10 +165,10 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()
 		n.OnAcquire(silentAcquire)
-		time.AfterFunc(150*ms, func() { n.OnAcquire(nil) })
+		time.AfterFunc(350*ms, func() { n.OnAcquire(nil) }) // the fourth call's request is the first to be passed on
 		m := newMutex(t, n, nil)
 		for begin := time.Now(); doWithin(t, 100*ms, m.Do) != nil; {
-			if time.Since(begin) > 1100*ms {
+			if time.Since(begin) > 300*ms+time.Second {
 				t.Fatal("no new request was sent")
 			}
 		}
@@ -258,9 +184,9 @@ func TestPlaceServesOnlyItsOwnModeAndTerm(t *testing.T) {
 			w, _ := newWaiting(t)
 			s := newSession(t, w, nil)
 			defer s.Close(t.Context())
-			leaveVacant(t, leaver(s))
+			beginGrace(t, leaver(s))
 			w.Forget()
-			wantErr(t, doWithin(t, vacantFor+ms, s.Mutex("k").Do), mutex.ErrHeld)
+			wantErr(t, doWithin(t, grace+ms, s.Mutex("k").Do), mutex.ErrHeld)
 			got := w.Calls("acquire")
 			if len(got) != 1 || got[0].Lease.Reader || got[0].Lease.TTL != 10*time.Second {
 				t.Errorf("%s: got %v; want a request of its own", name, got)
@@ -365,14 +291,14 @@ func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
 		bug := errors.New("a bug")
 		w, _ := newWaiting(t)
 		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
-			if sleep.For(ctx, 100*ms) {
+			if sleep.For(ctx, loopWait+ms) {
 				panic(bug)
 			}
 			return backend.Lease{}, ctx.Err()
 		})
 		reports := make(chan error, 1)
 		m := newMutex(t, w, &mutex.Options{Report: func(_ string, err error) { reports <- err }})
-		leaveVacant(t, m.Do)
+		beginGrace(t, m.Do)
 		wantErr(t, <-reports, bug)
 
 		defer func() {

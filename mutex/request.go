@@ -19,6 +19,9 @@ type request struct {
 // try reports whether the caller gives up if the key is held.
 func (r *request) try() bool { return r.waits != acquire.ForHolder }
 
+// queuesLater reports whether this try is a step of a call that waits, for several keys or for a slot.
+func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }
+
 // unlessTry returns waits, or that a try waits for nothing.
 func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 	if try {

@@ -23,7 +23,7 @@ func (s seat) Shut() bool {
 	t := s.table()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.closed() {
+	if t.work.Closed() {
 		return false
 	}
 	g := s.h.gate
@@ -60,7 +60,7 @@ func (s seat) Offer(o lease.Offer) lease.Answer {
 	ownGate := g.key == s.h.Key() // nobody comes to the gate of an Import
 
 	switch {
-	case t.closed():
+	case t.work.Closed():
 		return lease.Declined
 	case awaited && !first.opts.CanFollow(o.Policy):
 		return lease.Declined

@@ -65,7 +65,7 @@ var layers = map[string]layer{
 	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
-	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/inflight", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 

@@ -1,0 +1,205 @@
+package mutex_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// The rhythm of beginGrace, and the grace that it earns.
+const (
+	loopWait  = 50 * ms
+	loopPause = 20 * ms
+	grace     = 2*loopPause + 5*ms
+)
+
+// missDeadlines gives up on a held lock n times, with a pause between two calls.
+func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
+	t.Helper()
+	for i := range n {
+		if i > 0 {
+			time.Sleep(pause)
+		}
+		wantErr(t, doWithin(t, wait, do), context.DeadlineExceeded, mutex.ErrHeld)
+	}
+}
+
+// beginGrace loops on a held lock until the session keeps its place for a further call.
+func beginGrace(t *testing.T, do doFunc) {
+	t.Helper()
+	missDeadlines(t, do, 4, loopWait, loopPause)
+}
+
+// The bubble would panic if a goroutine were left at its end.
+func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
+	for name, c := range map[string]struct {
+		tries       int
+		wait, pause time.Duration
+	}{
+		"three tries":                {3, time.Second, 0},
+		"pauses for half its wait":   {10, 100 * ms, 51 * ms},
+		"pauses for more than 100ms": {10, time.Second, 101 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := memory.New(nil)
+				_, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "other", TTL: time.Minute})
+				wantNoErr(t, err)
+				m, err := mutex.New(b, "k", nil)
+				wantNoErr(t, err)
+				for range 2 { // as a function that is frozen between its runs
+					time.Sleep(2 * time.Second)
+					missDeadlines(t, m.Do, c.tries, c.wait, c.pause)
+					wantInQueue(t, b, 0)
+				}
+			})
+		})
+	}
+}
+
+func TestGraceEnds(t *testing.T) {
+	const release = 7 * ms
+	for name, end := range map[string]func(*testing.T, *mutex.Leased){
+		"by itself": func(*testing.T, *mutex.Leased) { time.Sleep(grace) },
+		"with Close": func(t *testing.T, m *mutex.Leased) {
+			defer wantNow(t, time.Now(), release)
+			wantNoErr(t, m.Session().Close(t.Context()))
+		},
+		"with TryLock": func(t *testing.T, m *mutex.Leased) {
+			defer wantNow(t, time.Now(), release)
+			wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				w, _ := newWaiting(t)
+				slowRelease(w.Double, release)
+				m := newMutex(t, w, nil)
+				beginGrace(t, m.Do)
+				wantInQueue(t, w.Inner, 1)
+				end(t, m)
+				wantInQueue(t, w.Inner, 0)
+				time.Sleep(time.Second)
+				if got := w.Calls("release"); len(got) != 4 {
+					t.Errorf("got %v; want a release of each place", got)
+				}
+			})
+		})
+	}
+}
+
+func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
+	for name, try := range map[string]func(context.Context, *mutex.Session) error{
+		"TryLock":  func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryLock(ctx) },
+		"TryRLock": func(ctx context.Context, s *mutex.Session) error { return s.RWMutex("k").TryRLock(ctx) },
+		"All": func(ctx context.Context, s *mutex.Session) error {
+			_, err := s.All("j", "k").TryHold(ctx)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				w, other := newWaiting(t)
+				slowRelease(w.Double, 7*ms)
+				s := newSession(t, w, nil)
+				beginGrace(t, s.Mutex("k").Do)
+				wantNoErr(t, other.Unlock(t.Context()))
+				wantNoErr(t, try(t.Context(), s))
+			})
+		})
+	}
+}
+
+func TestGracesDelayALockByABoundedTime(t *testing.T) {
+	for processes, want := range map[int]time.Duration{1: 5 * ms, 200: grace} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			h := hold(t, newMutex(t, b, nil))
+			var all sync.WaitGroup
+			for range processes {
+				m := newMutex(t, b, nil)
+				all.Go(func() { beginGrace(t, m.Do) })
+			}
+			all.Wait()
+			wantNoErr(t, h.Unlock(t.Context()))
+			begin := time.Now()
+			hold(t, newMutex(t, b, nil))
+			wantNow(t, begin, want)
+		})
+	}
+}
+
+func TestRankLastsForASecondAndOneTurn(t *testing.T) {
+	for name, c := range map[string]struct {
+		pause time.Duration
+		want  time.Duration // its wait, from the first unlock
+	}{
+		"in time":  {time.Second, 0},
+		"too late": {time.Second + ms, 303 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				b := memory.New(nil)
+				h := hold(t, newMutex(t, b, nil))
+				m := newMutex(t, b, nil)
+				missDeadlines(t, m.Do, 1, 10*ms, 0)
+				keepQueueBusy(t, b)
+				time.Sleep(c.pause)
+
+				begin := time.Now().Add(ms)
+				time.AfterFunc(ms, func() { wantNoErr(t, h.Unlock(t.Context())) })
+				wantNoErr(t, doWithin(t, time.Second, m.Do))
+				wantNow(t, begin, c.want)
+
+				synctest.Wait()
+				wantNoErr(t, doWithin(t, time.Second, m.Do))
+				wantNow(t, begin, c.want+303*ms)
+			})
+		})
+	}
+}
+
+// A backend that knows no ranks must never get a ticket whose place it was told to give up.
+func TestOnlyARankOutlivesItsPlace(t *testing.T) {
+	rank := backend.RankTicket(7)
+	for returned, want := range map[string]string{"7": "", rank: rank} {
+		bubble(t, func(t *testing.T) {
+			w, _ := newWaiting(t)
+			w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+				<-ctx.Done()
+				return backend.Lease{Ticket: returned}, ctx.Err()
+			})
+			missDeadlines(t, newMutex(t, w, nil).Do, 2, 10*ms, 0)
+			synctest.Wait()
+			if got := w.Calls("wait")[1].Lease.Ticket; got != want {
+				t.Errorf("after %q, Wait got the ticket %q; want %q", returned, got, want)
+			}
+			for _, c := range append(w.Calls("acquire"), w.Calls("release")...) {
+				if c.Lease.Ticket != "" {
+					t.Errorf("%v has a ticket", c)
+				}
+			}
+		})
+	}
+}
+
+func TestWriterThatBacksOffLetsReadersIn(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		keepHolding(t, newSession(t, b, nil).RWMutex("k").RDo, time.Minute)
+		synctest.Wait()
+		writer := newMutex(t, b, nil)
+		reader := newSession(t, b, nil).RWMutex("k")
+		for range 10 {
+			wantErr(t, doWithin(t, 500*ms, writer.Do), mutex.ErrHeld)
+			wantNoErr(t, doWithin(t, ms, reader.RDo))
+			time.Sleep(200 * ms)
+		}
+	})
+}
