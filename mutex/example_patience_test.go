@@ -4,30 +4,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// restarting is a lock server that is away for some calls.
-type restarting struct {
-	backend.Backend
-	away int
-}
-
-func (r *restarting) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if r.away > 0 {
-		r.away--
-		err := fmt.Errorf("%w: connection refused", backend.ErrUnavailable)
-		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: err, Unsent: true}
-	}
-	return r.Backend.Acquire(ctx, want)
-}
-
 // Lock waits while the server restarts, unless Patience is negative.
 func ExampleOptions_patience() {
-	server := &restarting{Backend: memory.New(nil), away: 3}
+	var calls atomic.Int32
+	restarting := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if calls.Add(1) <= 3 {
+			return backend.Reply{}, backend.Unavailable(errors.New("connection refused"))
+		}
+		return c.Next(ctx)
+	}})
+	server := restarting(memory.New(nil))
+
 	m, _ := mutex.New(server, "report", &mutex.Options{Patience: -1})
 	err := m.Lock(context.Background())
 	fmt.Println(err)

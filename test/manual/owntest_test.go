@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
 // index is what a program does under a lock, until it is done or ctx ends.
@@ -25,14 +26,12 @@ func index(ctx context.Context, s *mutex.Session, takes time.Duration) error {
 	})
 }
 
-func TestIndexStopsWhenTheLockIsLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // an hour passes in no time
-		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{MaxHold: time.Hour})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer s.Close(t.Context())
-		if err := index(t.Context(), s, 2*time.Hour); !errors.Is(err, mutex.ErrLost) {
+func TestIndexStopsInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // minutes pass in no time
+		store := mutextest.New(t)
+		time.AfterFunc(time.Minute, func() { store.Down() })
+		err := index(t.Context(), store.Session(nil), 10*time.Minute)
+		if !errors.Is(err, mutex.ErrLost) {
 			t.Errorf("got %v, want ErrLost", err)
 		}
 	})
