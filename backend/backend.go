@@ -121,8 +121,8 @@ type Backend interface {
 	// even if an earlier Release freed it: the backend can't tell. With a zero Token it returns nil in
 	// all these cases, since nothing was lost. [ReleaseAnswer] implements this paragraph.
 	//
-	// The backends of this project also tell package mutex, through ctx, if a release that was sent
-	// only once found the key free. Unlock then reports a loss. Other backends need not do that.
+	// If a release that was sent only once finds the key free, the backend should note that in its
+	// [Receipt]. Otherwise Unlock can't report that the store has lost the key.
 	Release(ctx context.Context, held Lease) error
 }
 

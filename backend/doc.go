@@ -26,6 +26,9 @@
 //   - [Namer] names the server. Without it, telemetry has no metrics per node.
 //   - [Closer] ends the backend's goroutines. Without it, [Close] does nothing.
 //
+// A backend tells the session of a key that it has lost by a [Receipt], and gets help with its parks by
+// [RepeatPark] and [ReleaseAfterPark]. These and [WillWait] use the context of the call.
+//
 // # Errors
 //
 // [ErrHeld], [ErrLost] and an [*InvalidError] are definite answers ([IsDefinite]). After any other

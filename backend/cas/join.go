@@ -7,7 +7,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
-	"github.com/distmutex/distmutex/internal/willwait"
 )
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
@@ -47,7 +46,7 @@ func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 		return nil
 	}
 	j := &joiner{applicant: a, id: ticketOf(want).id, passed: a.number > 0}
-	j.onlyTries = !a.waits && !willwait.IsMarked(ctx)
+	j.onlyTries = !a.waits && !backend.WillWait(ctx)
 	j.giveUp = time.Now().Add(j.timeToJoin())
 	return j
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/mask"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release implements [backend.Backend].
@@ -21,7 +20,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		member:  member{call: b.urgentCall("release", held.Key), ticket: ticketOf(held)},
 		held:    held,
 		me:      digest(held.Owner),
-		receipt: receipt.Begin(ctx),
+		receipt: backend.BeginRelease(ctx),
 	}
 	if done, err := r.freeUnread(ctx); done {
 		return err
@@ -47,7 +46,7 @@ type release struct {
 	member
 	held    backend.Lease
 	me      string // the digest of its owner
-	receipt *receipt.Receipt
+	receipt backend.Receipt
 }
 
 // freeUnread frees the key if its record is still as this client wrote it, which saves a read. If it

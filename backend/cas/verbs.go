@@ -7,7 +7,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
-	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // This file has the verbs that change a lease which exists already.
@@ -85,7 +84,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	if endsLate {
-		repair.ReleaseOnTime(ctx)
+		backend.ReleaseAfterPark(ctx)
 	} else {
 		b.seen.forget(held.Key) // a program may park millions of keys
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // Park binds the entry to an etcd lease for d. A new leader starts that lease anew, from its last
@@ -15,7 +14,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
 		return err
 	}
-	repair.ReleaseOnTime(ctx) // an election may prolong it
+	backend.ReleaseAfterPark(ctx) // an election may prolong it
 	a := b.begin(held)
 	defer a.end(held)
 	return b.fail(ctx, "park", held.Key, a.park(ctx, held, roundUp(d), by))

@@ -9,7 +9,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Acquire makes one attempt. It creates an entry only if the lock has none, so it never overtakes
@@ -335,7 +334,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 }
 
 func (a *attempt) release(ctx context.Context, held backend.Lease) error {
-	found := receipt.Begin(ctx)
+	found := backend.BeginRelease(ctx)
 	own, first := a.entry, (*entry)(nil)
 	if own == nil {
 		v, err := a.read(ctx)

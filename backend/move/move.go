@@ -20,7 +20,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/absent"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Backend holds a key only while it has it in both stores. A key that is held, parked or revoked in
@@ -160,10 +159,10 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 
 // Release implements [backend.Backend].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
-	found := receipt.Begin(ctx)
+	found := backend.BeginRelease(ctx)
 	errs := b.both(func(_ int, s side) error {
-		onSide := receipt.New(ctx)
-		err := s.Release(onSide, s.own(held))
+		ctx, onSide := backend.WithReceipt(ctx)
+		err := s.Release(ctx, s.own(held))
 		if onSide.Gone() { // a process that uses only this store may have had the key
 			found.NoteGone()
 		}

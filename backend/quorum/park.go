@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/repair"
 )
 
 // Park parks the lease on all nodes that answer, and succeeds when a majority has done so. A node
@@ -34,7 +33,7 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
 	if len(q.nodes) > q.majority { // else a node that loses the park ends it
-		repair.Ask(ctx, q.repairEvery())
+		backend.RepeatPark(ctx, q.repairEvery())
 	}
 	repeated := c.notePark(held, d)
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/mask"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release gives up the lease on each node, after the requests that are still running there. It
@@ -32,12 +31,13 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
 	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
-	found := receipt.Begin(ctx)
+	found := backend.BeginRelease(ctx)
 	v := newVotes[finding](q, "release", held.Key)
 	v.untouched = c.noteRelease(held)
 	q.sendRelease(ctx, c, held, q.allNodes(), v)
 	err := v.settle(ctx)
-	if err == nil && found != nil && wasGone(ctx, v) {
+	wantsReceipt := found != backend.Receipt{}
+	if err == nil && wantsReceipt && wasGone(ctx, v) {
 		found.NoteGone()
 	}
 	if c.isParked() {
@@ -110,8 +110,8 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			case before.isUntouched && v.isClosed():
 				// Only its vote was of use. A far node would otherwise fall further behind with each short hold.
 			default:
-				onNode := receipt.New(ctx)
-				err = nr.release(onNode, l, c)
+				ctx, onNode := backend.WithReceipt(ctx)
+				err = nr.release(ctx, l, c)
 				taken := errors.Is(err, backend.ErrLost) && !sentAgain(err)
 				expected := before.holds && !before.released
 				found.gone = expected && (onNode.Gone() || taken)

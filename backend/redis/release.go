@@ -7,7 +7,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/internal/mask"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release gives up a lease. If ctx has ended, the release continues in the background, after any
@@ -20,7 +19,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	began := time.Now()
-	found := receipt.Begin(ctx)
+	found := backend.BeginRelease(ctx)
 	r, err := b.release(ctx, held)
 	if err == nil && r.outcome != succeeded && !r.sentAgain {
 		found.NoteGone()

@@ -4,6 +4,8 @@
 // as the first. A backend can't tell the two apart, and neither can its caller, since any layer may
 // repeat calls. A receipt travels in the context, so it passes those layers and sees every call that
 // arrives. If a layer drops it or a backend does not know it, no loss is reported.
+//
+// Backends use backend.Receipt. Released modules import this package, so its names have to stay.
 package receipt
 
 import (

@@ -3,6 +3,9 @@
 // One server keeps a park by itself, so the session forgets it. A node of a quorum may restart without
 // its data, and gets the park again only from another call. The request travels in the context, so
 // it passes every layer, also one that hides what it wraps.
+//
+// Backends use backend.RepeatPark and ReleaseAfterPark. Released modules import this package, so its names
+// have to stay.
 package repair
 
 import (

@@ -2,7 +2,7 @@
 //
 // A reader may need seconds to get its write in between those of other readers. TryRLock has to spend
 // them in Acquire. RLock does better in Wait, which uses up no term, can outlive the caller's deadline,
-// and is not taken for an outage.
+// and is not taken for an outage. Backends use backend.WillWait.
 package willwait
 
 import "context"

@@ -24,14 +24,14 @@ type layer struct {
 // here.
 var layers = map[string]layer{
 	"":                     {}, // the root package has only documentation
-	"backend":              {ours: []string{"internal/bypass", "internal/mask"}},
-	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/repair", "internal/receipt", "internal/mask", "internal/limit", "internal/willwait"}},
-	"backend/etcd":         {ours: []string{"backend", "internal/repair", "internal/receipt", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
+	"backend":              {ours: []string{"internal/bypass", "internal/mask", "internal/receipt", "internal/repair", "internal/willwait"}},
+	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/mask", "internal/limit"}},
+	"backend/etcd":         {ours: []string{"backend", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
-	"backend/memory":       {ours: []string{"backend", "internal/sleep", "internal/receipt"}},
-	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep", "internal/receipt"}},
-	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/repair", "internal/mask", "internal/receipt"}, libs: []string{"golang.org/x/sync"}},
-	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask", "internal/receipt"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/memory":       {ours: []string{"backend", "internal/sleep"}},
+	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep"}},
+	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/mask"}, libs: []string{"golang.org/x/sync"}},
+	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas", "internal/limit"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight", "internal/limit"}},
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},

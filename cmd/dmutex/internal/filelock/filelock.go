@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -228,7 +227,7 @@ func (h *hold) extend(l backend.Lease, least time.Time) error {
 
 // Release unlocks the file.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
-	found := receipt.Begin(ctx)
+	found := backend.BeginRelease(ctx)
 	return b.verb(ctx, "release", held, func(h *hold) error {
 		switch {
 		case h != nil:

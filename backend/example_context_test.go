@@ -1,0 +1,85 @@
+package backend_test
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// Release returns nil for a free key, so only the receipt shows that the store has lost it.
+func ExampleReceipt() {
+	owners := map[string]string{} // the store, after it has lost its data
+	release := func(ctx context.Context, held backend.Lease) error {
+		receipt := backend.BeginRelease(ctx)
+		switch owners[held.Key] {
+		case held.Owner:
+			delete(owners, held.Key)
+		case "":
+			receipt.NoteGone()
+		default:
+			return backend.ErrLost
+		}
+		return nil
+	}
+
+	ctx, receipt := backend.WithReceipt(context.Background()) // as Unlock does
+	err := release(ctx, backend.Lease{Key: "report", Owner: "me"})
+	fmt.Println(err, receipt.Gone())
+	// Output: <nil> true
+}
+
+// A store that may forget a park, or end it late, asks the session for help.
+func ExampleRepeatPark() {
+	parked := make(chan struct{}, 1)
+	forgetful := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpPark {
+			backend.RepeatPark(ctx, 10*time.Millisecond)
+			backend.ReleaseAfterPark(ctx)
+			select {
+			case parked <- struct{}{}:
+			default:
+			}
+		}
+		return c.Next(ctx)
+	}})
+
+	ctx := context.Background()
+	s, _ := mutex.NewSession(forgetful(memory.New(nil)), &mutex.Options{MinHold: time.Minute})
+	defer s.Close(ctx)
+	_ = s.Mutex("report").Do(ctx, func(context.Context) error { return nil })
+	for range 2 {
+		<-parked
+		fmt.Println("parked")
+	}
+	// Output:
+	// parked
+	// parked
+}
+
+func ExampleWillWait() {
+	show := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpAcquire {
+			fmt.Println(c.Keys(), backend.WillWait(ctx))
+		}
+		return c.Next(ctx)
+	}})
+
+	ctx := context.Background()
+	s, _ := mutex.NewSession(show(memory.New(nil)), nil)
+	defer s.Close(ctx)
+	_ = s.RWMutex("waits").RLock(ctx)
+	_ = s.RWMutex("tries").TryRLock(ctx)
+	// Output:
+	// [waits] true
+	// [tries] false
+}
+
+func ExampleRankTicket() {
+	ticket := backend.RankTicket(42) // what Wait returns when the 42nd waiter gives up
+	fmt.Println(backend.RankOf(ticket), backend.RankOf("any other ticket"))
+	// Output: 42 0
+}
