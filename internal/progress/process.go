@@ -30,6 +30,9 @@ type Process struct {
 	killed  chan struct{}
 }
 
+// NewProcess returns a process for a test without a load. Its round trips take a millisecond.
+func NewProcess(index int) *Process { return newProcess(index, network{}) }
+
 func newProcess(index int, n network) *Process {
 	n.roundTrip = cmp.Or(n.roundTrip, time.Millisecond)
 	return &Process{Index: index, network: n, killed: make(chan struct{})}
