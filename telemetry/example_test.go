@@ -45,7 +45,7 @@ func Example() {
 	for _, s := range spans.Ended() {
 		fmt.Printf("%s:", s.Name())
 		for _, a := range s.Attributes() {
-			fmt.Printf(" %s=%s", a.Key, a.Value.String())
+			fmt.Printf(" %s=%v", a.Key, a.Value.AsInterface())
 		}
 		fmt.Println()
 	}

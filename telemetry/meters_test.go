@@ -75,7 +75,7 @@ func points(m metricdata.Metrics) []string {
 	add := func(attrs attribute.Set, format string, values ...any) {
 		var kvs []string
 		for _, kv := range attrs.ToSlice() {
-			kvs = append(kvs, strings.TrimPrefix(string(kv.Key), "distmutex.")+"="+kv.Value.String())
+			kvs = append(kvs, strings.TrimPrefix(string(kv.Key), "distmutex.")+"="+kv.Value.AsString())
 		}
 		all = append(all, fmt.Sprintf("%s{%s} ", strings.TrimPrefix(m.Name, "distmutex."), strings.Join(kvs, ","))+fmt.Sprintf(format, values...))
 	}

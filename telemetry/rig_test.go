@@ -194,8 +194,8 @@ func (r *rig) describe(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) s
 	}
 	line += ", " + outcome
 	for _, name := range []string{"token", "attempts", "try", "reader", "keys", "node"} {
-		if v, ok := attrs["distmutex."+name]; ok && v.String() != "false" {
-			line += fmt.Sprintf(", %s %s", name, v.String())
+		if v, ok := attrs["distmutex."+name]; ok && v != attribute.BoolValue(false) {
+			line += fmt.Sprintf(", %s %v", name, v.AsInterface())
 		}
 	}
 	if attrs["distmutex.key"].AsString() != "k" || s.SpanKind() != trace.SpanKindInternal || len(s.Events()) > 0 ||

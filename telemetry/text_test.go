@@ -52,7 +52,7 @@ func TestAllThatIsExportedIsUTF8(t *testing.T) {
 		for _, s := range r.spans.Ended() {
 			fmt.Fprintln(&spans, s.Status().Description)
 			for _, a := range s.Attributes() {
-				fmt.Fprintln(&spans, a.Value.String())
+				fmt.Fprintln(&spans, a.Value.AsInterface())
 			}
 		}
 		for name, text := range map[string]string{"spans": spans.String(), "metrics": strings.Join(r.metrics(), "\n"), "log": logged.String()} {
