@@ -75,6 +75,17 @@ type Event struct {
 	// has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its OpRenew and
 	// OpUnlock, whose Link is that of the first.
 	Reader bool
+
+	// Leader reports that an OpLock is a candidate's, by Lead or ForLeader. Its wait and its hold may
+	// last for as long as the process.
+	Leader bool
+
+	// Slots is the n of the Semaphore that an OpLock is for, and otherwise zero.
+	Slots int
+
+	// LeaseToken is, in OpAcquired, the token by which the store knows the hold, and which it tells
+	// those that it refuses. It can exceed Token after a hand-over, since those holds share one lease.
+	LeaseToken backend.Token
 }
 
 // observe tells the observer, if there is one.
@@ -120,7 +131,7 @@ func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(c
 func (s *Session) observeSection(ctx context.Context, e lease.Event) (context.Context, func(error)) {
 	public := Event{
 		Op: Op(e.Op), Key: e.Key, Token: e.Token, Reader: e.Reader, Link: e.Link,
-		Held: e.Held, Left: e.Left, Term: e.Term,
+		Held: e.Held, Left: e.Left, Term: e.Term, LeaseToken: e.LeaseToken,
 	}
 	if public.Op == OpEnded {
 		public.Why = cmp.Or(Reason(e.Why), Unlocked)

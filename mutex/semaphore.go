@@ -161,7 +161,7 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	case m.ownSlots(ctx) > m.n-weight:
 		return nil, fail.WithKey("lock", m.key, errNested)
 	}
-	return observeLock(ctx, m.s, Event{Op: OpLock, Key: m.key, Try: try}, func(ctx context.Context) (*Holds, error) {
+	return observeLock(ctx, m.s, Event{Op: OpLock, Key: m.key, Try: try, Slots: m.n}, func(ctx context.Context) (*Holds, error) {
 		return m.take(ctx, weight, try)
 	})
 }

@@ -20,6 +20,7 @@ type settings struct {
 	maxTTL     time.Duration // the backend's largest term
 	err        error         // an *InvalidError if the options are not valid
 	ownMinHold bool          // MinHold was set for this lock, and not for the session
+	leads      bool          // see Event.Leader
 }
 
 // newSettings fills in the defaults, and checks the result.
@@ -60,6 +61,7 @@ func (o *settings) with(own LockOptions) *settings {
 	}
 	next := newSettings(given, o.maxTTL)
 	next.ownMinHold = o.ownMinHold || own.MinHold != 0
+	next.leads = o.leads
 	return next
 }
 
@@ -76,6 +78,7 @@ func (o *settings) withDefaults(defaults LockOptions) *settings {
 // everybody from leading after an orderly shutdown.
 func (o *settings) forLeader() *settings {
 	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
+	leader.leads = true
 	if !leader.ownMinHold {
 		leader.MinHold = 0
 		leader.given.MinHold = 0 // or a later With would bring it back

@@ -26,6 +26,8 @@ type Event struct {
 	Reader bool
 	Link   context.Context // has the values of the context of Section.Announce
 
+	LeaseToken backend.Token // at the beginning: the token that the store has; zero for a reader
+
 	Held time.Duration // at the end: how long the section has lasted
 	Why  Reason        // at the end: empty if it was not lost
 

@@ -28,6 +28,8 @@ func (s *Section) event(op Op) Event {
 		e.Token = s.token
 	}
 	switch {
+	case op == opAcquired && !e.Reader:
+		e.LeaseToken = k.term.Lease.Token
 	case op == opRenew && k.state == held:
 		e.Left = k.term.validFor(k.now())
 		e.Term = validityOf(k.term.Lease.TTL)
