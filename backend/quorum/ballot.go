@@ -66,13 +66,25 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	b.votes.close(err == nil)
 	if err != nil {
 		// A writer needs to know whether it waits for readers.
-		return backend.Lease{Shared: b.countFunc(isRefusalByReaders) > 0}, err
+		return backend.Lease{Token: b.holderToken(), Shared: b.countFunc(isRefusalByReaders) > 0}, err
 	}
 
 	got := b.lease(b.want)
 	b.call.noteGrant(got)
 	got.Ticket = b.ticket
 	return got, nil
+}
+
+// holderToken returns the token with which a majority has refused the attempt, or zero.
+func (b *ballot) holderToken() backend.Token {
+	for _, candidate := range b.replies {
+		token := candidate.value.Token
+		names := func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }
+		if b.countFunc(names) >= b.need {
+			return token
+		}
+	}
+	return 0
 }
 
 // fail returns the error of an attempt that has not succeeded. ErrHeld is definite, so the attempt is
