@@ -17,9 +17,10 @@
 // have distmutex.reader, and no token.
 //
 //	acquire lock     all of Lock or TryLock; distmutex.try, .attempts, .token
-//	acquire attempt  one Acquire of the backend, within it; distmutex.token
+//	hold lock        from the grant to the end, beside it; distmutex.token, .reason
+//	acquire attempt  one Acquire of the backend, within acquire lock; distmutex.token
 //	acquire batch    one AcquireBatch, within that of its first key; distmutex.keys is their number
-//	wait             one Wait of the backend, within it; distmutex.token if it was granted
+//	wait             one Wait of the backend, or a wait without one; distmutex.token if it was granted
 //	renew lock       one renewal, a trace of its own; linked to the acquire lock; distmutex.token
 //	release lock     the release by Unlock or Close; linked likewise; distmutex.token
 //	revoke lock      all of Session.Revoke; distmutex.token
@@ -34,6 +35,29 @@
 // ended while another owner held the lock. Errors are not recorded as span events,
 // since the caller gets them.
 //
+// distmutex.cause tells the lock from the store. It is blocked if a Lock gave up waiting for a
+// holder; tries and candidates for leader expect one, and are never blocked. It is unavailable
+// after [backend.ErrUnavailable], and if the store did not answer in time.
+//
+// The span of a hold fails if the lock is lost. It is a child of the caller's span, or else of
+// acquire lock, and never the parent of the caller's own spans. A leader has none. A semaphore
+// has one for all slots, and its acquire lock shows only the first call and one wait.
+//
+// # From a waiter to its holder
+//
+// A Lock that waited, and each refused attempt, has distmutex.holder.token: the token of the first
+// hold in its way. The acquire lock of that hold has the same number as distmutex.token, or after
+// a hand-over as distmutex.lease.token. If the holder uses the same Instrumentation, the Lock or
+// TryLock also links to that span.
+//
+// No request is made to find the holder, which has these limits:
+//
+//   - Callers behind another goroutine name the hold that last refused their session. The lock may
+//     have changed hands since.
+//   - There is no token for readers, for other processes under fencing.Middleware, or for a caller
+//     that joined the store's queue without a refusal, as in a tight loop.
+//   - A hold of several slots shows the token of one of them.
+//
 // # Metrics
 //
 //	distmutex.acquire.duration  histogram        s          outcome  Lock and TryLock, waits included
@@ -42,6 +66,8 @@
 //	distmutex.held              up-down counter  {lock}              current holds
 //	distmutex.hold.duration     histogram        s          reason   holds that have ended
 //	distmutex.lost              counter          {lock}     reason   holds that did not end by Unlock
+//	distmutex.failures          counter          {call}     operation, cause
+//	distmutex.stall.duration    histogram        s                   age of the stall, for each blocked Lock
 //	distmutex.renew.duration    histogram        s          outcome  attempts to renew
 //	distmutex.renew.validity    histogram        1                   share of a term left when renewed
 //	distmutex.release.duration  histogram        s          outcome  releases by Unlock and Close
@@ -57,13 +83,20 @@
 // about 2/3, whatever the TTL is. A slow store and a process that pauses both lower it, and at 0
 // the lock is lost. Readers count as holds, so distmutex.held can be above 1 for one key.
 //
+// distmutex.failures counts the Locks, renewals and releases that have a distmutex.cause, and
+// with the cause other those that failed otherwise and were not canceled.
+//
+// A stall is a series of blocked Locks of one key. It ends when the process gets the lock or sees
+// another holder's token, and after ten minutes without such a Lock. So it stays short while a
+// lock is only busy. A caller that never gives up shows only in distmutex.waiting.
+//
 // The folder deploy has alert rules for Prometheus and a dashboard for Grafana.
 //
 // A batch counts as one attempt for each key that a group gets from it, and as one
 // call of a node. Its outcome is its first failure, or else held if a key was refused.
 //
-// distmutex.lost starts at 0 for each reason, so that an alert sees the first loss.
-// With KeyOnMetrics, or a global provider that is set later, it starts at the first
+// All series of distmutex.lost and distmutex.failures start at 0, so that an alert sees the first.
+// With KeyOnMetrics, or a global provider that is set later, they start at the first
 // Lock.
 //
 // # Nodes

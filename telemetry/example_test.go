@@ -59,6 +59,7 @@ func Example() {
 	// acquire lock: distmutex.key=report distmutex.try=false distmutex.token=1 distmutex.attempts=1 distmutex.outcome=ok
 	// acquire lock: distmutex.key=report distmutex.try=true distmutex.attempts=0 distmutex.outcome=held
 	// release lock: distmutex.key=report distmutex.token=1 distmutex.outcome=ok
+	// hold lock: distmutex.key=report distmutex.token=1 distmutex.reason=unlocked distmutex.outcome=ok
 	// distmutex.acquire.duration
 	// distmutex.hold.duration
 	// distmutex.release.duration
@@ -66,6 +67,7 @@ func Example() {
 	// distmutex.held
 	// distmutex.acquire.attempts
 	// distmutex.lost
+	// distmutex.failures
 }
 
 // printer logs to the standard output, without what differs from run to run.

@@ -121,13 +121,18 @@ func TestRenewalWithoutAnswer(t *testing.T) {
 		})
 		r.lock()
 		time.Sleep(8 * time.Second)
+		closed := time.Now()
 		r.session.Close(t.Context())
 		all := r.ended()["renew lock"]
 		if len(all) == 0 {
 			t.Error("no renewal")
 		}
 		for _, s := range all {
-			if got := r.describe(s, r.names()); !strings.HasSuffix(got, ", !unknown, token 1") || s.Status().Description == "" {
+			want := ", !unknown, token 1"
+			if s.EndTime().Before(closed) { // Close cancels the last one
+				want += ", cause unavailable"
+			}
+			if got := r.describe(s, r.names()); !strings.HasSuffix(got, want) || s.Status().Description == "" {
 				t.Errorf("got %s: %v", got, s.Status())
 			}
 		}
@@ -150,13 +155,14 @@ func TestLosses(t *testing.T) {
 		mutex.Expired: {
 			end: func(t *testing.T, r *rig) { time.Sleep(ttl) },
 			// Unlock releases in the background what may still be there.
-			spans:   []string{"release attempt: 0s, !lost, token 1"},
+			spans:   []string{"release attempt: 0s, !lost, token 1", "hold lock < acquire lock: 9.897s, !lost, token 1, reason expired"},
 			metrics: []string{`hold.duration{reason=expired} 1: 9.897s`},
 		},
 		mutex.MaxHold: {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
 			end:     func(t *testing.T, r *rig) { time.Sleep(12 * time.Second) },
-			spans:   []string{"renew lock ~ acquire lock: 0s, ok, token 1", "release attempt: 0s, ok, token 1"},
+			spans: []string{"renew lock ~ acquire lock: 0s, ok, token 1", "release attempt: 0s, ok, token 1",
+				"hold lock < acquire lock: 10.999s, !lost, token 1, reason max_hold"},
 			metrics: []string{`hold.duration{reason=max_hold} 1: 10.999s`, `renew.duration{outcome=ok} 1: 0s`, `renew.validity{} 1: 0.5`},
 		},
 		mutex.Taken: {
@@ -174,7 +180,7 @@ func TestLosses(t *testing.T) {
 					t.Error(err)
 				}
 			},
-			spans:   []string{"release lock ~ acquire lock: 0s, ok, token 1"},
+			spans:   []string{"release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 3s, !lost, token 1, reason closed"},
 			metrics: []string{`hold.duration{reason=closed} 1: 3s`, `release.duration{outcome=ok} 1: 0s`},
 		},
 	} {
@@ -206,8 +212,9 @@ func (r *rig) wantTaken() {
 	}
 	took := renewed[0].EndTime().Sub(renewed[0].StartTime())
 	held := renewed[0].EndTime().Sub(r.ended()["acquire lock"][0].EndTime())
-	r.wantSpans(acquired("renew lock ~ acquire lock: " + took.String() + ", !lost, token 1")...)
-	r.wantMetrics(counted(`held{} 0`, `lost{reason=taken} 1`,
+	r.wantSpans(acquired("renew lock ~ acquire lock: "+took.String()+", !lost, token 1",
+		"hold lock < acquire lock: "+held.String()+", !lost, token 1, reason taken")...)
+	r.wantMetrics(counted(`held{} 0`, `lost{reason=taken} 1`, `failures{cause=other,operation=renew} 1`,
 		histogram(`hold.duration{reason=taken}`, held), histogram(`renew.duration{outcome=lost,error.type=lost}`, took))...)
 }
 
@@ -219,9 +226,9 @@ func TestUnlockOfATakenLock(t *testing.T) {
 		if err := r.m.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
 			t.Error(err)
 		}
-		r.wantSpans(acquired("release lock ~ acquire lock: 0s, !lost, token 1")...)
+		r.wantSpans(acquired("release lock ~ acquire lock: 0s, !lost, token 1", "hold lock < acquire lock: 1s, !lost, token 1, reason taken")...)
 		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=taken} 1: 1s`, `lost{reason=taken} 1`,
-			`release.duration{outcome=lost,error.type=lost} 1: 0s`)...)
+			`release.duration{outcome=lost,error.type=lost} 1: 0s`, `failures{cause=other,operation=release} 1`)...)
 	})
 }
 
@@ -243,9 +250,10 @@ func TestUnlockOfUnknownOutcome(t *testing.T) {
 			t.Error(err)
 		}
 		r.wantSpans(acquired(
+			"hold lock < acquire lock: 1.005s, ok, token 1, reason unlocked",
 			"release lock ~ acquire lock: 5ms, !unknown, token 1",
 			"release lock ~ acquire lock: 0s, ok, token 1")...)
-		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`,
+		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `failures{cause=other,operation=release} 1`,
 			`release.duration{outcome=unknown,error.type=unknown} 1: 0.005s`, `release.duration{outcome=ok} 1: 0s`)...)
 	})
 }

@@ -19,6 +19,9 @@ type layer struct {
 	t    *Instrumentation
 	next mutex.Observer // the observer below; nil if there is none
 	node string         // the name of the backend, if it is a backend.Namer
+
+	contention contention
+	stalls     stalls
 }
 
 // observing is a layer that is also an observer.
@@ -74,16 +77,29 @@ var (
 	batch   = &verb{"acquire", "acquire batch", ""}
 )
 
+// grants reports whether a call can get a lock.
+func (v *verb) grants() bool { return v == acquire || v == wait || v == batch }
+
 var verbs = map[backend.Op]*verb{backend.OpAcquire: acquire, backend.OpRenew: renew, backend.OpPark: park, backend.OpRelease: release}
 
-// call is one call of the backend. Its span and begun are zero unless it is measured.
+// call is one call of the backend. Only l and verb are set unless it is measured.
 type call struct {
 	l     *layer
 	of    *operation // the operation that makes the call, or nil
 	verb  *verb
-	span  trace.Span
+	keys  []string
+	span  *trace.Span // a pointer, since spans need not be comparable
+	owner *lockCall   // has adopted the span; or nil
 	begun time.Time
 }
+
+// above is what the layer of a session tells the layers of a quorum's nodes about a call of a Lock.
+type above struct {
+	lock   *lockCall
+	hidden bool // the call has no span, so its parts get none
+}
+
+type aboveKey struct{}
 
 // call begins to measure a call of the backend.
 func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Context, call) {
@@ -96,20 +112,60 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 	if measured {
 		c.begun = time.Now()
 	}
-	if c.of = l.operation(ctx); c.of != nil {
-		if v == acquire {
-			c.of.attempts.Add(1)
-		}
-		// An operation that is not recorded gets no child spans.
-		tracing = tracing && c.of.op != v.part && c.of.recorded
+	c.keys = of.Keys()
+	if c.of = l.operation(ctx); c.of != nil && v == acquire {
+		c.of.attempts.Add(1)
 	}
-	if tracing {
-		keys := of.Keys()
-		if ctx, c.span = l.span(ctx, v.span, keys[0]); v == batch {
-			c.span.SetAttributes(attrKeys.Int(len(keys)))
+	if c.asksForLock() {
+		l.contention.ask(c.of.lock.id, v)
+	}
+
+	var a above
+	switch {
+	case c.of == nil:
+		a, _ = ctx.Value(aboveKey{}).(above)
+		if a.lock != nil && v.grants() && a.lock.hasGivenUp() {
+			a.hidden = true
 		}
+	case c.of.lock == nil:
+		// An operation that is not recorded gets no child spans.
+		a.hidden = c.of.op == v.part || !c.of.recorded
+	default:
+		a = above{lock: c.of.lock, hidden: !c.of.lock.beginCall(v)}
+		if c.of.recorded {
+			ctx = context.WithValue(ctx, aboveKey{}, a)
+		}
+	}
+	if !tracing || a.hidden {
+		return ctx, c
+	}
+	c.span = new(trace.Span)
+	ctx, *c.span = l.span(ctx, v.span, c.keys[0])
+	if v == batch {
+		(*c.span).SetAttributes(attrKeys.Int(len(c.keys)))
+	}
+	if a.lock != nil && v.grants() {
+		c.owner = a.lock
+		c.owner.adopt(c.span)
 	}
 	return ctx, c
+}
+
+// asksForLock reports whether this is an Acquire or a Wait of a Lock.
+func (c call) asksForLock() bool { return c.of != nil && c.of.lock != nil && c.verb.grants() }
+
+// refusedBy returns the holder that has refused an Acquire of the lock, or nil.
+func (c call) refusedBy(r backend.Reply, err error) *holder {
+	results := r.Results()
+	if c.verb == acquire {
+		results = []backend.Result{{Lease: r.Lease(), Err: err}}
+	}
+	for i, result := range results[:min(len(results), len(c.keys))] {
+		if errors.Is(result.Err, backend.ErrHeld) && c.of.lock.wants(c.keys[i]) {
+			return c.l.t.holderOf(c.keys[i], result.Lease)
+		}
+	}
+	return nil
 }
 
 // span starts a span with the key and the node, and marks that of a reader.
@@ -134,7 +190,7 @@ func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err
 	if c.of != nil && (c.verb == wait && granted || c.verb == batch && !declined) {
 		c.of.attempts.Add(1) // no Acquire follows
 	}
-	if c.begun.IsZero() && c.span == nil {
+	if c.begun.IsZero() && c.span == nil && !c.asksForLock() {
 		return
 	}
 	o := outcomeOf(worstOf(r.Results(), err))
@@ -147,18 +203,27 @@ func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err
 		c.l.t.meters.took(ctx, c.l.t.meters.node, time.Since(c.begun),
 			labels{verb: c.verb.name, node: c.l.node, outcome: o.word, failure: o.failure()})
 	}
-	if c.span == nil {
+	var by *holder
+	if c.asksForLock() {
+		by = c.refusedBy(r, err)
+		c.of.lock.answered(o.failed, by)
+	}
+	if c.span == nil || c.owner != nil && !c.owner.disown(c.span) {
 		return
+	}
+	span := *c.span
+	if by != nil && by.token != 0 {
+		span.SetAttributes(attrHolder.Int64(int64(by.token)))
 	}
 	if granted {
 		token = r.Lease().Token
 	} else if c.verb == acquire || c.verb == wait {
 		token = 0 // it was only a floor
 	}
-	if token != 0 && c.span.IsRecording() && !reads(ctx) { // that of a reader fences nothing
-		c.span.SetAttributes(attrToken.Int64(int64(token)))
+	if token != 0 && span.IsRecording() && !reads(ctx) { // that of a reader fences nothing
+		span.SetAttributes(attrToken.Int64(int64(token)))
 	}
-	o.end(c.span)
+	o.end(span)
 }
 
 // worstOf returns the error that stands for a batch: its first failure, or else a refusal, or nil.

@@ -24,6 +24,7 @@ func TestLockAtOnceAndUnlock(t *testing.T) {
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
+			"hold lock < acquire lock: 3s, ok, token 1, reason unlocked",
 			"release lock ~ acquire lock: 0s, ok, token 1")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 0s`, `acquire.attempts{outcome=ok} 1: 1`, `waiting{} 0`, `held{} 0`,
 			`hold.duration{reason=unlocked} 1: 3s`, `release.duration{outcome=ok} 1: 0s`)
@@ -39,9 +40,9 @@ func TestLockAfterAWait(t *testing.T) {
 		}()
 		r.lock()
 		r.wantSpans(
-			"acquire attempt < acquire lock: 0s, held",
+			"acquire attempt < acquire lock: 0s, held, holder.token 1",
 			"wait < acquire lock: 2s, ok, token 2",
-			"acquire lock: 2s, ok, token 2, attempts 2")
+			"acquire lock: 2s, ok, token 2, attempts 2, holder.token 1")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 2s`, `acquire.attempts{outcome=ok} 1: 2`, `waiting{} 0`, `held{} 1`)
 	})
 }
@@ -56,10 +57,10 @@ func TestLockAfterAHint(t *testing.T) {
 		r.elsewhere(time.Second)
 		r.lock()
 		r.wantSpans(
-			"acquire attempt < acquire lock: 0s, held",
+			"acquire attempt < acquire lock: 0s, held, holder.token 1",
 			"wait < acquire lock: 1s, hint",
 			"acquire attempt < acquire lock: 0s, ok, token 2",
-			"acquire lock: 1s, ok, token 2, attempts 2")
+			"acquire lock: 1s, ok, token 2, attempts 2, holder.token 1")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 1s`, `acquire.attempts{outcome=ok} 1: 2`, `waiting{} 0`, `held{} 1`)
 	})
 }
@@ -71,7 +72,7 @@ func TestTryLockRefused(t *testing.T) {
 			t.Error(err)
 		}
 		r.wantSpans(
-			"acquire attempt < acquire lock: 0s, held",
+			"acquire attempt < acquire lock: 0s, held, holder.token 1",
 			"acquire lock: 0s, held, attempts 1, try true")
 		r.wantMetrics(`acquire.duration{outcome=held} 1: 0s`, `acquire.attempts{outcome=held} 1: 1`)
 	})
@@ -86,7 +87,7 @@ func TestTryLockRefusedInTheSameSession(t *testing.T) {
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
-			"acquire lock: 0s, held, attempts 0, try true")
+			"acquire lock ~ acquire lock: 0s, held, attempts 0, try true")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 0s`, `acquire.attempts{outcome=ok} 1: 1`, `waiting{} 0`, `held{} 1`,
 			`acquire.duration{outcome=held} 1: 0s`, `acquire.attempts{outcome=held} 1: 0`)
 	})
@@ -117,15 +118,19 @@ func TestWaitsThatWereGivenUp(t *testing.T) {
 					t.Error(err)
 				}
 				waited := outcome
+				cause := ", cause blocked"
+				metrics := []string{`failures{cause=blocked,operation=acquire} 1`, `stall.duration{} 1: 0s`}
 				if outcome == "closed" {
 					waited = "canceled" // by the session
+					cause = ""
+					metrics = nil
 				}
 				r.wantSpans(
-					"acquire attempt < acquire lock: 0s, held",
+					"acquire attempt < acquire lock: 0s, held, holder.token 1",
 					"wait < acquire lock: 5s, "+waited,
-					"acquire lock: 5s, "+outcome+", attempts 1",
+					"acquire lock: 5s, "+outcome+", attempts 1, holder.token 1"+cause,
 					"release attempt < acquire lock: 0s, ok")
-				r.wantMetrics(`acquire.duration{outcome=`+outcome+`} 1: 5s`, `acquire.attempts{outcome=`+outcome+`} 1: 1`, `waiting{} 0`)
+				r.wantMetrics(append(metrics, `acquire.duration{outcome=`+outcome+`} 1: 5s`, `acquire.attempts{outcome=`+outcome+`} 1: 1`, `waiting{} 0`)...)
 			})
 		})
 	}
@@ -168,9 +173,14 @@ func TestLocksThatFail(t *testing.T) {
 				if outcome == "invalid" {
 					spans = spans[:2] // nothing was sent
 				}
+				cause := "other"
+				if outcome == "deadline" {
+					cause = "unavailable"
+					spans[1] += ", cause unavailable"
+				}
 				r.wantSpans(spans...)
 				as := `{outcome=` + outcome + `,error.type=` + outcome + `}`
-				r.wantMetrics(`acquire.duration`+as+` 1: 5s`, `acquire.attempts`+as+` 1: 1`, `waiting{} 0`)
+				r.wantMetrics(`acquire.duration`+as+` 1: 5s`, `acquire.attempts`+as+` 1: 1`, `waiting{} 0`, `failures{cause=`+cause+`,operation=acquire} 1`)
 			})
 		})
 	}
@@ -205,7 +215,7 @@ func TestLockGrantedTooLate(t *testing.T) {
 			"acquire lock: 10s, !late, attempts 1",
 			"release attempt < acquire lock: 0s, !lost, token 1")
 		r.wantMetrics(`acquire.duration{outcome=late,error.type=late} 1: 10s`,
-			`acquire.attempts{outcome=late,error.type=late} 1: 1`, `waiting{} 0`)
+			`acquire.attempts{outcome=late,error.type=late} 1: 1`, `failures{cause=other,operation=acquire} 1`, `waiting{} 0`)
 	})
 }
 
@@ -226,6 +236,6 @@ func TestLockGrantedToAClosedSession(t *testing.T) {
 			"acquire lock: 1ms, !closed, attempts 1",
 			"release attempt < acquire lock: 0s, ok, token 1")
 		r.wantMetrics(`acquire.duration{outcome=closed,error.type=closed} 1: 0.001s`, `acquire.attempts{outcome=closed,error.type=closed} 1: 1`,
-			`waiting{} 0`)
+			`failures{cause=other,operation=acquire} 1`, `waiting{} 0`)
 	})
 }

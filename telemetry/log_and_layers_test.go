@@ -135,7 +135,7 @@ func TestTwoObservers(t *testing.T) {
 				if err := r.m.Unlock(t.Context()); err != nil {
 					t.Error(err)
 				}
-				r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1")...)
+				r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 3s, ok, token 1, reason unlocked")...)
 				r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 3s`, `release.duration{outcome=ok} 1: 0s`)...)
 				log.want(t,
 					`level=DEBUG msg="lock acquired" key=k duration=0s token=1 outcome=ok`,
@@ -160,7 +160,7 @@ func TestTwoInstrumentations(t *testing.T) {
 		outer.wantMetrics(metrics...)
 		inner.wantMetrics(metrics...)
 		for _, r := range []*rig{outer, inner} {
-			if got := r.ended(); len(r.spans.Ended()) != 3 || len(got["acquire lock"]) != 1 || len(got["acquire attempt"]) != 1 || len(got["release lock"]) != 1 {
+			if got := r.ended(); len(r.spans.Ended()) != 4 || len(got["acquire lock"]) != 1 || len(got["acquire attempt"]) != 1 || len(got["release lock"]) != 1 {
 				t.Errorf("got %v", got)
 			}
 		}

@@ -19,6 +19,9 @@ const (
 	attrKey      = attribute.Key("distmutex.key")
 	attrKeys     = attribute.Key("distmutex.keys")
 	attrToken    = attribute.Key("distmutex.token")
+	attrHolder   = attribute.Key("distmutex.holder.token")
+	attrLease    = attribute.Key("distmutex.lease.token")
+	attrCause    = attribute.Key("distmutex.cause")
 	attrTry      = attribute.Key("distmutex.try")
 	attrReader   = attribute.Key("distmutex.reader")
 	attrAttempts = attribute.Key("distmutex.attempts")
@@ -33,7 +36,8 @@ const (
 // those of calls cover the usual time-outs.
 var (
 	waitBounds    = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
-	holdBounds    = []float64{.001, .01, .1, .5, 1, 5, 10, 30, 60, 300, 900, 1800, 3600}
+	holdBounds    = []float64{.001, .0025, .005, .01, .025, .05, .075, .1, .15, .25, .5, .75, 1, 1.5, 2.5, 5, 7.5, 10, 15, 30, 60, 120, 300, 900, 1800, 3600}
+	stallBounds   = []float64{.001, 1, 10, 30, 60, 120, 300, 600, 1800, 3600}
 	callBounds    = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 	shareBounds   = []float64{.1, .2, .3, .4, .5, .6, .7, .8, .9}
 	attemptBounds = []float64{0, 1, 2, 3, 4, 6, 8, 12, 16, 32, 64}
@@ -43,13 +47,13 @@ var (
 type meters struct {
 	withKey bool
 	sets    sync.Map             // labels to *set
-	started sync.Map             // the keys whose series of lost exist; only "" unless withKey
+	started sync.Map             // the keys whose counters have their series; only "" unless withKey
 	idle    metric.MeterProvider // the global provider, if it had no SDK at New
 
-	acquire, hold, renew, release, node, validity metric.Float64Histogram
-	attempts                                      metric.Int64Histogram
-	waiting, held, aside                          metric.Int64UpDownCounter
-	lost                                          metric.Int64Counter
+	acquire, hold, renew, release, node, validity, stall metric.Float64Histogram
+	attempts                                             metric.Int64Histogram
+	waiting, held, aside                                 metric.Int64UpDownCounter
+	lost, failures                                       metric.Int64Counter
 }
 
 func newMeters(m metric.Meter, withKey bool) (*meters, error) {
@@ -71,6 +75,7 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 	seconds(&ms.renew, "distmutex.renew.duration", "How long attempts to renew took.", callBounds)
 	seconds(&ms.release, "distmutex.release.duration", "How long releases by Unlock and Close took.", callBounds)
 	seconds(&ms.node, "distmutex.node.duration", "How long calls of one lock server took.", callBounds)
+	seconds(&ms.stall, "distmutex.stall.duration", "For how long Locks had been giving up behind the same hold, when one more did.", stallBounds)
 	upDown(&ms.waiting, "distmutex.waiting", "{caller}", "Callers that Lock keeps waiting.")
 	upDown(&ms.held, "distmutex.held", "{lock}", "Locks held.")
 	upDown(&ms.aside, "distmutex.node.aside", "{node}", "Nodes set aside by a quorum.")
@@ -83,6 +88,9 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 	errs = append(errs, err)
 	ms.lost, err = m.Int64Counter("distmutex.lost", metric.WithUnit("{lock}"),
 		metric.WithDescription("Locks lost before they were unlocked."))
+	errs = append(errs, err)
+	ms.failures, err = m.Int64Counter("distmutex.failures", metric.WithUnit("{call}"),
+		metric.WithDescription("Locks that gave up, and calls to lock, renew or release that failed."))
 	return ms, errors.Join(append(errs, err)...)
 }
 
@@ -92,15 +100,19 @@ func (m *meters) enabled(ctx context.Context) bool {
 		return false
 	}
 	return m.acquire.Enabled(ctx) || m.held.Enabled(ctx) || m.lost.Enabled(ctx) || m.waiting.Enabled(ctx) ||
-		m.hold.Enabled(ctx) || m.attempts.Enabled(ctx) || m.renew.Enabled(ctx) || m.release.Enabled(ctx) || m.validity.Enabled(ctx)
+		m.hold.Enabled(ctx) || m.attempts.Enabled(ctx) || m.renew.Enabled(ctx) || m.release.Enabled(ctx) || m.validity.Enabled(ctx) ||
+		m.failures.Enabled(ctx) || m.stall.Enabled(ctx)
 }
 
 // lossReasons are the values of distmutex.reason on distmutex.lost.
 var lossReasons = []mutex.Reason{mutex.Expired, mutex.Taken, mutex.MaxHold, mutex.Closed, mutex.Together}
 
-// startLost makes the series of distmutex.lost exist with the value 0. An alert on a rising
+// counted has the values of distmutex.operation on distmutex.failures.
+var counted = map[mutex.Op]*verb{mutex.OpLock: acquire, mutex.OpRenew: renew, mutex.OpUnlock: release}
+
+// startCounters makes the series of the counters exist with the value 0. An alert on a rising
 // counter misses a series whose first sample is already 1.
-func (m *meters) startLost(ctx context.Context, key string) {
+func (m *meters) startCounters(ctx context.Context, key string) {
 	if !m.withKey {
 		key = ""
 	}
@@ -111,10 +123,30 @@ func (m *meters) startLost(ctx context.Context, key string) {
 	for _, reason := range lossReasons {
 		m.lost.Add(ctx, 0, m.with(labels{key: key, reason: string(reason)}).add...)
 	}
+	m.addFailures(ctx, 0, key, acquire, blocked)
+	for _, v := range counted {
+		m.addFailures(ctx, 0, key, v, unavailable)
+		m.addFailures(ctx, 0, key, v, other)
+	}
+}
+
+// countFailure counts an operation that has a cause, or has failed without being canceled.
+func (m *meters) countFailure(ctx context.Context, op mutex.Op, key string, out outcome) {
+	switch v := counted[op]; {
+	case v == nil:
+	case out.cause != "":
+		m.addFailures(ctx, 1, key, v, out.cause)
+	case out.failed && ctx.Err() == nil:
+		m.addFailures(ctx, 1, key, v, other)
+	}
+}
+
+func (m *meters) addFailures(ctx context.Context, n int64, key string, v *verb, why cause) {
+	m.failures.Add(ctx, n, m.with(labels{key: key, verb: v.name, cause: string(why)}).add...)
 }
 
 // labels are the attributes of a measurement; empty ones are left out.
-type labels struct{ key, outcome, failure, reason, node, verb string }
+type labels struct{ key, outcome, failure, reason, node, verb, cause string }
 
 // set is labels converted to the options that instruments take.
 type set struct {
@@ -134,7 +166,7 @@ func (m *meters) with(l labels) *set {
 	var kvs []attribute.KeyValue
 	for _, kv := range []attribute.KeyValue{
 		attrKey.String(validText(l.key)), attrOutcome.String(l.outcome), attrError.String(l.failure),
-		attrReason.String(l.reason), attrNode.String(l.node), attrVerb.String(l.verb),
+		attrReason.String(l.reason), attrNode.String(l.node), attrVerb.String(l.verb), attrCause.String(l.cause),
 	} {
 		if kv.Value.AsString() != "" {
 			kvs = append(kvs, kv)

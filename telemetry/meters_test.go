@@ -29,10 +29,14 @@ func (r *rig) wantMetrics(want ...string) {
 	}
 }
 
-// metrics returns all series but those of distmutex.lost that are still 0.
+// metrics returns all series but those of counters that are still 0.
 func (r *rig) metrics() []string {
 	r.t.Helper()
-	return slices.DeleteFunc(r.allMetrics(), isNoLoss)
+	return slices.DeleteFunc(r.allMetrics(), func(s string) bool { return isNoLoss(s) || isNoFailure(s) })
+}
+
+func isNoFailure(series string) bool {
+	return strings.HasPrefix(series, "failures{") && strings.HasSuffix(series, "} 0")
 }
 
 func isNoLoss(series string) bool {

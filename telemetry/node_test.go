@@ -46,6 +46,7 @@ func TestNodesOfAQuorum(t *testing.T) {
 			"release attempt < release lock: 0s, ok, token 1, node a",
 			"release attempt < release lock: 0s, ok, token 1, node b",
 			"release attempt < release lock: 0s, ok, token 1, node c",
+			"hold lock < acquire lock: 1s, ok, token 1, reason unlocked",
 			"release lock ~ acquire lock: 0s, ok, token 1")
 		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `release.duration{outcome=ok} 1: 0s`,
 			`node.duration{node=a,operation=acquire,outcome=ok} 1: 0s`,
@@ -120,9 +121,9 @@ func TestNodeAlone(t *testing.T) {
 		r.elsewhere(time.Second)
 		r.lock()
 		r.wantSpans(
-			"acquire attempt < acquire lock: 0s, held, node a",
+			"acquire attempt < acquire lock: 0s, held, node a, holder.token 1",
 			"wait < acquire lock: 1s, ok, token 2, node a",
-			"acquire lock: 1s, ok, token 2, attempts 2, node a")
+			"acquire lock: 1s, ok, token 2, attempts 2, node a, holder.token 1")
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 1s`, `acquire.attempts{outcome=ok} 1: 2`, `waiting{} 0`, `held{} 1`,
 			`node.duration{node=a,operation=acquire,outcome=held} 1: 0s`)
 	})

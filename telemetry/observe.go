@@ -7,6 +7,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -15,7 +16,9 @@ import (
 type operation struct {
 	op         mutex.Op
 	try        bool
-	metrics    bool // metrics were enabled at its start; otherwise its end is not counted either
+	reader     bool
+	lock       *lockCall // nil unless op is OpLock
+	metrics    bool      // metrics were enabled at its start; otherwise its end is not counted either
 	begun      time.Time
 	left, term time.Duration // of a renewal: see mutex.Event
 	span       trace.Span
@@ -56,7 +59,7 @@ func (l *layer) Observe(ctx context.Context, e mutex.Event) (context.Context, fu
 	case mutex.OpAcquired:
 		l.acquired(ctx, e)
 	case mutex.OpEnded:
-		l.ended(ctx, e)
+		end = l.ended(ctx, e)
 	}
 	return pass(l.next, ctx, e, end)
 }
@@ -84,10 +87,11 @@ func (l *layer) begin(ctx context.Context, e mutex.Event, name string, how ...tr
 	if !tracing && !metrics {
 		return ctx, nil
 	}
-	o := &operation{op: e.Op, try: e.Try, metrics: metrics, begun: time.Now(), left: e.Left, term: e.Term, span: noSpan}
+	o := &operation{op: e.Op, try: e.Try, reader: e.Reader, metrics: metrics, begun: time.Now(), left: e.Left, term: e.Term, span: noSpan}
 	if e.Batched {
 		o.attempts.Store(1)
 	}
+	caller := trace.SpanFromContext(ctx)
 	if tracing {
 		if e.Reader != reads(ctx) {
 			ctx = context.WithValue(ctx, readerKey{}, e.Reader)
@@ -95,14 +99,19 @@ func (l *layer) begin(ctx context.Context, e mutex.Event, name string, how ...tr
 		ctx, o.span = l.span(ctx, name, e.Key, append(how, l.spanOptions(e)...)...)
 		o.recorded = o.span.IsRecording()
 	}
+	if e.Op == mutex.OpLock {
+		o.lock = l.newLockCall(ctx, o, e)
+		o.lock.hold.parent = caller
+	}
 	if metrics && e.Op == mutex.OpLock {
-		l.t.meters.startLost(ctx, e.Key) // if New could not: the key or the provider is new
+		l.t.meters.startCounters(ctx, e.Key) // if New could not: the key or the provider is new
 		if !e.Try {
 			l.t.meters.count(ctx, l.t.meters.waiting, 1, e.Key)
 		}
 	}
 	octx := context.WithValue(ctx, operationOf{l}, o)
-	return octx, func(err error) { l.end(octx, o, e.Key, outcomeOf(err)) }
+	key := e.Key // or e would escape, also while nothing records
+	return octx, func(err error) { l.end(octx, o, key, outcomeOf(err)) }
 }
 
 // noSpan is the span of an operation that is not traced.
@@ -125,7 +134,14 @@ func (l *layer) spanOptions(e mutex.Event) []trace.SpanStartOption {
 }
 
 func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) {
+	switch {
+	case o.op == mutex.OpLock:
+		out = o.lock.end(out)
+	case out.failed && !backend.IsDefinite(out.err) && o.timedOut(ctx):
+		out.cause = unavailable
+	}
 	if o.metrics {
+		l.t.meters.countFailure(ctx, o.op, key, out)
 		m, took := l.t.meters, time.Since(o.begun)
 		as := labels{key: key, outcome: out.word, failure: out.failure()}
 		switch o.op {
@@ -150,36 +166,21 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 	out.end(o.span)
 }
 
+// timedOut reports whether the session has stopped waiting for the answer to a renewal or a release.
+func (o *operation) timedOut(ctx context.Context) bool {
+	if o.op == mutex.OpRenew { // Unlock cancels a renewal
+		return ctx.Err() == context.DeadlineExceeded
+	}
+	return o.op == mutex.OpUnlock && ctx.Err() != nil
+}
+
 // lockOperation returns the Lock that began the hold of e, or nil if it was not measured.
 func (l *layer) lockOperation(e mutex.Event) *operation {
 	if e.Link == nil || !l.t.tracing() && !l.t.meters.enabled(e.Link) {
 		return nil
 	}
-	return l.operation(e.Link)
-}
-
-func (l *layer) acquired(ctx context.Context, e mutex.Event) {
-	o := l.lockOperation(e)
-	if o == nil {
-		return
+	if o := l.operation(e.Link); o != nil && o.lock != nil {
+		return o
 	}
-	if e.Token != 0 && o.span.IsRecording() {
-		o.span.SetAttributes(attrToken.Int64(int64(e.Token)))
-	}
-	if o.metrics {
-		l.t.meters.count(ctx, l.t.meters.held, 1, e.Key)
-	}
-}
-
-func (l *layer) ended(ctx context.Context, e mutex.Event) {
-	o := l.lockOperation(e)
-	if o == nil || !o.metrics {
-		return
-	}
-	m, why := l.t.meters, labels{key: e.Key, reason: string(e.Why)}
-	m.count(ctx, m.held, -1, e.Key)
-	m.took(ctx, m.hold, e.Held, why)
-	if e.Why != mutex.Unlocked {
-		m.lost.Add(ctx, 1, m.with(why).add...)
-	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/metric"
@@ -56,6 +57,7 @@ func TestInstruments(t *testing.T) {
 		r.session.Close(t.Context())
 		r.use(r.tel.Middleware(r.server), nil)
 		r.lock()
+		r.request(time.Second, r.m.Lock)
 		r.m.Unlock(t.Context())
 		var data metricdata.ResourceMetrics
 		if err := r.reader.Collect(t.Context(), &data); err != nil {
@@ -75,12 +77,13 @@ func TestInstruments(t *testing.T) {
 			"distmutex.acquire.duration": "s", "distmutex.hold.duration": "s", "distmutex.renew.duration": "s",
 			"distmutex.release.duration": "s", "distmutex.node.duration": "s", "distmutex.acquire.attempts": "{attempt}",
 			"distmutex.waiting": "{caller}", "distmutex.held": "{lock}", "distmutex.lost": "{lock}", "distmutex.renew.validity": "1",
+			"distmutex.failures": "{call}", "distmutex.stall.duration": "s",
 		} {
 			if units[name] != unit {
 				t.Errorf("%s: unit %q, want %q", name, units[name], unit)
 			}
 		}
-		if len(units) != 10 {
+		if len(units) != 12 {
 			t.Errorf("got %v", units)
 		}
 	})
@@ -116,7 +119,7 @@ func TestMetricsOrTracesAlone(t *testing.T) {
 		}
 		r := &rig{t: t, reader: reader, spans: spans}
 		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 0s`, `release.duration{outcome=ok} 1: 0s`)...)
-		r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1")...)
+		r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 0s, ok, token 1, reason unlocked")...)
 	})
 }
 
@@ -205,8 +208,8 @@ func TestGlobalProvidersSetLater(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	r.wantNoLoss("")
-	if got := len(r.spans.Ended()); got != 4 {
-		t.Errorf("%d spans, want 4", got)
+	if got := len(r.spans.Ended()); got != 5 {
+		t.Errorf("%d spans, want 5", got)
 	}
 }
 

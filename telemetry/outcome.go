@@ -15,8 +15,18 @@ import (
 type outcome struct {
 	word   string
 	failed bool
+	cause  cause // may be empty
 	err    error
 }
+
+// cause says whether the lock or the store is the reason for an error.
+type cause string
+
+const (
+	blocked     cause = "blocked"     // a Lock has given up waiting for a holder
+	unavailable cause = "unavailable" // the store is down, or has not answered in time
+	other       cause = "other"       // only on distmutex.failures
+)
 
 const (
 	ok   = "ok"
@@ -26,7 +36,11 @@ const (
 // outcomeOf classifies err. ErrHeld is never a failure, even if the caller's deadline
 // passed while it waited.
 func outcomeOf(err error) outcome {
-	return outcome{word: errorType(err), failed: err != nil && !errors.Is(err, backend.ErrHeld), err: err}
+	o := outcome{word: errorType(err), failed: err != nil && !errors.Is(err, backend.ErrHeld), err: err}
+	if errors.Is(err, backend.ErrUnavailable) {
+		o.cause = unavailable
+	}
+	return o
 }
 
 // waited returns the outcome of a wait. It is not a failure if the caller gave up.
@@ -78,6 +92,9 @@ func (o outcome) failure() string {
 func (o outcome) end(span trace.Span) {
 	if span.IsRecording() {
 		span.SetAttributes(attrOutcome.String(o.word))
+		if o.cause != "" {
+			span.SetAttributes(attrCause.String(string(o.cause)))
+		}
 		if o.failed {
 			span.SetAttributes(attrError.String(o.word))
 			span.SetStatus(codes.Error, validText(o.err.Error()))

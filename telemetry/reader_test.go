@@ -20,6 +20,7 @@ func TestSpansOfAReaderAreMarkedAndHaveNoToken(t *testing.T) {
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, ok, reader true",
 			"acquire lock: 0s, ok, attempts 1, reader true",
+			"hold lock < acquire lock: 4s, ok, reader true, reason unlocked",
 			"renew lock ~ acquire lock: 0s, ok, reader true",
 			"release lock ~ acquire lock: 0s, ok, reader true")
 	})

@@ -24,6 +24,7 @@ func TestRevokeIsSeen(t *testing.T) {
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
+			"hold lock < acquire lock: 9.897s, !lost, token 1, reason expired",
 			"revoke lock: 10.101s, ok, token 1")
 		if want := `level=WARN msg="distmutex: lock revoked" key=k duration=10.101s token=1`; !strings.Contains(log.String(), want) {
 			t.Errorf("the log does not say %q:\n%s", want, &log)

@@ -140,8 +140,11 @@ func (r *rig) wantSpans(want ...string) {
 	for _, s := range r.spans.Ended() {
 		got = append(got, r.describe(s, r.names()))
 	}
-	if len(r.spans.Started()) != len(got) {
-		r.t.Errorf("%d spans started, %d ended", len(r.spans.Started()), len(got))
+	for _, s := range r.spans.Started() {
+		stillHeld := s.Name() == "hold lock" && r.m != nil && r.m.Current() != nil
+		if s.EndTime().IsZero() && !stillHeld {
+			r.t.Errorf("the span %q has not ended", s.Name())
+		}
 	}
 	slices.Sort(got) // what ends at one time, ends in any order
 	slices.Sort(want)
@@ -193,7 +196,7 @@ func (r *rig) describe(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) s
 		r.t.Errorf("%s: status %v, error.type %q, outcome %q", s.Name(), s.Status(), failure.AsString(), outcome)
 	}
 	line += ", " + outcome
-	for _, name := range []string{"token", "attempts", "try", "reader", "keys", "node"} {
+	for _, name := range []string{"token", "attempts", "try", "reader", "keys", "node", "holder.token", "lease.token", "cause", "reason"} {
 		if v, ok := attrs["distmutex."+name]; ok && v != attribute.BoolValue(false) {
 			line += fmt.Sprintf(", %s %v", name, v.AsInterface())
 		}

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"context"
 	"reflect"
+	"sync"
 	"sync/atomic"
 
 	"go.opentelemetry.io/otel"
@@ -41,7 +42,8 @@ type Instrumentation struct {
 	global    bool                                 // the provider is the global one, which may have no SDK yet
 	idle      atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
 
-	meters *meters
+	meters  *meters
+	holders sync.Map // leaseID to *holder, for the traced holds of all layers
 }
 
 // New creates the instruments. It returns the error of the MeterProvider, or a
@@ -73,7 +75,7 @@ func New(o *Options) (*Instrumentation, error) {
 	}
 	switch enabled := t.meters.enabled(context.Background()); {
 	case enabled && !opts.KeyOnMetrics:
-		t.meters.startLost(context.Background(), "")
+		t.meters.startCounters(context.Background(), "")
 	case !enabled && !explicit && reflect.ValueOf(opts.MeterProvider).Comparable():
 		t.meters.idle = opts.MeterProvider
 	}
@@ -101,6 +103,8 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 		return b
 	}
 	l := &layer{t: t}
+	l.contention.locks = make(map[lockID]*lockState)
+	l.stalls.byID = make(map[stallID]stall)
 	l.next, _ = backend.As[mutex.Observer](b)
 	if named, ok := backend.As[backend.Namer](b); ok {
 		l.node = validText(named.Name())

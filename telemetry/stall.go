@@ -1,0 +1,74 @@
+package telemetry
+
+import (
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+const (
+	// stallGap is the time without a caller that gives up after which a stall counts as over.
+	stallGap = 10 * time.Minute
+
+	// maxStalls bounds the locks whose stalls a layer remembers.
+	maxStalls = 1024
+)
+
+// stalls tells a stuck lock from a busy one. Callers give up on both, but a busy lock changes hands.
+type stalls struct {
+	mu   sync.Mutex
+	byID map[stallID]stall
+}
+
+// stallID keeps readers and writers apart, since a reader that hangs blocks only the writers.
+type stallID struct {
+	lock   lockID
+	reader bool
+}
+
+// stall is a series of Locks that have given up, with no sign that the lock has changed hands.
+type stall struct {
+	holder      backend.Token // zero if unknown
+	first, last time.Time
+}
+
+// extend notes a Lock that has given up behind holder, which may be zero. It returns the age of the stall.
+func (all *stalls) extend(id stallID, holder backend.Token) time.Duration {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	now := time.Now()
+	s, known := all.byID[id]
+	if !known && len(all.byID) >= maxStalls {
+		all.dropStalest()
+	}
+	changedHands := holder != 0 && s.holder != 0 && holder != s.holder
+	if !known || changedHands || now.Sub(s.last) > stallGap {
+		s = stall{first: now}
+	}
+	if holder != 0 {
+		s.holder = holder
+	}
+	s.last = now
+	all.byID[id] = s
+	return now.Sub(s.first)
+}
+
+// end notes that a caller has got the lock.
+func (all *stalls) end(id stallID) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.byID, id)
+}
+
+func (all *stalls) dropStalest() {
+	var stalest stallID
+	var last time.Time
+	for id, s := range all.byID {
+		if last.IsZero() || s.last.Before(last) {
+			stalest = id
+			last = s.last
+		}
+	}
+	delete(all.byID, stalest)
+}

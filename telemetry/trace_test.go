@@ -1,0 +1,324 @@
+package telemetry_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/telemetry"
+)
+
+// twoProcesses runs f with two processes on one server, and then with two on a quorum.
+func twoProcesses(t *testing.T, f func(t *testing.T, a, b *rig)) {
+	for _, n := range []int{1, 3} {
+		t.Run(fmt.Sprint(n, " nodes"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var servers []backend.Backend
+				for range n {
+					servers = append(servers, memory.New(nil))
+				}
+				f(t, newProcess(t, servers), newProcess(t, servers))
+			})
+		})
+	}
+}
+
+func newProcess(t *testing.T, servers []backend.Backend) *rig {
+	r := newRig(t, nil)
+	var nodes []backend.Backend
+	for _, s := range servers {
+		nodes = append(nodes, r.tel.Middleware(s))
+	}
+	b := nodes[0]
+	if len(nodes) > 1 {
+		q, err := quorum.New(nodes, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { q.Close(context.Background()) })
+		b = r.tel.Middleware(q)
+	}
+	r.use(b, &mutex.Options{Report: func(string, error) {}})
+	t.Cleanup(func() {
+		r.session.Close(context.Background())
+		time.Sleep(time.Minute)
+		if n := telemetry.Tracked(b); n != 0 {
+			t.Errorf("the layer still tracks %d locks and holds", n)
+		}
+	})
+	return r
+}
+
+// request calls f in a new trace, with a deadline.
+func (r *rig) request(d time.Duration, f func(context.Context) error) trace.TraceID {
+	ctx, cancel := context.WithTimeout(r.t.Context(), d)
+	defer cancel()
+	ctx, span := r.tracer().Start(ctx, "request")
+	defer span.End()
+	_ = f(ctx) // the tests read the outcome from the spans
+	return span.SpanContext().TraceID()
+}
+
+func (r *rig) trace(id trace.TraceID) []sdktrace.ReadOnlySpan {
+	synctest.Wait()
+	return slices.DeleteFunc(r.spans.Ended(), func(s sdktrace.ReadOnlySpan) bool { return s.SpanContext().TraceID() != id })
+}
+
+// span returns the first span of a trace with that name.
+func (r *rig) span(id trace.TraceID, name string) sdktrace.ReadOnlySpan {
+	r.t.Helper()
+	for _, s := range r.trace(id) {
+		if s.Name() == name {
+			return s
+		}
+	}
+	r.t.Fatalf("the trace has no span %q", name)
+	return nil
+}
+
+func (r *rig) wantSpan(id trace.TraceID, name, want string) {
+	r.t.Helper()
+	if got := r.describe(r.span(id, name), r.names()); got != name+want {
+		r.t.Errorf("got  %s\nwant %s", got, name+want)
+	}
+}
+
+func attributeOf(s sdktrace.ReadOnlySpan, name string) string {
+	for _, kv := range s.Attributes() {
+		if string(kv.Key) == "distmutex."+name {
+			return fmt.Sprint(kv.Value.AsInterface())
+		}
+	}
+	return ""
+}
+
+func (r *rig) wantAttribute(id trace.TraceID, name, want string) {
+	r.t.Helper()
+	if got := attributeOf(r.span(id, "acquire lock"), name); got != want {
+		r.t.Errorf("%s is %q, want %q", name, got, want)
+	}
+}
+
+func (r *rig) wantLink(waiter, holder trace.TraceID) {
+	r.t.Helper()
+	links := r.span(waiter, "acquire lock").Links()
+	if len(links) != 1 || !links[0].SpanContext.Equal(r.span(holder, "acquire lock").SpanContext()) {
+		r.t.Errorf("got the links %v, want one to the trace %v", links, holder)
+	}
+}
+
+func TestWaitersLeadToTheirHolder(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *rig) {
+		holder := a.request(time.Second, a.m.Lock)
+		a.wantAttribute(holder, "holder.token", "")
+		for _, r := range []*rig{a, b} {
+			var waiters [4]trace.TraceID // at most one of them asks the store
+			var all sync.WaitGroup
+			for i := range waiters {
+				all.Go(func() {
+					time.Sleep(time.Duration(i/2) * 300 * ms)
+					waiters[i] = r.request(time.Second, r.m.Lock)
+				})
+			}
+			all.Wait()
+			for _, waiter := range waiters {
+				r.wantAttribute(waiter, "holder.token", fmt.Sprint(int64(a.m.Current().Token())))
+				r.wantAttribute(waiter, "cause", "blocked")
+				if r == a {
+					r.wantLink(waiter, holder)
+				}
+			}
+		}
+	})
+}
+
+func TestWaiterLinksToAHolderInAnotherSession(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, r *rig) {
+		holder := r.request(time.Second, r.m.Lock)
+		r.use(r.tel.Middleware(r.server), nil)
+		r.wantLink(r.request(time.Second, r.m.Lock), holder)
+	})
+}
+
+func TestWriterLinksToTheOldestReader(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, r, _ *rig) {
+		rw := r.session.RWMutex("k")
+		first := r.request(time.Second, rw.RLock)
+		r.request(time.Second, rw.RLock)
+		r.wantLink(r.request(500*ms, rw.Lock), first)
+	})
+}
+
+func TestHoldAfterAHandOver(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *rig) {
+		first := a.request(time.Second, a.m.Lock)
+		time.AfterFunc(5*ms, func() { a.m.Unlock(t.Context()) })
+		second := a.request(time.Second, a.m.Lock)
+		a.wantLink(second, first)
+		token := int64(a.m.Current().Token())
+
+		told := attributeOf(b.span(b.request(time.Second, b.m.Lock), "acquire lock"), "holder.token")
+		if told == "" {
+			t.Fatal("the waiter names no holder")
+		}
+		if told != fmt.Sprint(token) {
+			a.wantAttribute(second, "lease.token", told)
+		}
+		a.m.Unlock(t.Context())
+		a.wantSpan(second, "hold lock", fmt.Sprintf(" < request: 1s, ok, token %d, reason unlocked", token))
+	})
+}
+
+func TestInheritedWaitStaysOutOfTheFirstTrace(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *rig) {
+		a.lock()
+		synctest.Wait() // for the last node
+		time.AfterFunc(3*time.Second, func() { a.m.Unlock(t.Context()) })
+		gaveUp := make(chan trace.TraceID, 1)
+		deadline := time.Now().Add(time.Second)
+		go func() { gaveUp <- b.request(time.Second, b.m.Lock) }()
+		time.Sleep(500 * ms)
+		second := b.request(time.Minute, b.m.Lock)
+
+		for _, s := range b.trace(<-gaveUp) {
+			if s.EndTime().After(deadline) || attributeOf(s, "token") != "" {
+				t.Errorf("the trace of the caller that gave up has %s", b.describe(s, b.names()))
+			}
+		}
+		b.wantAttribute(second, "token", fmt.Sprint(int64(b.m.Current().Token())))
+		if got, want := b.span(second, "wait").StartTime(), deadline.Add(-500*ms); !got.Equal(want) {
+			t.Errorf("the second caller's wait begins at %v, want %v", got, want)
+		}
+	})
+}
+
+func TestFullSemaphoreMakesFewSpans(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *rig) {
+		use := func(r *rig, weight int) func(context.Context) error {
+			return func(ctx context.Context) error {
+				return r.session.Semaphore("k", 20).Do(ctx, weight, func(context.Context) error {
+					time.Sleep(5 * time.Second)
+					return nil
+				})
+			}
+		}
+		go a.request(time.Minute, use(a, 20))
+		time.Sleep(time.Second)
+		for _, patience := range []time.Duration{2 * time.Second, time.Minute} {
+			waiter := b.request(patience, use(b, 1))
+			var got []string
+			for _, s := range b.trace(waiter) {
+				parent := b.names()[s.Parent().SpanID()]
+				if ofNode := parent == "acquire attempt" || parent == "release lock"; !ofNode {
+					got = append(got, s.Name())
+				}
+			}
+			want := []string{"acquire attempt", "wait", "acquire lock", "request"}
+			if patience == time.Minute {
+				want = slices.Insert(want, 3, "release lock", "hold lock")
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("got the spans %q, want %q", got, want)
+			}
+			if s := b.span(waiter, "wait"); s.EndTime().Sub(s.StartTime()) < 2*time.Second {
+				t.Errorf("got %s, want the whole wait", b.describe(s, b.names()))
+			}
+			if attributeOf(b.span(waiter, "acquire lock"), "holder.token") == "" {
+				t.Error("the waiter names no holder")
+			}
+		}
+		if n := len(a.ended()["hold lock"]); n != 1 {
+			t.Errorf("a hold of 20 slots has %d spans, want 1", n)
+		}
+	})
+}
+
+func TestLossFailsTheCallersTrace(t *testing.T) {
+	bubble(t, renewing, func(t *testing.T, r *rig) {
+		id := r.request(time.Hour, func(outer context.Context) error {
+			return r.m.Do(outer, func(ctx context.Context) error {
+				if trace.SpanFromContext(ctx) != trace.SpanFromContext(outer) {
+					t.Error("the caller's spans get another parent")
+				}
+				<-ctx.Done()
+				return nil
+			})
+		})
+		r.wantSpan(id, "hold lock", " < request: 59.999s, !lost, token 1, reason max_hold")
+	})
+}
+
+func TestLeaderHasNoHoldSpanAndStandbyIsNotBlocked(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, a, b *rig) {
+		a.m.Lead(t.Context(), func(context.Context) error {
+			standby := b.m.ForLeader().With(mutex.LockOptions{Label: "b"})
+			b.wantAttribute(b.request(time.Second, standby.Lock), "cause", "")
+			return nil
+		})
+		if all := a.ended(); len(all["hold lock"]) != 0 || len(all["release lock"]) != 1 {
+			t.Errorf("got %v, want a release and no hold", all)
+		}
+	})
+}
+
+func TestCallerBehindASilentStoreIsNotBlocked(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, r *rig) {
+		r.server.OnAcquire(silent)
+		go r.request(2*time.Second, r.m.Lock)
+		synctest.Wait()
+		r.wantAttribute(r.request(time.Second, r.m.Lock), "cause", "unavailable")
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestOutageHasACause(t *testing.T) {
+	bubble(t, &mutex.Options{Patience: -1}, func(t *testing.T, r *rig) {
+		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, errors.Join(backend.ErrUnavailable, errLink)
+		})
+		r.wantSpan(r.request(time.Second, r.m.TryLock), "acquire lock", " < request: 0s, !unknown, attempts 1, try true, cause unavailable")
+	})
+}
+
+func TestStallLastsWhileOneHolderBlocks(t *testing.T) {
+	for name, tc := range map[string]struct {
+		between func(holder *rig)
+		want    string
+	}{
+		"the same holder": {func(*rig) {}, "2: 11s"},
+		"a long gap":      {func(*rig) { time.Sleep(10 * time.Minute) }, "2: 0s"},
+		"another holder": {func(holder *rig) {
+			holder.m.Unlock(holder.t.Context())
+			synctest.Wait()
+			holder.lock()
+		}, "2: 0s"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, b *rig) {
+				a.lock()
+				synctest.Wait() // for the last node
+				b.request(time.Second, b.m.Lock)
+				time.Sleep(10 * time.Second)
+				tc.between(a)
+				synctest.Wait()
+				b.request(time.Second, b.m.Lock)
+				if got := b.metrics(); !slices.Contains(got, "stall.duration{} "+tc.want) {
+					t.Errorf("want stalls of %s in\n%s", tc.want, strings.Join(got, "\n"))
+				}
+			})
+		})
+	}
+}
