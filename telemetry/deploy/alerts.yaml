@@ -20,6 +20,46 @@ groups:
           and count_over_time(distmutex_acquire_duration_seconds_count[15m])
           < on (job, instance) group_left () max by (job, instance) (count_over_time(distmutex_lost_total[15m]))
 
+      # Locks that gave up behind a hold which had made others give up five minutes before. If your
+      # holds may block callers for longer, choose a higher bucket. Prometheus 3 stores 300 as 300.0.
+      - record: distmutex:stuck_calls:total
+        expr: >-
+          distmutex_stall_duration_seconds_count
+          - ignoring (le) distmutex_stall_duration_seconds_bucket{le=~"300|300.0"}
+
+      - alert: DistmutexLockStuck
+        expr: sum by (job) (increase(distmutex:stuck_calls:total[10m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'callers of {{ $labels.job }} have been giving up behind one holder for five minutes'
+          description: >-
+            The store answers, but a lock does not change hands. Run dmutex list, or open a span with
+            distmutex.cause=blocked and search for its distmutex.holder.token.
+
+      - alert: DistmutexStoreUnavailable
+        expr: >-
+          sum by (job) (rate(distmutex_failures_total{distmutex_operation="acquire", distmutex_cause="unavailable"}[3m]))
+          / sum by (job) (rate(distmutex_acquire_duration_seconds_count[3m])) > 0.1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'the store is unavailable to {{ $value | humanizePercentage }} of the calls of {{ $labels.job }} to lock'
+          description: It is down, unreachable, or slower than the callers' deadlines. Run dmutex doctor.
+
+      # Renewals and releases never wait for a holder, so their time is the store's.
+      - alert: DistmutexStoreSlow
+        expr: >-
+          histogram_quantile(0.5, sum by (job, le) (rate(distmutex_release_duration_seconds_bucket{distmutex_outcome="ok"}[5m]))) > 0.5
+          or histogram_quantile(0.5, sum by (job, le) (rate(distmutex_renew_duration_seconds_bucket{distmutex_outcome="ok"}[5m]))) > 0.5
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'the store takes {{ $value | humanizeDuration }} to answer {{ $labels.job }}'
+          description: The store or the network is overloaded, and each lock serves fewer callers.
+
       - alert: DistmutexLockLost
         expr: increase(distmutex_lost_total{distmutex_reason=~"expired|taken"}[10m]) > 0
         labels:

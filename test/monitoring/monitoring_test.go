@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -42,7 +43,7 @@ var situations = []situation{
 	{"the store is away for longer than a term", []string{"DistmutexLockLost"}, func(p *program) {
 		outageUnderLock(p, 15*time.Second)
 	}},
-	{"the store stays away", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) { p.outage(time.Hour, p.nodes...) }},
+	{"the store stays away", []string{"DistmutexNodeAside", "DistmutexStoreFails", "DistmutexStoreUnavailable"}, func(p *program) { p.outage(time.Hour, p.nodes...) }},
 	{"a job hangs", []string{"DistmutexHolderHangs"}, func(p *program) {
 		p.job(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
 	}},
@@ -77,7 +78,11 @@ func outageUnderLock(p *program, d time.Duration) {
 }
 
 // someOfEverything gives each metric and label a value.
-func someOfEverything(p *program) { p.outage(2*time.Minute, p.nodes...) }
+func someOfEverything(p *program) {
+	p.outage(2*time.Minute, p.nodes...)
+	p.every(time.Minute, func() { p.request("job", time.Second) })
+	p.job(p.Mutex("job"), time.Hour)
+}
 
 func TestEachNameIsExported(t *testing.T) {
 	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
@@ -104,12 +109,11 @@ func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
 	for i, s := range slices.Concat(situations, nightlySituations) {
 		fired = append(fired, s.alerts...)
 		t.Run(s.name, func(t *testing.T) {
-			ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
-			for _, alert := range s.alerts {
-				ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
-			}
-			evaluate(t, promtool, record(t, i < len(situations), s.happen), ever)
+			evaluate(t, promtool, record(t, i < len(situations), s.happen), onlyFired(s.alerts))
 		})
+	}
+	for _, i := range incidents {
+		fired = append(fired, i.alerts...)
 	}
 	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1) {
 		if !slices.Contains(fired, rule[1]) {
@@ -118,18 +122,44 @@ func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
 	}
 }
 
-func TestEachQueryOfTheDashboardHasData(t *testing.T) {
-	promtool := findPromtool(t)
+// onlyFired wants that these alerts have fired at some time, and no others.
+func onlyFired(alerts []string) query {
+	ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
+	for _, alert := range alerts {
+		ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
+	}
+	return ever
+}
+
+// curves returns the queries of the dashboard, by "title/legend".
+func curves(t *testing.T) map[string]string {
 	var dashboard struct {
-		Panels []struct{ Targets []struct{ Expr string } }
+		Panels []struct {
+			Title   string
+			Targets []struct{ Expr, LegendFormat string }
+		}
 	}
 	must(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
 	variables := strings.NewReplacer("$job", ".*", "$__rate_interval", "4m")
-	var all []query
+	all := map[string]string{}
 	for _, panel := range dashboard.Panels {
-		for _, target := range panel.Targets { // the comparison drops NaN
-			all = append(all, query{Expr: "group((" + variables.Replace(target.Expr) + ") >= 0)", Want: []sample{{"{}", 1}}})
+		for _, target := range panel.Targets {
+			all[panel.Title+"/"+target.LegendFormat] = variables.Replace(target.Expr)
 		}
+	}
+	return all
+}
+
+// highest wants that the largest value of expr passes a comparison, which NaN never does.
+func highest(expr, comparison string) query {
+	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{"{}", 1}}}
+}
+
+func TestEachQueryOfTheDashboardHasData(t *testing.T) {
+	promtool := findPromtool(t)
+	var all []query
+	for _, expr := range curves(t) {
+		all = append(all, highest(expr, ">= 0"))
 	}
 	if len(all) == 0 {
 		t.Fatal("the dashboard has no query")
@@ -137,7 +167,7 @@ func TestEachQueryOfTheDashboardHasData(t *testing.T) {
 	evaluate(t, promtool, record(t, true, someOfEverything), all...)
 }
 
-// query is an expression, and its result after the last scrape.
+// query is an expression, and its result. The default time is the last scrape.
 type query struct {
 	Expr string   `json:"expr"`
 	At   string   `json:"eval_time"`
@@ -153,7 +183,7 @@ type sample struct {
 func evaluate(t *testing.T, promtool string, input []series, queries ...query) {
 	t.Helper()
 	for i := range queries {
-		queries[i].At = fmt.Sprint(scrapes-1, "m")
+		queries[i].At = cmp.Or(queries[i].At, fmt.Sprint(scrapes-1, "m"))
 	}
 	rules, err := filepath.Abs(rulesFile)
 	must(t, err)

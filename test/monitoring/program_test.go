@@ -40,10 +40,10 @@ type node struct {
 
 func (n *node) Name() string { return n.name }
 
-// program takes locks on a quorum of three, with the default options.
+// program is a process that takes locks with the default options.
 type program struct {
 	*mutex.Session
-	nodes []*node
+	nodes []*node // of its quorum, if it has one
 	ctx   context.Context
 	work  sync.WaitGroup
 }
@@ -66,13 +66,22 @@ func (p *program) sleep(d time.Duration) bool {
 }
 
 // job works under a lock for d, or until it loses the lock.
-func (p *program) job(m *mutex.Leased, d time.Duration) {
-	_ = m.Do(p.ctx, func(ctx context.Context) error {
+func (p *program) job(m *mutex.Leased, d time.Duration) { _ = m.Do(p.ctx, workFor(d)) }
+
+// request is a job with a deadline of two seconds.
+func (p *program) request(key string, d time.Duration) {
+	ctx, cancel := context.WithTimeout(p.ctx, 2*time.Second)
+	defer cancel()
+	_ = p.Mutex(key).Do(ctx, workFor(d))
+}
+
+func workFor(d time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, d)
 		defer cancel()
 		<-ctx.Done()
 		return nil
-	})
+	}
 }
 
 func (p *program) outage(d time.Duration, nodes ...*node) {
@@ -89,17 +98,11 @@ type series struct {
 	Values string `json:"values"`
 }
 
-// record runs a program in virtual time, and returns what Prometheus would have scraped from it. A
+// record runs a program on a quorum of three, and returns what Prometheus would have scraped from it. A
 // busy program runs a job each minute, so its counters exist before the trouble.
 func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
-	values := map[string][]string{}
 	synctest.Test(t, func(t *testing.T) {
-		registry := prometheus.NewRegistry()
-		reader, err := exporter.New(exporter.WithRegisterer(registry))
-		must(t, err)
-		tel, err := telemetry.New(&telemetry.Options{MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))})
-		must(t, err)
-
+		tel, registry := newTelemetry(t)
 		ctx, stop := context.WithCancel(t.Context())
 		p := &program{ctx: ctx}
 		var measured []backend.Backend
@@ -130,17 +133,35 @@ func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 				inTrouble(p)
 			}
 		})
-		time.Sleep(50 * time.Second)
-		for i := range scrapes {
-			for name, value := range scrape(t, registry) {
+		all = scrapeAll(t, registry)
+	})
+	return all
+}
+
+func newTelemetry(t *testing.T) (*telemetry.Instrumentation, *prometheus.Registry) {
+	registry := prometheus.NewRegistry()
+	reader, err := exporter.New(exporter.WithRegisterer(registry))
+	must(t, err)
+	tel, err := telemetry.New(&telemetry.Options{MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))})
+	must(t, err)
+	return tel, registry
+}
+
+// scrapeAll makes all scrapes of some processes.
+func scrapeAll(t *testing.T, processes ...*prometheus.Registry) (all []series) {
+	values := map[string][]string{}
+	time.Sleep(50 * time.Second)
+	for i := range scrapes {
+		for instance, registry := range processes {
+			for name, value := range scrape(t, registry, instance) {
 				for len(values[name]) < i {
 					values[name] = append(values[name], "_")
 				}
 				values[name] = append(values[name], value)
 			}
-			time.Sleep(time.Minute)
 		}
-	})
+		time.Sleep(time.Minute)
+	}
 	for name, v := range values {
 		all = append(all, series{name, strings.Join(v, " ")})
 	}
@@ -148,7 +169,7 @@ func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 }
 
 // scrape asks as Prometheus 3 does, which would also accept names with dots.
-func scrape(t *testing.T, registry *prometheus.Registry) map[string]string {
+func scrape(t *testing.T, registry *prometheus.Registry, instance int) map[string]string {
 	request, reply := httptest.NewRequest(http.MethodGet, "/metrics", nil), httptest.NewRecorder()
 	request.Header.Set("Accept", "text/plain;version=0.0.4;escaping=allow-utf-8")
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(reply, request)
@@ -158,7 +179,7 @@ func scrape(t *testing.T, registry *prometheus.Registry) map[string]string {
 	samples := map[string]string{}
 	for line := range strings.Lines(reply.Body.String()) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), "} "); ok && strings.HasPrefix(name, "distmutex_") {
-			samples[fmt.Sprintf(`%s,job="app",instance="web-1"}`, name)] = value
+			samples[fmt.Sprintf(`%s,job="app",instance="web-%d"}`, name, instance)] = value
 		}
 	}
 	return samples
