@@ -75,6 +75,7 @@
 //	distmutex.node.aside        up-down counter  {node}     node     1 while a quorum has set it aside
 //
 // The attributes are distmutex.outcome, and error.type on failures;
+// distmutex.cause, also on distmutex.acquire.duration;
 // distmutex.reason, which is a mutex.Reason; distmutex.node; and
 // distmutex.operation: acquire, renew, park or release. The key is left out unless
 // [Options].KeyOnMetrics asks for it.

@@ -119,10 +119,12 @@ func TestWaitsThatWereGivenUp(t *testing.T) {
 				}
 				waited := outcome
 				cause := ", cause blocked"
+				label := "cause=blocked,"
 				metrics := []string{`failures{cause=blocked,operation=acquire} 1`, `stall.duration{} 1: 0s`}
 				if outcome == "closed" {
 					waited = "canceled" // by the session
 					cause = ""
+					label = ""
 					metrics = nil
 				}
 				r.wantSpans(
@@ -130,7 +132,7 @@ func TestWaitsThatWereGivenUp(t *testing.T) {
 					"wait < acquire lock: 5s, "+waited,
 					"acquire lock: 5s, "+outcome+", attempts 1, holder.token 1"+cause,
 					"release attempt < acquire lock: 0s, ok")
-				r.wantMetrics(append(metrics, `acquire.duration{outcome=`+outcome+`} 1: 5s`, `acquire.attempts{outcome=`+outcome+`} 1: 1`, `waiting{} 0`)...)
+				r.wantMetrics(append(metrics, `acquire.duration{`+label+`outcome=`+outcome+`} 1: 5s`, `acquire.attempts{outcome=`+outcome+`} 1: 1`, `waiting{} 0`)...)
 			})
 		})
 	}
@@ -173,14 +175,15 @@ func TestLocksThatFail(t *testing.T) {
 				if outcome == "invalid" {
 					spans = spans[:2] // nothing was sent
 				}
-				cause := "other"
+				cause, label := "other", ""
 				if outcome == "deadline" {
 					cause = "unavailable"
+					label = "cause=unavailable,"
 					spans[1] += ", cause unavailable"
 				}
 				r.wantSpans(spans...)
-				as := `{outcome=` + outcome + `,error.type=` + outcome + `}`
-				r.wantMetrics(`acquire.duration`+as+` 1: 5s`, `acquire.attempts`+as+` 1: 1`, `waiting{} 0`, `failures{cause=`+cause+`,operation=acquire} 1`)
+				as := `outcome=` + outcome + `,error.type=` + outcome + `}`
+				r.wantMetrics(`acquire.duration{`+label+as+` 1: 5s`, `acquire.attempts{`+as+` 1: 1`, `waiting{} 0`, `failures{cause=`+cause+`,operation=acquire} 1`)
 			})
 		})
 	}

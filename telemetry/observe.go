@@ -146,7 +146,9 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 		as := labels{key: key, outcome: out.word, failure: out.failure()}
 		switch o.op {
 		case mutex.OpLock:
-			m.took(ctx, m.acquire, took, as)
+			withCause := as
+			withCause.cause = string(out.cause)
+			m.took(ctx, m.acquire, took, withCause)
 			m.attempts.Record(ctx, o.attempts.Load(), m.with(as).record...)
 			if !o.try {
 				m.count(ctx, m.waiting, -1, key)

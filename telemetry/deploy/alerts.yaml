@@ -89,13 +89,14 @@ groups:
           summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its term left'
           description: The store was slow or away, or the process was paused. Mend that, or raise the TTL.
 
-      # A lock that another process holds is no error, so it has no error_type. The part after
+      # A lock that another process holds is no error, so it has no error_type. A caller that has
+      # spent its time behind a holder may have one, and is blocked. The part after
       # "or" is for a program that locks too rarely to have a rate for ten minutes.
       - alert: DistmutexStoreFails
         expr: >-
-          sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid"}[5m]))
+          sum by (job) (rate(distmutex_acquire_duration_seconds_count{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"}[5m]))
           / sum by (job) (rate(distmutex_acquire_duration_seconds_count[5m])) > 0.1
-          or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid"})
+          or group by (job) (distmutex:lock_calls:increase15m{error_type!~"|canceled|closed|invalid", distmutex_cause!="blocked"})
           unless on (job) distmutex:lock_calls:increase15m{error_type=""}
         for: 10m
         labels:
