@@ -2,8 +2,8 @@
 // distmutex by changing its import.
 //
 // With [New] it stores what the original stores, so old and new processes share their locks. Waiters
-// are woken by a release, and Release works with a context that has ended. [On] and [Renewing] put the
-// same calls on a session, with any store.
+// are woken by a release, except on a cluster, and Release works with a context that has ended. [On] and
+// [Renewing] put the same calls on a session, with any store.
 //
 // doc/migrating.md lists what differs from the original.
 package redislock
@@ -33,7 +33,7 @@ var (
 )
 
 // RedisClient is a client of go-redis 9, or anything else that runs scripts. Only waiters with a
-// Client, ClusterClient or Ring are woken; they share one more connection for that.
+// Client or Ring are woken; they share one more connection for that.
 type RedisClient interface {
 	goredis.Scripter
 }

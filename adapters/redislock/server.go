@@ -16,6 +16,7 @@ type server struct{ client RedisClient }
 
 func (s server) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
 	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
+	h.announces = plainlock.Announces(s.client, keys[0])
 	millis := max(ttl.Milliseconds(), 1) // the original takes any TTL, and SET does not
 	try := func() error { return h.run(ctx, obtainScript, ErrNotObtained, h.value, token, millis) }
 	waiter := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{s.client}}
@@ -35,7 +36,7 @@ func (s server) obtain(ctx context.Context, keys []string, token string, ttl tim
 		}
 		// If the reply to an early try is lost, the next try finds its own token.
 		if waiter.Pause(ctx, pause, func() bool { return try() == nil }) {
-			h.wonEarly = true
+			h.announces = false // see plainlock.Waiter
 			return h, nil
 		}
 		if ctx.Err() != nil {
@@ -45,10 +46,10 @@ func (s server) obtain(ctx context.Context, keys []string, token string, ttl tim
 }
 
 type serverHold struct {
-	client   RedisClient
-	keys     []string
-	value    string
-	wonEarly bool // its release is not announced: see plainlock.Waiter
+	client    RedisClient
+	keys      []string
+	value     string
+	announces bool // its release is published
 }
 
 func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
@@ -62,7 +63,7 @@ func (h *serverHold) refresh(ctx context.Context, ttl time.Duration) error {
 
 func (h *serverHold) release(ctx context.Context) error {
 	prefix := plainlock.ChannelPrefix
-	if h.wonEarly {
+	if !h.announces {
 		prefix = ""
 	}
 	ctx, cancel := plainlock.ForRelease(ctx)

@@ -90,14 +90,14 @@ func (c *claim) undo(ctx context.Context, key string, expires time.Time, try ans
 
 func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
-	channel := plainlock.ChannelPrefix + key
-	if c.wonEarly {
-		channel = ""
-	}
 	ctx, cancel := plainlock.ForRelease(ctx)
 	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, release: true, send: func(conn redis.Conn, l *lane) answer {
 		if c.ambiguous && !l.mayDelete { // the next holder may be there already
 			return freeOrTaken(conn, key)
+		}
+		channel := ""
+		if !c.wonEarly && plainlock.Announces(l.node.client, key) {
+			channel = plainlock.ChannelPrefix + key
 		}
 		return run(conn, releaseScript, key, c.value, channel)
 	}})

@@ -2,8 +2,10 @@
 // distmutex by changing its imports.
 //
 // With [New] it stores what the original stores, so old and new processes share their locks. Waiters
-// are woken by a release, calls don't wait for a dead server, and Unlock works with a context that
-// has ended. [On] and [Renewing] put the same calls on a session, with any store.
+// are woken by a release (with go-redis 9, except on a cluster), calls don't wait for a dead server, and
+// Unlock works with a context that has ended.
+//
+// [On] and [Renewing] put the same calls on a session, with any store.
 //
 // doc/migrating.md lists what differs from the original.
 package redsync

@@ -14,23 +14,26 @@ import (
 // original's: that grants again to an equal value, stores more than the value, and limits keys and terms.
 type servers struct {
 	nodes   []*node
-	clients []goredis.Scripter // of each node; nil for a program's own pool
+	clients []goredis.Scripter // of each node
 }
 
 type node struct {
 	pool    redis.Pool
-	lagging atomic.Bool // its latest request was slow or failed
+	client  goredis.Scripter // nil unless the pool is that of go-redis 9
+	lagging atomic.Bool      // its latest request was slow or failed
 }
 
 func newServers(pools []redis.Pool) *servers {
-	s := &servers{clients: make([]goredis.Scripter, len(pools))}
-	for i, pool := range pools {
-		s.nodes = append(s.nodes, &node{pool: pool})
+	s := &servers{}
+	for _, pool := range pools {
+		n := &node{pool: pool}
 		if p, ok := pool.(interface {
 			GoRedis() goredis.UniversalClient
 		}); ok {
-			s.clients[i] = p.GoRedis()
+			n.client = p.GoRedis()
 		}
+		s.nodes = append(s.nodes, n)
+		s.clients = append(s.clients, n.client)
 	}
 	return s
 }

@@ -3,6 +3,7 @@ package dropin
 import (
 	"context"
 	"errors"
+	"regexp"
 	"testing"
 	"time"
 
@@ -41,11 +42,9 @@ func TestReleaseWakesAWaiter(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		addrs := redistest.Addrs(redistest.Start(t, f, 2))
-		cluster := redistest.Addrs(redistest.StartCluster(t, f, 3, 0).Masters)
 		for kind, client := range map[string]goredis.UniversalClient{
-			"server":  goredis.NewClient(&goredis.Options{Addr: addrs[0]}),
-			"ring":    goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": addrs[0], "b": addrs[1]}}),
-			"cluster": goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: cluster}),
+			"server": goredis.NewClient(&goredis.Options{Addr: addrs[0]}),
+			"ring":   goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": addrs[0], "b": addrs[1]}}),
 		} {
 			t.Run(kind, func(t *testing.T) {
 				defer client.Close()
@@ -143,6 +142,41 @@ func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
 			worked := false
 			if err := p(ctx, func() { worked = true }); err != nil || !worked {
 				t.Errorf("%s: locked: %v, release: %v", name, worked, err)
+			}
+		}
+	})
+}
+
+// A cluster forwards each message to all nodes. A program's wrapper hides that its client leads to a cluster.
+func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
+	t.Parallel()
+	type wrapper struct{ goredis.UniversalClient }
+	traces := regexp.MustCompile(`cmdstat_.?(publish|subscribe).*|cluster_stats_messages_publish.*`)
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		ctx := t.Context()
+		primaries := redistest.StartCluster(t, f, 3, 0).Masters
+		cluster := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(primaries)})
+		defer cluster.Close()
+		for _, client := range []goredis.UniversalClient{cluster, wrapper{cluster}} {
+			for name, p := range map[string]process{
+				"redsync":   withMutex(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
+				"redislock": withObtain(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: randomPause{}}),
+			} {
+				must(client.Set(ctx, "k", "another", 100*time.Millisecond).Result())
+				for _, cycle := range []string{"contended", "free"} {
+					worked := false
+					if err := p(ctx, func() { worked = true }); err != nil || !worked {
+						t.Errorf("%s, %s: locked: %v, release: %v", name, cycle, worked, err)
+					}
+				}
+			}
+		}
+		for _, s := range primaries {
+			commands := must(s.Client().Info(ctx, "commandstats").Result())
+			bus := must(s.Client().ClusterInfo(ctx).Result())
+			if got := traces.FindAllString(commands+bus, -1); got != nil {
+				t.Errorf("%s counts %q", s.Addr, got)
 			}
 		}
 	})

@@ -57,13 +57,16 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 	}
 }
 
+// Announces reports whether a release of key through server is published. Only a client whose own waiters
+// subscribe does that, since any other may lead to a cluster.
+func Announces(server goredis.Scripter, key string) bool { return subscribable(server, key) != nil }
+
 // subscribable returns the client that hears of the releases of key, or nil. It accepts only the
 // types of go-redis: a program's mock or wrapper does not expect calls that the original never made.
+// It leaves out a cluster, which forwards each message to all nodes.
 func subscribable(server goredis.Scripter, key string) goredis.UniversalClient {
 	switch c := server.(type) {
 	case *goredis.Client:
-		return c
-	case *goredis.ClusterClient:
 		return c
 	case *goredis.Ring: // its servers don't forward messages to each other
 		if shard, err := c.GetShardClientForKey(key); err == nil {

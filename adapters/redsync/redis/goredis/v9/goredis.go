@@ -13,7 +13,7 @@ import (
 )
 
 // NewPool returns a pool that sends through client. While goroutines wait for locks, they share one
-// more connection of it, on which they hear of releases.
+// more connection of it, on which they hear of releases. On a cluster they poll.
 func NewPool(client goredis.UniversalClient) redis.Pool { return &pool{client} }
 
 type pool struct{ client goredis.UniversalClient }
