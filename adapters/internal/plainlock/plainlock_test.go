@@ -2,6 +2,7 @@ package plainlock_test
 
 import (
 	"context"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,15 +20,16 @@ func TestWaitersShareAConnectionThatEndsAfterThem(t *testing.T) {
 	client := goredis.NewClient(&goredis.Options{Addr: server.Addr()})
 	waiters := make([]plainlock.Waiter, 10)
 	for i := range waiters {
-		waiters[i] = plainlock.Waiter{Keys: []string{"k"}, Servers: []goredis.Scripter{client}}
+		waiters[i] = plainlock.Waiter{Keys: []string{strconv.Itoa(i)}, Servers: []goredis.Scripter{client}}
 		if !waiters[i].Pause(t.Context(), time.Minute, func() bool { return true }) {
 			t.Fatal("no early try after the subscription")
 		}
 	}
-	if got := server.Publish(plainlock.ChannelPrefix+"k", ""); got != 1 {
-		t.Errorf("got %d subscribed connections, want 1", got)
+	if got := server.CurrentConnectionCount(); got != 1 {
+		t.Errorf("got %d connections, want 1", got)
 	}
 	for i := range waiters {
+		server.Publish(plainlock.ChannelPrefix+strconv.Itoa(i), "")
 		if !waiters[i].Pause(t.Context(), time.Minute, func() bool { return true }) {
 			t.Fatal("no early try after the release")
 		}

@@ -4,6 +4,7 @@ package plainlock
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -20,43 +21,63 @@ type Waiter struct {
 	Keys    []string
 	Servers []goredis.Scripter // nil for a server that another kind of client reaches
 
-	watch *watch // nil until the first pause
+	member *member // nil until the first pause, and if no server can be heard
 }
 
 // Pause waits for d or the end of ctx. It returns true as soon as a call of early has won the lock.
+// After false, the caller either tries or calls Close.
 //
-// It calls early when the subscription begins, since a release may have come before that, and for the
-// first release of each pause. So a busy lock at most doubles a waiter's tries.
+// Among the waiters for a key that use the same clients, one calls early when the subscription begins, and
+// one for each release. A waiter does that for one release of each pause, so a busy lock at most doubles its tries.
 func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) (won bool) {
 	if ctx.Err() != nil {
 		return false
 	}
-	if w.watch == nil {
-		w.watch = startWatch(w.Servers, w.Keys)
+	if w.member == nil {
+		w.member = w.join()
 	}
+	if w.member == nil {
+		sleep.For(ctx, d)
+		return false
+	}
+
 	timer := time.NewTimer(sleep.Later(d))
 	defer timer.Stop()
-	released := w.watch.released.reached
-	for {
+	ready := true
+	for ctx.Err() == nil {
+		queues.wait(w.member, ready)
 		select {
 		case <-ctx.Done():
-			return false
 		case <-timer.C:
-			w.watch.released.reset() // the caller's next try sees those releases
+			queues.dropHints(w.member)
 			return false
-		case <-w.watch.subscribed.reached:
-		case <-released:
-			released = nil
-		}
-		if early() {
-			return true
+		case reason := <-w.member.turn:
+			if early() {
+				queues.dropHints(w.member)
+				return true
+			}
+			ready = reason != released
 		}
 	}
+	return false
 }
 
-// Close ends the waiter's subscriptions.
+// join returns nil if no server can be heard.
+func (w *Waiter) join() *member {
+	clients := make([]goredis.UniversalClient, len(w.Servers))
+	for i, server := range w.Servers {
+		clients[i] = subscribable(server, w.Keys[0])
+	}
+	if !slices.ContainsFunc(clients, func(c goredis.UniversalClient) bool { return c != nil }) {
+		return nil
+	}
+	return queues.join(clients, w.Keys)
+}
+
+// Close ends the wait.
 func (w *Waiter) Close() {
-	if w.watch != nil {
-		w.watch.stop()
+	if w.member != nil {
+		queues.leave(w.member)
+		w.member = nil
 	}
 }

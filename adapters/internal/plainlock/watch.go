@@ -11,33 +11,31 @@ import (
 // ChannelPrefix and a key together name the channel on which releases of that key are announced.
 const ChannelPrefix = "distmutex:1:wake:freed:"
 
-// watch listens for releases. A try needs a majority of the servers, so only what a majority says counts.
+// watch listens for the releases of a key. A try needs a majority of the servers, so only what a majority says counts.
 type watch struct {
 	subscribed *majority
 	released   *majority
+	notify     func(hint)
 	stop       context.CancelFunc
 }
 
-func startWatch(servers []goredis.Scripter, keys []string) *watch {
+// startWatch skips the clients that are nil. It calls notify from other goroutines.
+func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)) *watch {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watch{subscribed: newMajority(len(servers)), released: newMajority(len(servers)), stop: cancel}
-	var channels []string
-	for _, key := range keys {
-		channels = append(channels, ChannelPrefix+key)
-	}
-	for i, server := range servers {
-		if client := subscribable(server, keys[0]); client != nil {
-			go w.listen(ctx, i, client, channels)
+	w := &watch{subscribed: newMajority(len(clients)), released: newMajority(len(clients)), notify: notify, stop: cancel}
+	for i, client := range clients {
+		if client != nil {
+			go w.listen(ctx, i, client, ChannelPrefix+key)
 		}
 	}
 	return w
 }
 
 // listen notes what one server says, until ctx ends.
-func (w *watch) listen(ctx context.Context, server int, client goredis.UniversalClient, channels []string) {
+func (w *watch) listen(ctx context.Context, server int, client goredis.UniversalClient, channel string) {
 	subscriber, leave := subscribers.join(client)
 	defer leave()
-	listener, err := subscriber.Listen(ctx, "", channels...)
+	listener, err := subscriber.Listen(ctx, "", channel)
 	if err != nil {
 		return
 	}
@@ -47,21 +45,22 @@ func (w *watch) listen(ctx context.Context, server int, client goredis.Universal
 			return
 		}
 	}
-	w.subscribed.note(server)
+	if w.subscribed.note(server) {
+		w.notify(subscribed)
+	}
 	for {
 		messages, err := listener.Wait(ctx, time.Hour)
 		if err != nil {
 			return
 		}
-		if len(messages) > 0 {
-			w.released.note(server)
+		if len(messages) > 0 && w.released.note(server) {
+			w.notify(released)
 		}
 	}
 }
 
-// majority signals each time that more than half of the servers have been noted.
+// majority counts the servers that have said something.
 type majority struct {
-	reached chan struct{}
 	servers int
 
 	mu    sync.Mutex
@@ -69,29 +68,23 @@ type majority struct {
 }
 
 func newMajority(servers int) *majority {
-	return &majority{reached: make(chan struct{}, 1), servers: servers, noted: make(map[int]bool)}
+	return &majority{servers: servers, noted: make(map[int]bool)}
 }
 
-func (m *majority) note(server int) {
+// note reports whether server completes a majority, and then starts a new count.
+func (m *majority) note(server int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.noted[server] = true
 	if len(m.noted) <= m.servers/2 {
-		return
+		return false
 	}
 	clear(m.noted)
-	select {
-	case m.reached <- struct{}{}:
-	default:
-	}
+	return true
 }
 
 func (m *majority) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clear(m.noted)
-	select {
-	case <-m.reached:
-	default:
-	}
 }

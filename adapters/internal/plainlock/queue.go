@@ -1,0 +1,169 @@
+package plainlock
+
+import (
+	"slices"
+	"sync"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// queues is global for the same reason as subscribers, and is empty while nobody waits.
+var queues = queueTable{byKey: make(map[string][]*queue)}
+
+// queueTable decides which waiter makes an early try. Only one can win, and the tries of all others would
+// delay the holder's requests in the client's pool. So each hint goes to one waiter, and a key has one
+// early try at a time.
+type queueTable struct {
+	mu    sync.Mutex          // also guards all queues and members
+	byKey map[string][]*queue // a queue for each list of clients
+}
+
+// hint is a reason to think that a key may be free. Of two hints, the larger is kept.
+type hint uint8
+
+const (
+	noHint     hint = iota
+	subscribed      // a release may have come before the subscription
+	released
+)
+
+// queue has this process's waiters for one key on the same servers.
+type queue struct {
+	key     string
+	clients []goredis.UniversalClient
+	watch   *watch
+
+	members []*member // in the order of arrival
+	hint    hint      // no try has followed it yet
+	trying  *member   // whose turn it is, or nil
+}
+
+// member is a waiter in the queues of its keys.
+type member struct {
+	queues []*queue
+	ready  bool      // it would take a turn now
+	turn   chan hint // has room for the one turn that follows ready
+}
+
+func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *member {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := &member{turn: make(chan hint, 1)}
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		q := t.queueOf(clients, key)
+		q.members = append(q.members, m)
+		m.queues = append(m.queues, q)
+	}
+	return m
+}
+
+// queueOf finds or starts a queue. t.mu is held.
+func (t *queueTable) queueOf(clients []goredis.UniversalClient, key string) *queue {
+	for _, q := range t.byKey[key] {
+		if slices.Equal(q.clients, clients) {
+			return q
+		}
+	}
+	q := &queue{key: key, clients: clients}
+	q.watch = startWatch(clients, key, func(h hint) { t.notify(q, h) })
+	t.byKey[key] = append(t.byKey[key], q)
+	return q
+}
+
+func (t *queueTable) notify(q *queue, h hint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	q.hint = max(q.hint, h)
+	q.offerTurn()
+}
+
+// wait ends the turn of m, if it has one, and notes whether m would take another.
+func (t *queueTable) wait(m *member, ready bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m.ready = ready
+	m.endTurn()
+}
+
+// dropHints ends the pause of m, which has the lock or is about to try anyway. That settles all hints so far.
+func (t *queueTable) dropHints(m *member) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, q := range m.queues {
+		q.hint = noHint
+		q.watch.released.reset()
+	}
+	m.ready = false
+	m.endTurn()
+}
+
+// leave removes m. If m has not finished its turn, the next waiter gets one.
+func (t *queueTable) leave(m *member) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, q := range m.queues {
+		if q.trying == m {
+			q.hint = released
+		}
+		q.members = without(q.members, m)
+		if len(q.members) == 0 {
+			t.remove(q)
+		}
+	}
+	m.endTurn()
+}
+
+// remove ends an empty queue. t.mu is held.
+func (t *queueTable) remove(q *queue) {
+	q.watch.stop()
+	t.byKey[q.key] = without(t.byKey[q.key], q)
+	if len(t.byKey[q.key]) == 0 {
+		delete(t.byKey, q.key)
+	}
+}
+
+// offerTurn gives a pending hint to the first member that can try now.
+func (q *queue) offerTurn() {
+	if q.hint == noHint || q.busy() {
+		return
+	}
+	for _, m := range q.members {
+		if m.ready && !slices.ContainsFunc(m.queues, (*queue).busy) {
+			m.startTurn()
+			return
+		}
+	}
+}
+
+func (q *queue) busy() bool { return q.trying != nil }
+
+func (m *member) startTurn() {
+	reason := noHint
+	for _, q := range m.queues {
+		reason = max(reason, q.hint)
+		q.hint = noHint
+		q.trying = m
+	}
+	m.ready = false
+	m.turn <- reason
+}
+
+func (m *member) endTurn() {
+	select {
+	case <-m.turn: // it came as the pause ended
+	default:
+	}
+	for _, q := range m.queues {
+		if q.trying == m {
+			q.trying = nil
+		}
+	}
+	for _, q := range m.queues {
+		q.offerTurn()
+	}
+}
+
+func without[T comparable](all []T, one T) []T {
+	i := slices.Index(all, one)
+	return slices.Delete(all, i, i+1)
+}

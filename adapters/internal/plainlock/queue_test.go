@@ -1,0 +1,130 @@
+package plainlock_test
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/internal/plainlock"
+)
+
+const tryTime = 10 * time.Millisecond
+
+// crowd is the waiters of one client, in a bubble. Their early tries take tryTime, and fail.
+type crowd struct {
+	t      *testing.T
+	server *miniredis.Miniredis
+	client *goredis.Client
+
+	mu    sync.Mutex
+	tried []string
+}
+
+func newCrowd(t *testing.T) *crowd {
+	server := miniredis.NewMiniRedis()
+	client := goredis.NewClient(&goredis.Options{
+		Addr:   "127.0.0.1:0",
+		Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
+	})
+	t.Cleanup(func() {
+		time.Sleep(time.Second) // for the end of the subscription
+		client.Close()
+		server.Close()
+	})
+	return &crowd{t: t, server: server, client: client}
+}
+
+// add starts a waiter, and lets the tries that follow its subscriptions pass.
+func (c *crowd) add(name string, keys ...string) context.CancelFunc {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	go func() {
+		w := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{c.client}}
+		defer w.Close()
+		w.Pause(ctx, time.Hour, func() bool {
+			c.mu.Lock()
+			c.tried = append(c.tried, name)
+			c.mu.Unlock()
+			time.Sleep(tryTime)
+			return false
+		})
+	}()
+	time.Sleep(10 * tryTime)
+	c.takeTries()
+	return cancel
+}
+
+func (c *crowd) release(key string) { c.server.Publish(plainlock.ChannelPrefix+key, "") }
+
+func (c *crowd) takeTries() []string {
+	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	tried := c.tried
+	c.tried = nil
+	return tried
+}
+
+func (c *crowd) wantTries(want ...string) {
+	c.t.Helper()
+	if got := c.takeTries(); !slices.Equal(got, want) {
+		c.t.Errorf("got tries of %q, want %q", got, want)
+	}
+}
+
+func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.add("first", "a", "k", "a")
+		c.add("second", "b", "k")
+		c.add("third", "k")
+		c.add("unrelated", "c")
+
+		c.release("k")
+		c.wantTries("first")
+		c.release("k")
+		c.release("b")
+		c.release("c")
+		c.wantTries("unrelated")
+		time.Sleep(10 * tryTime)
+		c.wantTries("second") // for the releases during the first try
+
+		c.release("k")
+		c.wantTries("third")
+		c.release("k")
+		time.Sleep(10 * tryTime)
+		c.wantTries() // each has had its try of this pause
+	})
+}
+
+func TestCancelledWaiterPassesItsTurnOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		cancel := c.add("first", "k")
+		c.add("second", "k")
+		c.release("k")
+		c.wantTries("first")
+		cancel()
+		time.Sleep(tryTime)
+		c.wantTries("second")
+	})
+}
+
+func TestEachClientTriesOnItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		crowds := []*crowd{newCrowd(t), newCrowd(t)}
+		for _, c := range crowds {
+			c.add("waiter", "k")
+		}
+		for _, c := range crowds {
+			c.release("k")
+			c.wantTries("waiter")
+		}
+	})
+}
