@@ -89,8 +89,8 @@ func New(client RedisClient) *Client { return &Client{server{client}} }
 // The store knows neither Token nor Metadata, so Options.Token fails with errors.ErrUnsupported.
 func On(s *mutex.Session) *Client { return &Client{&session{expiring.Source{Session: s}}} }
 
-// Renewing is [On] for locks that need no Refresh. They ignore their TTL, and last until Release or
-// the session's MaxHold.
+// Renewing is [On] for locks that need no Refresh. They last until Release or the session's MaxHold.
+// The TTL sets the store's term as with On, so a crashed holder blocks others for that long.
 func Renewing(s *mutex.Session) *Client {
 	return &Client{&session{expiring.Source{Session: s, Renew: true}}}
 }

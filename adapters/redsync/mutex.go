@@ -31,7 +31,7 @@ func (m *Mutex) Value() string {
 }
 
 // Until returns the time before which the holder may rely on the lock, or zero before the first
-// Lock or Extend. On a session it is at most the session's TTL ahead, and moves with each renewal.
+// Lock or Extend. On a session it is at most one term of the store ahead, and moves with each renewal.
 func (m *Mutex) Until() time.Time { return m.latest().until() }
 
 // FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is zero.

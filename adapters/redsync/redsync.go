@@ -59,8 +59,8 @@ func New(pools ...redis.Pool) *Redsync { return &Redsync{newServers(pools)} }
 // errors.ErrUnsupported. The session's options replace those for drift and time-outs.
 func On(s *mutex.Session) *Redsync { return &Redsync{&session{expiring.Source{Session: s}}} }
 
-// Renewing is [On] for locks that need no Extend. They ignore their expiry, and last until Unlock or
-// the session's MaxHold.
+// Renewing is [On] for locks that need no Extend. They last until Unlock or the session's MaxHold.
+// The expiry sets the store's term as with On, so a crashed holder blocks others for that long.
 func Renewing(s *mutex.Session) *Redsync {
 	return &Redsync{&session{expiring.Source{Session: s, Renew: true}}}
 }

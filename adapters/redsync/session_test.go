@@ -68,6 +68,22 @@ func TestLockOnASessionOutlastsAnOutageWithinItsExpiry(t *testing.T) {
 	})
 }
 
+func TestRenewingLockOutlastsAnOutageWithinItsExpiry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := memory.New(nil)
+		link := backendtest.New(store)
+		m := mustLock(t, redsync.Renewing(newSession(t, link)).NewMutex("k", redsync.WithExpiry(30*time.Second)))
+		link.OnRequest(func(context.Context, backendtest.Call) error { return backend.ErrUnavailable })
+		time.Sleep(25 * time.Second)
+		if err := redsync.On(newSession(t, store)).NewMutex("k").TryLock(); err == nil {
+			t.Error("another process got the lock before its expiry")
+		}
+		link.OnRequest(nil)
+		time.Sleep(25 * time.Second)
+		mustUnlock(t, m)
+	})
+}
+
 func TestExtendAndValidOnASessionAskTheStore(t *testing.T) {
 	for name, ask := range map[string]func(*redsync.Mutex) (bool, error){
 		"Extend": (*redsync.Mutex).Extend,
@@ -90,9 +106,10 @@ func TestWhenALockOnASessionEnds(t *testing.T) {
 		on           func(*mutex.Session) *redsync.Redsync
 		expiry, want time.Duration
 	}{
-		"an expiry below the shortest term": {redsync.On, 2 * time.Millisecond, 3 * time.Millisecond},
-		"an expiry beyond TTL and MaxHold":  {redsync.On, 2 * time.Minute, 3 * time.Minute},
-		"renewed until MaxHold":             {redsync.Renewing, time.Second, time.Minute},
+		"an expiry below the shortest term":      {redsync.On, 2 * time.Millisecond, 3 * time.Millisecond},
+		"an expiry beyond TTL and MaxHold":       {redsync.On, 2 * time.Minute, 3 * time.Minute},
+		"renewed until MaxHold":                  {redsync.Renewing, time.Second, time.Minute},
+		"renewed, with an expiry beyond MaxHold": {redsync.Renewing, 90 * time.Second, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

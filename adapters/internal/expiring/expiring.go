@@ -15,7 +15,7 @@ import (
 // Source takes locks from a session.
 type Source struct {
 	Session *mutex.Session
-	Renew   bool // locks ignore their expiry, and last until Unlock or the session's MaxHold
+	Renew   bool // locks outlast their expiry, until Unlock or the session's MaxHold
 }
 
 // Pauses returns the pause before the next try, or false if there is none.
@@ -48,14 +48,14 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 }
 
 func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
-	group := s.Session.All(keys...)
+	maxHold := mutex.Unlimited // the expiry ends a hold that hangs
 	if s.Renew {
-		return group
+		maxHold = s.Session.MaxHold()
 	}
 	// The program counts on its lock for the whole expiry, also through a pause or an outage.
 	usual, longest := s.Session.TTL()
-	term := min(max(expiry.Truncate(time.Millisecond), usual), longest)
-	return group.With(mutex.LockOptions{TTL: term, MaxHold: mutex.Unlimited}) // the expiry ends a hold that hangs
+	term := min(max(expiry, usual), longest, maxHold).Truncate(time.Millisecond)
+	return s.Session.All(keys...).With(mutex.LockOptions{TTL: term, MaxHold: maxHold})
 }
 
 func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {
