@@ -86,3 +86,26 @@ func ExampleRenewing() {
 	fmt.Println(lock.Release(ctx))
 	// Output: <nil>
 }
+
+func ExampleLock_Context() {
+	ctx := context.Background()
+	locks, err := mutex.NewSession(memory.New(nil), nil) // or any other store
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer locks.Close(ctx)
+
+	waiting, stop := context.WithTimeout(ctx, time.Minute)
+	defer stop()
+	lock, err := redislock.On(locks).Obtain(waiting, "order-17", 10*time.Millisecond, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer lock.Release(ctx)
+
+	held, cancel := lock.Context(ctx)
+	defer cancel()
+	<-held.Done() // work that outlasts the lock
+	fmt.Println("lost:", errors.Is(context.Cause(held), mutex.ErrLost))
+	// Output: lost: true
+}

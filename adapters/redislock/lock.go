@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
@@ -34,6 +35,19 @@ func (l *Lock) Metadata() string { return l.metadata }
 
 // FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is zero.
 func (l *Lock) FencingToken(key string) backend.Token { return l.hold.fencingToken(key) }
+
+// Context returns a copy of ctx that ends with the lock. With one key, it carries the token for
+// fencing.FromContext. The cause is a *mutex.LostError if the lock was lost or has expired, and
+// context.Canceled after Release. Call cancel when the context is not needed any more; the lock goes on.
+//
+// It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
+// cause. So has the result for a nil Lock, with ErrLockNotHeld.
+func (l *Lock) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
+	if l == nil {
+		return expiring.Ended(ctx, ErrLockNotHeld)
+	}
+	return l.hold.context(ctx)
+}
 
 // TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it is
 // at most one term of the store.

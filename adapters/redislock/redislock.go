@@ -75,6 +75,7 @@ type hold interface {
 	ttl(ctx context.Context) (time.Duration, error)
 	refresh(ctx context.Context, ttl time.Duration) error
 	release(ctx context.Context) error
+	context(ctx context.Context) (context.Context, context.CancelFunc)
 	fencingToken(key string) backend.Token
 }
 

@@ -3,10 +3,12 @@ package redislock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 	"github.com/distmutex/distmutex/backend"
 )
@@ -72,6 +74,10 @@ func (h *serverHold) release(ctx context.Context) error {
 }
 
 func (*serverHold) fencingToken(string) backend.Token { return 0 }
+
+func (h *serverHold) context(ctx context.Context) (context.Context, context.CancelFunc) {
+	return expiring.Ended(ctx, fmt.Errorf("redislock: Context for %q without a session: %w: use redislock.On", h.keys, errors.ErrUnsupported))
+}
 
 // run returns refusal if the script refuses. It does not wrap errors, since programs compare them with ==.
 func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {

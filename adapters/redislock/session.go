@@ -39,6 +39,10 @@ type sessionHold struct{ lock *expiring.Lock }
 
 func (h sessionHold) fencingToken(key string) backend.Token { return h.lock.Token(key) }
 
+func (h sessionHold) context(ctx context.Context) (context.Context, context.CancelFunc) {
+	return h.lock.Context(ctx)
+}
+
 func (h sessionHold) ttl(ctx context.Context) (time.Duration, error) {
 	if err := h.lock.Confirm(ctx); err != nil && !errors.Is(err, mutex.ErrLost) {
 		return 0, err

@@ -3,9 +3,12 @@ package redsync
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/adapters/internal/expiring"
 	"github.com/distmutex/distmutex/adapters/internal/plainlock"
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 	"github.com/distmutex/distmutex/backend"
@@ -157,3 +160,7 @@ func (c *claim) until() time.Time {
 }
 
 func (*claim) token(*settings) backend.Token { return 0 }
+
+func (*claim) context(ctx context.Context, s *settings) (context.Context, context.CancelFunc) {
+	return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q without a session: %w: use redsync.On", s.key, errors.ErrUnsupported))
+}

@@ -75,3 +75,24 @@ func ExampleRenewing() {
 	fmt.Println(m.UnlockContext(ctx))
 	// Output: true <nil>
 }
+
+func ExampleMutex_Context() {
+	ctx := context.Background()
+	locks, err := mutex.NewSession(memory.New(nil), nil) // or any other store
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer locks.Close(ctx)
+
+	m := redsync.On(locks).NewMutex("order-17", redsync.WithExpiry(10*time.Millisecond))
+	if err := m.LockContext(ctx); err != nil {
+		log.Fatal(err)
+	}
+	defer m.UnlockContext(ctx)
+
+	held, cancel := m.Context(ctx)
+	defer cancel()
+	<-held.Done() // work that outlasts the lock
+	fmt.Println("lost:", errors.Is(context.Cause(held), mutex.ErrLost))
+	// Output: lost: true
+}

@@ -37,6 +37,16 @@ func (m *Mutex) Until() time.Time { return m.latest().until() }
 // FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is zero.
 func (m *Mutex) FencingToken() backend.Token { return m.latest().token(&m.settings) }
 
+// Context returns a copy of ctx that ends with the latest hold, and carries its token for fencing.FromContext.
+// The cause is a *mutex.LostError if the lock was lost or has expired, and context.Canceled after Unlock.
+// Call cancel when the context is not needed any more; the lock goes on.
+//
+// It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
+// cause. So has the result for a mutex that never got its lock, with mutex.ErrNotLocked.
+func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
+	return m.latest().context(orBackground(ctx), &m.settings)
+}
+
 // Lock is LockContext without a deadline.
 func (m *Mutex) Lock() error { return m.LockContext(context.Background()) }
 

@@ -41,6 +41,7 @@ type hold interface {
 	unlock(ctx context.Context, s *settings) (bool, error)
 	extend(ctx context.Context, s *settings) (bool, error)
 	valid(ctx context.Context, s *settings) (bool, error)
+	context(ctx context.Context, s *settings) (context.Context, context.CancelFunc)
 	until() time.Time
 	token(s *settings) backend.Token
 }

@@ -58,6 +58,10 @@ type sessionHold struct {
 func (h *sessionHold) until() time.Time                { return h.lock.Load().Until() }
 func (h *sessionHold) token(s *settings) backend.Token { return h.lock.Load().Token(s.key) }
 
+func (h *sessionHold) context(ctx context.Context, _ *settings) (context.Context, context.CancelFunc) {
+	return h.lock.Load().Context(ctx)
+}
+
 func (h *sessionHold) unlock(ctx context.Context, _ *settings) (bool, error) {
 	err := h.lock.Load().Unlock(ctx)
 	return err == nil, translate(err)
@@ -96,6 +100,10 @@ func (noHold) token(*settings) backend.Token { return 0 }
 func (h noHold) unlock(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrLost) }
 func (h noHold) extend(_ context.Context, s *settings) (bool, error) { return h.fail(s, mutex.ErrHeld) }
 func (h noHold) valid(_ context.Context, s *settings) (bool, error)  { return h.fail(s, mutex.ErrHeld) }
+
+func (noHold) context(ctx context.Context, s *settings) (context.Context, context.CancelFunc) {
+	return expiring.Ended(ctx, fmt.Errorf("redsync: Context for %q: %w", s.key, mutex.ErrNotLocked))
+}
 
 func (h noHold) fail(s *settings, usual error) (bool, error) {
 	if h.hasValue {

@@ -10,6 +10,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
@@ -202,4 +203,71 @@ func TestFewTriesInALoopGetTheirTurn(t *testing.T) {
 		}
 		mustUnlock(t, m)
 	})
+}
+
+func TestContextEndsBeforeAnotherHasTheLock(t *testing.T) {
+	for name, c := range map[string]struct {
+		on             func(*mutex.Session) *redsync.Redsync
+		outage, unlock bool
+		want           error
+	}{
+		"expiry":  {on: redsync.On, want: mutex.ErrLost},
+		"MaxHold": {on: redsync.Renewing, want: mutex.ErrLost},
+		"outage":  {on: redsync.Renewing, outage: true, want: mutex.ErrLost},
+		"Unlock":  {on: redsync.On, unlock: true, want: context.Canceled},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := memory.New(nil)
+				link := backendtest.New(store)
+				m := mustLock(t, c.on(newSession(t, link)).NewMutex("k"))
+				held, cancel := m.Context(t.Context())
+				defer cancel()
+				if got, _ := fencing.FromContext(held); got != m.FencingToken() {
+					t.Errorf("got the token %v, want %v", got, m.FencingToken())
+				}
+				_, cancelOther := m.Context(t.Context())
+				cancelOther()
+				for range 3 {
+					time.Sleep(5 * time.Second)
+					if ok, err := m.Extend(); !ok || held.Err() != nil {
+						t.Fatalf("Extend: %v; the context: %v", err, context.Cause(held))
+					}
+				}
+
+				if c.outage {
+					link.OnRequest(func(context.Context, backendtest.Call) error { return backend.ErrUnavailable })
+					defer link.OnRequest(nil)
+				}
+				if c.unlock {
+					mustUnlock(t, m)
+				}
+				mustLock(t, redsync.On(newSession(t, store)).NewMutex("k", redsync.WithRetryDelay(time.Hour)))
+				wantCause(t, held, c.want)
+				late, cancel := m.Context(t.Context())
+				defer cancel()
+				wantCause(t, late, c.want)
+			})
+		})
+	}
+}
+
+func TestContextThatCannotFollowALockHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for want, m := range map[error]*redsync.Mutex{
+			mutex.ErrNotLocked:    redsync.On(newSession(t, memory.New(nil))).NewMutex("k"),
+			errors.ErrUnsupported: mustLock(t, redsync.New(pool{&server{}}).NewMutex("k")),
+		} {
+			ctx, cancel := m.Context(t.Context())
+			wantCause(t, ctx, want)
+			cancel()
+		}
+	})
+}
+
+func wantCause(t *testing.T, ctx context.Context, want error) {
+	t.Helper()
+	if got := context.Cause(ctx); !errors.Is(got, want) {
+		t.Errorf("got the cause %v, want %v", got, want)
+	}
 }

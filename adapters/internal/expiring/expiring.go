@@ -40,7 +40,7 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 	if err != nil {
 		return nil, err
 	}
-	l := newLock(s.Session, holds)
+	l := newLock(s.Session, keys, holds)
 	if !s.Renew {
 		l.expireAfter(expiry)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -15,16 +16,19 @@ import (
 // Lock is a hold with an expiry. The session renews it in the store's own terms, and a timer unlocks
 // it, so every store takes every expiry. Its methods may be called concurrently.
 type Lock struct {
+	keys  []string
 	holds *mutex.Holds
 
-	mu       sync.Mutex
-	timer    *time.Timer // nil if the lock has no expiry
-	end      time.Time   // of the expiry
-	answered bool        // an Unlock has had a definite answer
+	mu        sync.Mutex
+	timer     *time.Timer                                 // nil if the lock has no expiry
+	end       time.Time                                   // of the expiry
+	answered  bool                                        // an Unlock has had a definite answer
+	expiryErr error                                       // set when the timer has ended the lock
+	contexts  map[context.Context]context.CancelCauseFunc // of Context, until they are cancelled
 }
 
-func newLock(s *mutex.Session, holds *mutex.Holds) *Lock {
-	l := &Lock{holds: holds}
+func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
+	l := &Lock{keys: keys, holds: holds}
 
 	// The originals have no signal of a loss, so it goes to Report. A session also expects an Unlock
 	// of a lost hold, and the originals don't.
@@ -44,7 +48,57 @@ func (l *Lock) abandon() { _ = l.holds.Unlock(context.Background()) }
 
 func (l *Lock) expireAfter(expiry time.Duration) {
 	l.end = time.Now().Add(expiry)
-	l.timer = time.AfterFunc(sleep.Later(expiry), l.abandon)
+	l.timer = time.AfterFunc(sleep.Later(expiry), l.expire)
+}
+
+// expire ends the contexts before it unlocks, since the session would not tell them of a loss.
+func (l *Lock) expire() {
+	l.mu.Lock()
+	l.expiryErr = &mutex.LostError{Key: l.keys[0], Reason: mutex.Expired}
+	for _, end := range l.contexts {
+		end(l.expiryErr)
+	}
+	l.mu.Unlock()
+	l.abandon()
+}
+
+// Context is mutex.Holds.Context, for which the expiry is a loss too. With one key, it carries the token.
+func (l *Lock) Context(ctx context.Context) (context.Context, context.CancelFunc) {
+	unexpired, stop := l.untilExpiry(ctx)
+	held, cancel := l.holds.Context(unexpired)
+	if len(l.keys) == 1 {
+		held = fencing.NewContext(held, l.Token(l.keys[0]))
+	}
+	return held, func() {
+		cancel()
+		stop()
+	}
+}
+
+func (l *Lock) untilExpiry(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, end := context.WithCancelCause(ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.expiryErr != nil {
+		end(l.expiryErr)
+	}
+	if l.contexts == nil {
+		l.contexts = make(map[context.Context]context.CancelCauseFunc)
+	}
+	l.contexts[ctx] = end
+	return ctx, func() {
+		end(nil)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.contexts, ctx)
+	}
+}
+
+// Ended stands in for Context where there is no Lock. It returns a copy of ctx that has ended with cause.
+func Ended(ctx context.Context, cause error) (context.Context, context.CancelFunc) {
+	ctx, end := context.WithCancelCause(ctx)
+	end(cause)
+	return ctx, func() {}
 }
 
 // Token returns the fencing token of one key.
