@@ -58,7 +58,7 @@ var layers = map[string]layer{
 	"adapters/redsync/redis":            {},
 	"adapters/redsync/redis/goredis/v9": {ours: []string{"adapters/redsync/redis"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"adapters/redislock":                {ours: []string{"backend", "mutex", "adapters/internal/expiring", "adapters/internal/plainlock", "internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
-	"adapters/internal/expiring":        {ours: []string{"backend", "mutex", "adapters/internal/watch", "internal/sleep"}},
+	"adapters/internal/expiring":        {ours: []string{"backend", "fencing", "mutex", "adapters/internal/watch", "internal/sleep"}},
 	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
 
 	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
