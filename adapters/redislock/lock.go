@@ -11,7 +11,7 @@ import (
 )
 
 // Lock is one hold. Its methods may be called concurrently. TTL, Refresh and Release also accept the
-// nil of a failed Obtain, and return an error.
+// nil of a failed Obtain and the zero value, and return an error.
 type Lock struct {
 	*Client
 
@@ -34,7 +34,13 @@ func (l *Lock) Token() string { return l.token }
 func (l *Lock) Metadata() string { return l.metadata }
 
 // FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is zero.
-func (l *Lock) FencingToken(key string) backend.Token { return l.hold.fencingToken(key) }
+func (l *Lock) FencingToken(key string) backend.Token {
+	h := l.holdOrNil()
+	if h == nil {
+		return 0
+	}
+	return h.fencingToken(key)
+}
 
 // Context returns a copy of ctx that ends with the lock. With one key, it carries the token for
 // fencing.FromContext. The cause is a *mutex.LostError if the lock was lost or has expired, and
@@ -43,33 +49,36 @@ func (l *Lock) FencingToken(key string) backend.Token { return l.hold.fencingTok
 // It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
 // cause. So has the result for a nil Lock, with ErrLockNotHeld.
 func (l *Lock) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
-	if l == nil {
+	h := l.holdOrNil()
+	if h == nil {
 		return expiring.Ended(ctx, ErrLockNotHeld)
 	}
-	return l.hold.context(ctx)
+	return h.context(ctx)
 }
 
 // TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it is
 // at most one term of the store.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
-	if l == nil {
+	h := l.holdOrNil()
+	if h == nil {
 		return 0, ErrLockNotHeld
 	}
-	return l.hold.ttl(ctx)
+	return h.ttl(ctx)
 }
 
 // Refresh makes the lock end ttl from now, which may be earlier than before. It returns ErrNotObtained
 // if the lock has ended. After other errors it tries again as the RetryStrategy says, for ttl at most
 // if ctx has no deadline.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error {
-	if l == nil {
+	h := l.holdOrNil()
+	if h == nil {
 		return ErrNotObtained
 	}
 	ctx, cancel := withDefaultTimeout(ctx, ttl)
 	defer cancel()
 	strategy := o.withDefaults().RetryStrategy
 	for {
-		err := l.hold.refresh(ctx, ttl)
+		err := h.refresh(ctx, ttl)
 		if err == nil || errors.Is(err, ErrNotObtained) {
 			return err
 		}
@@ -86,8 +95,23 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error
 // Release frees the keys, or returns ErrLockNotHeld if the lock has ended. It gets at least a second,
 // even if ctx has ended.
 func (l *Lock) Release(ctx context.Context) error {
-	if l == nil {
+	h := l.holdOrNil()
+	if h == nil {
 		return ErrLockNotHeld
 	}
-	return l.hold.release(ctx)
+	return h.release(ctx)
+}
+
+// holdOrNil also serves a Lock that a program's mock has made. If that has a Client of New, its calls go
+// there without keys, as with the original.
+func (l *Lock) holdOrNil() hold {
+	if l == nil {
+		return nil
+	}
+	if l.hold == nil && l.Client != nil {
+		if s, ok := l.store.(server); ok {
+			return &serverHold{client: s.client}
+		}
+	}
+	return l.hold
 }

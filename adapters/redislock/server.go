@@ -17,6 +17,9 @@ import (
 type server struct{ client RedisClient }
 
 func (s server) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
+	if _, queues := s.client.(goredis.Pipeliner); queues { // its empty reply would count as a success
+		return nil, &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
+	}
 	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
 	h.announces = plainlock.Announces(s.client, keys[0])
 	millis := max(ttl.Milliseconds(), 1) // the original takes any TTL, and SET does not
@@ -56,7 +59,10 @@ type serverHold struct {
 
 func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
 	millis, err := ttlScript.Run(ctx, h.client, h.keys, h.value).Int64()
-	return time.Duration(millis) * time.Millisecond, err
+	if errors.Is(err, goredis.Nil) {
+		return 0, nil
+	}
+	return time.Duration(max(millis, 0)) * time.Millisecond, err
 }
 
 func (h *serverHold) refresh(ctx context.Context, ttl time.Duration) error {
@@ -80,9 +86,10 @@ func (h *serverHold) context(ctx context.Context) (context.Context, context.Canc
 }
 
 // run returns refusal if the script refuses. It does not wrap errors, since programs compare them with ==.
+// Mocks answer as the original's scripts do: Nil for a refusal, and anything for a success.
 func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {
-	done, err := script.Run(ctx, h.client, h.keys, args...).Bool()
-	if err == nil && !done {
+	reply, err := script.Run(ctx, h.client, h.keys, args...).Result()
+	if errors.Is(err, goredis.Nil) || err == nil && reply == int64(0) {
 		return refusal
 	}
 	return err

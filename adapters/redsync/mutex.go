@@ -10,6 +10,8 @@ import (
 
 // Mutex is a lock and its latest hold. Unlock and Extend act only on that hold, so they are harmless
 // on a Mutex that never got the lock. Its methods may be called concurrently.
+//
+// A mock may return the zero value. As with the original, its Unlock and Valid report true.
 type Mutex struct {
 	store    store
 	settings settings
@@ -96,7 +98,7 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	if tries < 1 {
 		return ErrFailed
 	}
-	h, err := m.store.lock(orBackground(ctx), &m.settings, value, tries)
+	h, err := m.storeOrZero().lock(orBackground(ctx), &m.settings, value, tries)
 	if err != nil {
 		return err
 	}
@@ -115,9 +117,16 @@ func (m *Mutex) latest() hold {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.hold == nil {
-		m.hold = m.store.adopt(m.value)
+		m.hold = m.storeOrZero().adopt(m.value)
 	}
 	return m.hold
+}
+
+func (m *Mutex) storeOrZero() store {
+	if m.store == nil {
+		return zeroStore{}
+	}
+	return m.store
 }
 
 // orBackground accepts a nil context, as the original does.

@@ -24,7 +24,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Redsync makes mutexes. It is safe for concurrent use, and needs no closing.
+// Redsync makes mutexes. It is safe for concurrent use, and needs no closing. The zero value has no servers.
 type Redsync struct{ store store }
 
 // store is the place where locks are kept.
@@ -76,6 +76,9 @@ func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 		driftShare:   0.01,
 		timeoutShare: 0.05,
 	}}
+	if m.store == nil {
+		m.store = newServers(nil)
+	}
 	for _, option := range options {
 		option.Apply(m)
 	}

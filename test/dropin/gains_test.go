@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redislock"
 	"github.com/distmutex/distmutex/adapters/redsync"
 	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
@@ -180,4 +181,13 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The original reports a lock for which it has sent nothing.
+func TestPipelineObtainsNoLock(t *testing.T) {
+	pipeline := redistest.NewClient(t, redistest.Unused(t)).Pipeline()
+	_, err := redislock.Obtain(t.Context(), pipeline, "k", time.Hour, nil)
+	if _, ok := errors.AsType[*backend.InvalidError](err); !ok || pipeline.Len() > 0 {
+		t.Errorf("got %v and %d commands, want an *InvalidError and none", err, pipeline.Len())
+	}
 }

@@ -107,6 +107,10 @@ func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 			})
 		}
 		for _, name := range scenarios {
+			if strings.Contains(name, "/mocks/") {
+				compare(name, "no server", ours)
+				continue
+			}
 			if strings.Contains(name, "/outage/") {
 				compare(name, "the only server", ours, down[0])
 				compare(name, "a minority", ours, up[0], down[0], up[1])

@@ -19,8 +19,8 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 )
 
-// The second part of a name says where a scenario runs: "calls" on any store, "stored" on Redis, and
-// "outage" on servers of which some are dead.
+// The second part of a name says where a scenario runs: "calls" on any store, "stored" on Redis,
+// "outage" on servers of which some are dead, and "mocks" without a server.
 var scenarios = map[string]func(){
 	"redsync/calls/cycle":       redsyncCycle,
 	"redsync/calls/tries":       redsyncTries,
@@ -30,12 +30,16 @@ var scenarios = map[string]func(){
 	"redsync/stored/input":      redsyncInput,
 	"redsync/stored/own-pool":   redsyncOwnPool,
 	"redsync/outage/cycle":      redsyncOutage,
+	"redsync/mocks/zero":        redsyncZeroValues,
+	"redsync/mocks/replies":     redsyncReplies,
 	"redislock/calls/cycle":     redislockCycle,
 	"redislock/calls/tries":     redislockTries,
 	"redislock/calls/expiry":    redislockExpiry,
 	"redislock/stored/values":   redislockValues,
 	"redislock/stored/input":    redislockInput,
 	"redislock/stored/failures": redislockFailures,
+	"redislock/mocks/zero":      redislockZeroValues,
+	"redislock/mocks/replies":   redislockReplies,
 }
 
 var (
