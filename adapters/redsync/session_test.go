@@ -271,3 +271,23 @@ func wantCause(t *testing.T, ctx context.Context, want error) {
 		t.Errorf("got the cause %v, want %v", got, want)
 	}
 }
+
+func TestDeletedKeyIsFreeInItsSessionAfterARenewalOrUnlock(t *testing.T) {
+	for name, notice := range map[string]func(*redsync.Mutex){
+		"renewal": func(*redsync.Mutex) { time.Sleep(10 * time.Second) },
+		"Unlock":  func(m *redsync.Mutex) { _, _ = m.Unlock() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := memory.New(nil)
+			rs := redsync.On(newSession(t, store))
+			m := mustLock(t, rs.NewMutex("k", redsync.WithExpiry(30*time.Second)))
+			if err := newSession(t, store).Revoke(t.Context(), "k", m.FencingToken()); err != nil {
+				t.Fatal(err)
+			}
+			notice(m)
+			if err := rs.NewMutex("k").TryLock(); err != nil {
+				t.Errorf("after the %s: %v", name, err)
+			}
+		})
+	}
+}
