@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
@@ -57,7 +59,7 @@ func (l *locker) Lock() {
 	tellOnce := func(err error) {
 		if err != nil && !told && !errors.Is(err, ErrHeld) {
 			told = true
-			l.report(err)
+			l.report(&waitingError{server: l.server(), cause: err})
 		}
 	}
 	for {
@@ -70,6 +72,41 @@ func (l *locker) Lock() {
 		}
 		tellOnce(err)
 	}
+}
+
+// waitingError tells why the Lock of a Locker does not return.
+type waitingError struct {
+	server string // empty if the backend has no name; the cause of a quorum names its nodes
+	cause  error
+}
+
+func (e *waitingError) Error() string { return fmt.Sprintf("%s: %v", e.summary(), e.cause) }
+func (e *waitingError) Unwrap() error { return e.cause }
+
+func (e *waitingError) summary() string {
+	server := strings.TrimSpace("the lock server " + e.server)
+	return server + " can't be used, and Lock keeps waiting for it"
+}
+
+// logMessage returns the message with which slog gets a reported error.
+func logMessage(err error) string {
+	if waiting, ok := errors.AsType[*waitingError](err); ok {
+		return "distmutex: " + waiting.summary()
+	}
+	return unreturnable
+}
+
+// server returns the name of the backend, if it has one.
+func (l *locker) server() string {
+	m, ok := l.m.(*Leased)
+	if !ok {
+		return ""
+	}
+	named, ok := backend.As[backend.Namer](m.s.backend)
+	if !ok {
+		return ""
+	}
+	return named.Name()
 }
 
 // lock is Lock or TryLock of the Mutex. A *Leased reports at once that its backend is unavailable.
@@ -131,7 +168,7 @@ func (l *locker) report(err error) {
 	if m, ok := l.m.(*Leased); ok {
 		m.s.opts.Report(m.key, err)
 	} else {
-		slog.Error(unreturnable, "error", err)
+		slog.Error(logMessage(err), "error", err)
 	}
 }
 

@@ -222,3 +222,24 @@ func TestLockerOfAReaderReportsALossOnce(t *testing.T) {
 		told.want(t)
 	})
 }
+
+type namedServer struct{ backend.Backend }
+
+func (namedServer) Name() string { return "locks-1" }
+
+func TestLockerSaysOnceForWhichServerItWaits(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		away(n, 10*time.Minute)
+		var told []error
+		m := newMutex(t, namedServer{n}, &mutex.Options{Report: func(_ string, err error) { told = append(told, err) }})
+		l := mutex.Locker(t.Context(), m)
+		l.Lock()
+		defer l.Unlock()
+		const want = "the lock server locks-1 can't be used, and Lock keeps waiting for it: "
+		if len(told) != 1 || !strings.HasPrefix(told[0].Error(), want) {
+			t.Fatalf("reported %v; want %q, once", told, want)
+		}
+		wantErr(t, told[0], backend.ErrUnavailable)
+	})
+}
