@@ -45,5 +45,5 @@ func logReport(key string, err error) {
 		slog.Info("distmutex: a fault is over", "key", key, "detail", err)
 		return
 	}
-	slog.Error(unreturnable, "key", key, "error", err)
+	slog.Error(logMessage(err), "key", key, "error", err)
 }
