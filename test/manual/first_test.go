@@ -1,45 +1,101 @@
 package manual_test
 
 import (
+	"bufio"
+	"context"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/distmutex/distmutex/internal/redistest"
 )
 
-// The README's program runs unchanged, except for the server's address.
-func TestFirstProgramOnAServer(t *testing.T) {
-	const file, address = "first/main.go", "localhost:6379" // never dialled
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if strings.Count(string(text), address) != 1 {
-		t.Fatalf("%s does not name %s once", file, address)
-	}
-	server := redistest.Start(t, redistest.Flavours()[0], 1)[0]
-	here := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(here, []byte(strings.Replace(string(text), address, server.Addr, 1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	path, err := filepath.Abs(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{path: here}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	replaced := filepath.Join(t.TempDir(), "overlay.json")
-	if err := os.WriteFile(replaced, overlay, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	out := goRun(t, "-overlay", replaced, "./test/manual/first")
-	if !regexp.MustCompile(`^one process at a time\nthe report is ours, with token [1-9]\d*\n$`).MatchString(out) {
+var firstOutput = regexp.MustCompile(`^one process at a time\nthe report is ours, with token [1-9]\d*\n$`)
+
+func TestFirstProgramNeedsNoServer(t *testing.T) {
+	if out := goRun(t, "./test/manual/first"); !firstOutput.MatchString(out) {
 		t.Errorf("it prints %q", out)
 	}
+}
+
+func TestFirstProgramOnRedis(t *testing.T) {
+	program := buildFirstForRedis(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+
+	t.Run("with a server", func(t *testing.T) {
+		server := redistest.Start(t, redistest.Flavours()[0], 1)[0]
+		out, err := exec.CommandContext(ctx, program, server.Addr).CombinedOutput()
+		if err != nil || !firstOutput.Match(out) {
+			t.Errorf("it prints %q, and ends with %v", out, err)
+		}
+	})
+
+	t.Run("without", func(t *testing.T) {
+		address := redistest.Unused(t)
+		cmd := exec.CommandContext(ctx, program, address)
+		stderr, err := cmd.StderrPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		defer cmd.Wait()
+		defer cmd.Process.Kill()
+		want := "distmutex: the lock server " + address + " can't be used, and Lock keeps waiting for it"
+		for lines := bufio.NewScanner(stderr); lines.Scan(); {
+			t.Log(lines.Text())
+			if strings.Contains(lines.Text(), want) {
+				return
+			}
+		}
+		t.Errorf("it never says %q", want)
+	})
+}
+
+// buildFirstForRedis builds the program with the README's change for Redis. It takes the address as its argument.
+func buildFirstForRedis(t *testing.T) (program string) {
+	t.Helper()
+	path, err := filepath.Abs("first/main.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	change := regexp.MustCompile(`(?m)^-(b := .*)\n\+(.*)localhost:\d+"(.*)$`).FindStringSubmatch(pages(t)["README.md"])
+	if change == nil {
+		t.Fatal("the README does not show the line for Redis")
+	}
+	changed := strings.NewReplacer(
+		change[1], change[2]+`" + os.Args[1]`+change[3],
+		`backend/memory"`, `backend/redis"; "os"`,
+	).Replace(string(text))
+
+	dir := t.TempDir()
+	write := func(name string, text []byte) string {
+		file := filepath.Join(dir, name)
+		if err := os.WriteFile(file, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {path: write("main.go", []byte(changed))}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	program = filepath.Join(dir, "first")
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-w",
+		"-overlay", write("overlay.json", overlay), "-o", program, "./first")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return program
 }

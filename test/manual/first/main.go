@@ -6,17 +6,14 @@ import (
 	"log"
 	"sync"
 
-	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 func main() {
 	ctx := context.Background()
-	b, err := redis.Open(ctx, nil, "redis://localhost:6379") // or memory.New(nil), without a server
-	if err != nil {
-		log.Fatal(err)
-	}
+	b := memory.New(nil)
 	locks, err := mutex.NewSession(b, nil) // one for the whole process
 	if err != nil {
 		log.Fatal(err)
