@@ -69,9 +69,9 @@ cd "$work"
 gofmt -w . # pruning leaves gaps, and gofmt -l in the clone looks in here too
 export GOWORK=off
 go mod edit -module=released -require=github.com/distmutex/distmutex@v0.0.0 -replace=github.com/distmutex/distmutex="$top"
-for module in "$top"/backend/*/go.mod; do
+for module in $(git -C "$top" ls-files 'adapters/*/go.mod' 'backend/*/go.mod'); do
   module=${module%/go.mod}
-  go mod edit -replace="github.com/distmutex/distmutex${module#"$top"}=$module"
+  go mod edit -replace="github.com/distmutex/distmutex/$module=$top/$module"
 done
 go test -mod=mod -vet=off -count=1 "${folders[@]}" || {
   echo "examples: a program that was written against the released commit fails today, or does something else."

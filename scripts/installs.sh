@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fails unless users could install dmutex and build a program with each backend that is a module,
+# Fails unless users could install dmutex and build a program with each backend or pool that is a module,
 # if this commit were published. Only what is committed counts.
 #
 #   scripts/installs.sh           as it is
@@ -17,14 +17,18 @@ published() { "$work/clone/scripts/as-published.sh" "$@"; }
 
 # check VERSION-PATTERN
 check() {
-  local dir said
+  local dir said user calls
   (cd "$work" && GOBIN=$work CGO_ENABLED=0 published go install "$ours/cmd/dmutex@latest")
   said=$("$work/dmutex" --version)
   [[ $said =~ $1 ]] || { echo "installs: the installed dmutex says: $said" >&2; exit 1; }
   "$work/dmutex" run --backend "sqlite:$work/locks.db" installed -- true
   echo "installs: $said"
 
-  for dir in $(git ls-files 'backend/*/go.mod' | sed 's,/go.mod$,,'); do
+  for dir in $(git ls-files 'adapters/*/go.mod' 'backend/*/go.mod' | sed 's,/go.mod$,,'); do
+    case $dir in
+      adapters/redsync/*) user=adapters/redsync calls='store.NewPool, redsync.New' ;;
+      *) user=mutex calls='store.New, mutex.NewSession' ;;
+    esac
     rm -rf "$work/program"
     mkdir "$work/program"
     cat >"$work/program/main.go" <<GO
@@ -32,10 +36,10 @@ package main
 
 import (
 	store "$ours/$dir"
-	"$ours/mutex"
+	"$ours/$user"
 )
 
-func main() { println(store.New, mutex.NewSession) }
+func main() { println($calls) }
 GO
     (cd "$work/program" && CGO_ENABLED=0 published sh -ec "go mod init program; go get $ours/$dir@latest; go get .; go build" 2>"$work/log") ||
       { cat "$work/log" >&2; exit 1; }

@@ -33,12 +33,12 @@ tag() {
 
 commit() { git commit -qam "$1" -m 'Users of a module get the versions that its go.mod requires.'; }
 
-mapfile -t backends < <(git ls-files 'backend/*/go.mod' | sed 's,/go.mod$,,')
+mapfile -t libraries < <(git ls-files 'adapters/*/go.mod' 'backend/*/go.mod' | sed 's,/go.mod$,,')
 
 tag ''
-require "${backends[@]}"
-commit "backend: require ${version:-the latest commit} of the root module"
-tag "${backends[@]}"
+require "${libraries[@]}"
+commit "adapters, backend: require ${version:-the latest commit} of the root module"
+tag "${libraries[@]}"
 require cmd/dmutex
 tidy test # it replaces ours, and only follows their version numbers
 commit "dmutex: require ${version:-the latest commit} of our other modules"

@@ -11,9 +11,13 @@ require (
 	github.com/bsm/redislock v0.10.0
 	github.com/caddyserver/certmagic v0.25.6
 	github.com/distmutex/distmutex v0.0.0
+	github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8 v0.0.0
+	github.com/distmutex/distmutex/adapters/redsync/redis/redigo v0.0.0
 	github.com/go-co-op/gocron/v2 v2.23.2
+	github.com/go-redis/redis/v8 v8.11.5
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/golang-migrate/migrate/v4 v4.20.1
+	github.com/gomodule/redigo v1.9.3
 	github.com/google/uuid v1.6.0
 	github.com/lib/pq v1.10.9
 	github.com/pressly/goose/v3 v3.30.2
@@ -54,6 +58,7 @@ require (
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.7.0 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
+	github.com/dgryski/go-rendezvous v0.0.0-20200823014737-9f7001d12a5f // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/emicklei/go-restful/v3 v3.13.0 // indirect
 	github.com/fxamacker/cbor/v2 v2.9.1 // indirect
@@ -152,6 +157,10 @@ require (
 )
 
 replace github.com/distmutex/distmutex => ../
+
+replace github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8 => ../adapters/redsync/redis/goredisv8
+
+replace github.com/distmutex/distmutex/adapters/redsync/redis/redigo => ../adapters/redsync/redis/redigo
 
 replace github.com/distmutex/distmutex/backend/etcd => ../backend/etcd
 

@@ -10,6 +10,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	// The program imports these only after its change, which go mod tidy does not see.
+	_ "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8"
+	_ "github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )
 
 func TestOursHaveTheWholeAPI(t *testing.T) {
@@ -21,6 +25,8 @@ func TestOursHaveTheWholeAPI(t *testing.T) {
 		"github.com/go-redsync/redsync/v4",
 		"github.com/go-redsync/redsync/v4/redis",
 		"github.com/go-redsync/redsync/v4/redis/goredis/v9",
+		"github.com/go-redsync/redsync/v4/redis/goredis/v8",
+		"github.com/go-redsync/redsync/v4/redis/redigo",
 		"github.com/bsm/redislock",
 	} {
 		got := exported(must(packages.Import(changeImports.Replace(path))))

@@ -18,6 +18,7 @@ import (
 
 // changeImports is all that doc/migrating.md asks of a program.
 var changeImports = strings.NewReplacer(
+	"github.com/go-redsync/redsync/v4/redis/goredis/v8", "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8",
 	"github.com/go-redsync/redsync/v4", "github.com/distmutex/distmutex/adapters/redsync",
 	"github.com/bsm/redislock", "github.com/distmutex/distmutex/adapters/redislock",
 )
@@ -95,16 +96,25 @@ func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 		servers := redistest.Start(t, f, 3)
 		up := redistest.Addrs(servers)
 		down := []string{redistest.Unused(t), redistest.Unused(t)}
-		compare := func(scenario, where, program string, addrs ...string) {
+		compareWith := func(driver, scenario, where, program string, addrs ...string) {
 			t.Run(scenario+"/"+where, func(t *testing.T) {
 				run := func(program string) []string {
 					for _, s := range servers {
 						s.Wipe()
+						must(s.Look().ScriptFlush(t.Context()).Result())
 					}
-					return strings.Split(output(t, program, append([]string{scenario}, addrs...)...), "\n")
+					return strings.Split(output(t, program, append([]string{"-driver", driver, scenario}, addrs...)...), "\n")
 				}
 				sameLines(t, run(program), run(original))
 			})
+		}
+		compare := func(scenario, where, program string, addrs ...string) {
+			compareWith("go-redis-9", scenario, where, program, addrs...)
+		}
+		compareOtherDrivers := func(scenario, addr string) {
+			for _, driver := range []string{"go-redis-8", "redigo"} {
+				compareWith(driver, scenario, driver, ours, addr)
+			}
 		}
 		for _, name := range scenarios {
 			if strings.Contains(name, "/mocks/") {
@@ -115,11 +125,13 @@ func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 				compare(name, "the only server", ours, down[0])
 				compare(name, "a minority", ours, up[0], down[0], up[1])
 				compare(name, "a majority", ours, down[0], up[0], down[1])
+				compareOtherDrivers(name, down[0])
 				continue
 			}
 			compare(name, "one server", ours, up[0])
 			if strings.HasPrefix(name, "redsync/") {
 				compare(name, "three servers", ours, up...)
+				compareOtherDrivers(name, up[0])
 			}
 			if strings.Contains(name, "/calls/") {
 				compare(name, "sessions", onSessions, up[0])

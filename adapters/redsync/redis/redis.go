@@ -1,5 +1,5 @@
-// Package redis is the interface between package redsync and a Redis client. Package goredis/v9
-// below it implements it for go-redis 9, and a program may implement it for another client.
+// Package redis is the interface between package redsync and a Redis client. The packages below it
+// implement it for go-redis 9, go-redis 8 and redigo, and a program may implement it for another client.
 package redis
 
 import (

@@ -4,13 +4,12 @@ import (
 	"github.com/bsm/redislock"
 	"github.com/go-redsync/redsync/v4"
 	"github.com/go-redsync/redsync/v4/redis"
-	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 )
 
 func newRedsync() *redsync.Redsync {
 	var pools []redis.Pool
 	for _, c := range clients {
-		pools = append(pools, goredis.NewPool(c))
+		pools = append(pools, newPool(c))
 	}
 	return redsync.New(pools...)
 }

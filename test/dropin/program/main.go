@@ -1,15 +1,15 @@
 // Program uses redsync and redislock, and prints what it sees. The tests of the parent folder build it
 // with the originals and with our packages.
 //
-//	program            lists the scenarios
-//	program NAME ADDR… runs one
+//	program                        lists the scenarios
+//	program [-driver D] NAME ADDR… runs one
 package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"runtime"
 	"slices"
@@ -48,17 +48,18 @@ var (
 )
 
 func main() {
-	if len(os.Args) == 1 {
+	flag.Parse()
+	if flag.NArg() == 0 {
 		for _, name := range slices.Sorted(maps.Keys(scenarios)) {
 			fmt.Println(name)
 		}
 		return
 	}
 	logging.Disable()
-	for _, addr := range os.Args[2:] {
+	for _, addr := range flag.Args()[1:] {
 		clients = append(clients, redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: time.Minute, DialerRetries: 1}))
 	}
-	scenarios[os.Args[1]]()
+	scenarios[flag.Arg(0)]()
 }
 
 // say prints a result. It then waits for requests in the background, so that the next result does not

@@ -9,7 +9,6 @@ import (
 
 	"github.com/go-redsync/redsync/v4"
 	"github.com/go-redsync/redsync/v4/redis"
-	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 )
 
 // newMutex returns the mutex of another process, with an expiry that no stall of the machine reaches.
@@ -172,7 +171,7 @@ func (c spyConn) SetNX(name, value string, expiry time.Duration) (bool, error) {
 }
 
 func redsyncOwnPool() {
-	pool := spyPool{goredis.NewPool(clients[0])}
+	pool := spyPool{newPool(clients[0])}
 	m := redsync.New(pool).NewMutex("k", redsync.WithTimeoutFactor(1), redsync.WithTries(2))
 	say("lock", describe(m.Lock()))
 	say("refused", describe(m.Lock()))
@@ -180,8 +179,10 @@ func redsyncOwnPool() {
 
 	conn, _ := pool.Get(ctx)
 	script := redis.NewScript(1, "return redis.call('GET', KEYS[1])", "")
-	err := conn.ScriptLoad(script)
-	say("load", err, script.Hash)
+	if *driver != "redigo" { // the original panics there, so our pool has a test of its own
+		err := conn.ScriptLoad(script)
+		say("load", err, script.Hash)
+	}
 	fmt.Println(conn.Get("k"))
 	fmt.Println(conn.Eval(script, "k"))
 	fmt.Println(conn.Set("k", "v"))

@@ -1,0 +1,82 @@
+// Package goredis connects package redsync to go-redis 8. It is a module of its own, so that only its
+// users require that client. Its path does not end in /v8, which Go would take for the module's version.
+package goredis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	goredis "github.com/go-redis/redis/v8"
+
+	"github.com/distmutex/distmutex/adapters/redsync/redis"
+)
+
+// NewPool returns a pool that sends through client. Its waiters poll.
+func NewPool(client goredis.UniversalClient) redis.Pool { return &pool{client} }
+
+type pool struct{ client goredis.UniversalClient }
+
+func (p *pool) Get(ctx context.Context) (redis.Conn, error) {
+	if ctx == nil {
+		return conn{p.client.Context(), p.client}, nil
+	}
+	return conn{ctx, p.client}, nil
+}
+
+// conn holds no connection, since go-redis takes one for each command.
+type conn struct {
+	ctx    context.Context
+	client goredis.UniversalClient
+}
+
+func (conn) Close() error { return nil }
+
+func (c conn) Get(key string) (string, error) {
+	return zeroIfNil(c.client.Get(c.ctx, key).Result())
+}
+
+func (c conn) Set(key, value string) (bool, error) {
+	err := c.client.Set(c.ctx, key, value, 0).Err()
+	return err == nil, err
+}
+
+func (c conn) SetNX(key, value string, expiry time.Duration) (bool, error) {
+	return c.client.SetNX(c.ctx, key, value, expiry).Result()
+}
+
+func (c conn) PTTL(key string) (time.Duration, error) { return c.client.PTTL(c.ctx, key).Result() }
+
+func (c conn) Eval(script *redis.Script, keysAndArgs ...any) (any, error) {
+	if script.KeyCount < 0 || script.KeyCount > len(keysAndArgs) {
+		return nil, fmt.Errorf("a script with %d keys got %d arguments", script.KeyCount, len(keysAndArgs))
+	}
+	var keys []string
+	for _, key := range keysAndArgs[:script.KeyCount] {
+		keys = append(keys, fmt.Sprint(key))
+	}
+	args := keysAndArgs[script.KeyCount:]
+	cmd := c.client.EvalSha(c.ctx, script.Hash, keys, args...)
+	if err := cmd.Err(); err != nil && strings.Contains(err.Error(), "NOSCRIPT") {
+		cmd = c.client.Eval(c.ctx, script.Src, keys, args...)
+	}
+	return zeroIfNil(cmd.Result())
+}
+
+func (c conn) ScriptLoad(script *redis.Script) error {
+	hash, err := c.client.ScriptLoad(c.ctx, script.Src).Result()
+	if err != nil {
+		return err
+	}
+	script.Hash = hash
+	return nil
+}
+
+func zeroIfNil[T any](reply T, err error) (T, error) {
+	if errors.Is(err, goredis.Nil) {
+		return reply, nil
+	}
+	return reply, err
+}
