@@ -57,6 +57,8 @@ var layers = map[string]layer{
 	"adapters/redsync":                  {ours: []string{"backend", "mutex", "adapters/redsync/redis", "adapters/internal/expiring", "adapters/internal/plainlock"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"adapters/redsync/redis":            {},
 	"adapters/redsync/redis/goredis/v9": {ours: []string{"adapters/redsync/redis"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"adapters/redsync/redis/goredisv8":  {ours: []string{"adapters/redsync/redis"}, libs: []string{"github.com/go-redis/redis/v8"}},
+	"adapters/redsync/redis/redigo":     {ours: []string{"adapters/redsync/redis"}, libs: []string{"github.com/gomodule/redigo"}},
 	"adapters/redislock":                {ours: []string{"backend", "mutex", "adapters/internal/expiring", "adapters/internal/plainlock", "internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"adapters/internal/expiring":        {ours: []string{"backend", "fencing", "mutex", "adapters/internal/watch", "internal/sleep"}},
 	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
