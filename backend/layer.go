@@ -48,7 +48,8 @@ type Hooks struct {
 
 	// Around is called for every call, with the caller's keys. It returns the results of c.Next, or
 	// an error of its own to refuse the call: an *InvalidError if repeating the call would not help.
-	// The keys of a refused batch come again one by one.
+	// The keys of a refused batch come again one by one. It may wrap the error of c.Next with %w,
+	// and return the zero Reply with any error.
 	Around func(ctx context.Context, c Call) (Reply, error)
 
 	prefix string // Prefix sets it: all results of Key begin with it
@@ -116,6 +117,9 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 	} else if r.err == nil || !IsDefinite(r.err) && !Unsent(r.err) {
 		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
 	}
+	if r.err != nil {
+		t.failure.Store(new(r))
+	}
 	return r, r.err
 }
 
@@ -133,8 +137,14 @@ func (c Call) pass(ctx context.Context) (r Reply) {
 
 // trip identifies one call of Around. Its stages count from begun, so the next call can reuse the counter.
 type trip struct {
-	stage *atomic.Uint64
+	*tripState
 	begun uint64
+}
+
+// tripState is what Next tells the caller of Around.
+type tripState struct {
+	stage   atomic.Uint64
+	failure atomic.Pointer[Reply] // of the last Next that failed
 }
 
 const (
@@ -143,7 +153,7 @@ const (
 	over              // Around has returned
 )
 
-var stages = sync.Pool{New: func() any { return new(atomic.Uint64) }}
+var tripStates = sync.Pool{New: func() any { return new(tripState) }}
 
 // Reply is the answer of the backend below. Only [Call.Next] can make one, and it answers no other
 // call. So a layer can't confirm what the backend has not.
@@ -166,11 +176,15 @@ func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call)
 		r := c.pass(ctx)
 		return r, r.err
 	}
-	stage := stages.Get().(*atomic.Uint64)
-	c.trip = trip{stage, stage.Load()}
+	state := tripStates.Get().(*tripState)
+	c.trip = trip{state, state.stage.Load()}
 	r, err := s.hooks.Around(ctx, c)
-	refused := stage.Swap(c.trip.begun+over) == c.trip.begun
-	stages.Put(stage)
+	refused := state.stage.Swap(c.trip.begun+over) == c.trip.begun
+	failure := state.failure.Swap(nil)
+	tripStates.Put(state)
+	if err != nil && r.trip != c.trip && failure != nil {
+		r = *failure // the lease that comes with an error describes the holder
+	}
 	if r.trip != c.trip {
 		r, err = Reply{}, cmp.Or(err, errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next"))
 	}

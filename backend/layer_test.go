@@ -82,6 +82,32 @@ func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
 	}
 }
 
+func TestAroundMayDropTheReplyOfAnError(t *testing.T) {
+	store := memory.New(nil)
+	wrapping := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Keys()[0] == "refused" {
+			return backend.Reply{}, backend.ErrUnavailable
+		}
+		reply, err := c.Next(ctx)
+		if err != nil {
+			return backend.Reply{}, fmt.Errorf("locks: %w", err)
+		}
+		return reply, nil
+	})(store)
+	reader := leasesOf("reader", "k")[0]
+	reader.Reader = true
+	if _, err := store.Acquire(t.Context(), reader); err != nil {
+		t.Fatal(err)
+	}
+	got, err := wrapping.Acquire(t.Context(), leasesOf("writer", "k")[0])
+	if !got.Shared || !errors.Is(err, backend.ErrHeld) || !strings.HasPrefix(err.Error(), "locks: ") {
+		t.Errorf("got %+v, %v; want Shared and the wrapped ErrHeld", got, err)
+	}
+	if got, _ := wrapping.Acquire(t.Context(), leasesOf("writer", "refused")[0]); got != (backend.Lease{}) {
+		t.Errorf("the next call got %+v, want no lease", got)
+	}
+}
+
 func TestRefusedCallIsUnsentAndStaysSo(t *testing.T) {
 	var refused backend.Call
 	store := backendtest.New(memory.New(nil))
