@@ -62,7 +62,18 @@ func TestAWaiterThatOnlyHints(t *testing.T) {
 	}})
 }
 
-func newUnfenced(testing.TB) backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
+// newUnfenced has no tokens, and refuses a floor before it looks at its context.
+func newUnfenced(testing.TB) backend.Backend {
+	tokenless := backendtest.Tokenless(memory.New(nil))
+	b := backendtest.New(tokenless)
+	b.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		if want.Validate() == nil && want.Token != 0 {
+			return backend.Lease{}, &backend.InvalidError{Field: "Token", Reason: "needs a backend with tokens"}
+		}
+		return tokenless.Acquire(ctx, want)
+	})
+	return b
+}
 
 // What a backend does not have is skipped in words, and the rest is checked.
 func TestExemptionsAreVisible(t *testing.T) {

@@ -41,7 +41,11 @@ func kinds(t *trial) []kind {
 			if call == nil {
 				continue // no Waiter
 			}
+			l := l
 			l.Owner = t.lease(long).Owner // none is used for two attempts
+			if verb == "Acquire" || verb == "Wait" {
+				l.Token = 0 // a backend without tokens refuses a floor
+			}
 			err := call(ctx, l)
 			if ctx == t.ctx && t.unknown(err) {
 				err = t.persist(func() error { return call(ctx, l) })
