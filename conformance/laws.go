@@ -43,4 +43,4 @@ var laws = [...]law{
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", beyond: measuredOnly},
 }
 
-const measuredOnly = "it depends on sessions too; with Harness.Around the report has figures, but no verdict"
+const measuredOnly = "it depends on sessions too; with Harness.Progress the report has figures, but no verdict"

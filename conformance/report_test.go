@@ -174,6 +174,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"KEPT         13 waking",
 			"ELSEWHERE     6 loss in time",
 			"package mutex keeps it, over any backend",
+			"with Harness.Progress the report has figures",
 			" 0 broken, ",
 		}},
 		"whole": {true, []string{
