@@ -16,6 +16,7 @@ import (
 func newMemory(testing.TB) backend.Backend { return memory.New(nil) }
 
 func TestMemory(t *testing.T) {
+	effort.Long(t, "the suite on the memory backend in real time") // backend/redis runs it in real time at every level
 	conformance.Run(t, conformance.Harness{New: newMemory})
 }
 
