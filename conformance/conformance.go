@@ -95,6 +95,9 @@ type Harness struct {
 	endless  bool                 // an earlier group has seen leases that do not end with their terms
 	deadline time.Time            // no case is judged after it; zero: none
 	stall    func() time.Duration // replaces the measurement of stalls, in tests
+
+	hangLimit time.Duration // the real time after which a trial is abandoned
+	watchdog  *watchdog     // of the case that runs
 }
 
 // withDefaults returns the harness with its defaults filled in.
@@ -105,6 +108,8 @@ func (h Harness) withDefaults() Harness {
 	}
 	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
 	h.Term = cmp.Or(h.Term, short)
+	h.hangLimit = cmp.Or(h.hangLimit, budget+100*h.Term+3*recovery)
+	h.watchdog = new(watchdog)
 	return h
 }
 
@@ -121,7 +126,8 @@ func (h Harness) withDefaults() Harness {
 //
 // It first logs how long it will take. A case that fails after a stall of this process is repeated
 // with new clients, twice at most. If it keeps failing while the process stalls for a second or more,
-// it is not checked.
+// it is not checked. A case that hangs or spins fails after about three minutes, or more with a long
+// Harness.Term. It shows its goroutines, and ends the run.
 func Run(t *testing.T, h Harness) {
 	if h.New == nil {
 		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")

@@ -48,6 +48,12 @@ func WithDeadline(h Harness, at time.Time) Harness {
 	return h
 }
 
+// WithHangLimit sets the real time after which a case is abandoned.
+func WithHangLimit(h Harness, limit time.Duration) Harness {
+	h.hangLimit = limit
+	return h
+}
+
 // RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
 func RunCutOff(t *testing.T, h Harness, last string) {
 	h = h.withDefaults()

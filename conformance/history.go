@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -69,6 +70,18 @@ func (h *history) of(key string) *history {
 		}
 	}
 	return part
+}
+
+// pendingVerb returns the verb of the latest call that has not returned, or "".
+func (h *history) pendingVerb() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, c := range slices.Backward(h.calls) {
+		if c.ended == 0 {
+			return c.verb
+		}
+	}
+	return ""
 }
 
 // asks reports whether the call may end in a grant.

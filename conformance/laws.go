@@ -20,6 +20,9 @@ const (
 	readersFeature = "shared leases"
 )
 
+// promptCancel is the law that a call breaks if it never returns.
+const promptCancel = 8
+
 // laws are numbered from 1.
 var laws = [...]law{
 	{name: "exclusion", text: "No two holds of one key overlap, and different keys are different locks."},

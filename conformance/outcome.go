@@ -49,6 +49,7 @@ const (
 	skippedByHarness = "skipped by the harness, which claims what it needs"
 	notMade          = "the harness could not make a client: New or Peer failed"
 	failedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
+	afterHang        = "an earlier case did not end"
 	brokenStore      = "the store breaks a rule of package cas" // later cases would only repeat that
 )
 
@@ -70,6 +71,7 @@ type outcome struct {
 	broke   int // the law that a failed case saw broken, which may not be its own
 	backend backend.Backend
 	seen    observations
+	hung    bool // the case did not end
 }
 
 // observations are what a case has seen besides its rule.

@@ -30,7 +30,9 @@ type referee struct {
 
 func (r *referee) Logf(format string, args ...any) {
 	r.Helper()
-	r.out.log(format, args...)
+	if !r.h.watchdog.abandoned.Load() {
+		r.out.log(format, args...)
+	}
 }
 
 func (r *referee) Errorf(format string, args ...any) {
@@ -38,9 +40,12 @@ func (r *referee) Errorf(format string, args ...any) {
 	if r.forgives(format, args...) {
 		return
 	}
-	law := r.breaks()
-	heading := fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", r.id, r.rule, law, laws[law-1].name, r.h.Seed)
-	r.out.fail(heading, format, args...)
+	r.out.fail(r.heading(r.breaks(), r.h.Seed), format, args...)
+}
+
+// heading is the first message of a case that has seen a law broken.
+func (c check) heading(law int, seed uint64) string {
+	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", c.id, c.rule, law, laws[law-1].name, seed)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {
@@ -97,6 +102,9 @@ func (r *referee) ruling() finding {
 // forgives reports whether a failure is excused, and logs it if so.
 func (r *referee) forgives(format string, args ...any) bool {
 	r.Helper()
+	if r.h.watchdog.abandoned.Load() {
+		return true // the case has its verdict
+	}
 	if r.excused() {
 		r.Logf("not counted (longest stall of the machine: %v): %s", r.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
 	}

@@ -35,15 +35,18 @@ func (r *runner) runAll(t *testing.T) {
 		t.Run(g.name, func(t *testing.T) { r.runGroup(t, g.cases) })
 		// Within a group, the order of the goroutines would decide which cases learn of it.
 		r.h.endless = r.report.has(func(o *outcome) bool { return o.seen.endless })
+		if r.report.has(func(o *outcome) bool { return o.hung }) {
+			r.halted = afterHang
+		}
 	}
 }
 
-func (r *runner) around(t *testing.T, run func(*testing.T)) {
-	if r.h.Around == nil {
+func (h Harness) around(t *testing.T, run func(*testing.T)) {
+	if h.Around == nil {
 		run(t)
 		return
 	}
-	r.h.Around(t, run)
+	h.Around(t, run)
 }
 
 // setUp makes the first client, and halts the run if that fails, since each case would say the same.
@@ -58,7 +61,7 @@ func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 		r.report.identify(b)
 		mayHaveStore = storeOf(b) != nil
 	}
-	if !t.Run("setup", func(t *testing.T) { r.around(t, look) }) {
+	if !t.Run("setup", func(t *testing.T) { r.h.around(t, look) }) {
 		r.halted = notMade
 		return false
 	}
@@ -69,7 +72,7 @@ func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
-		r.halted = o.Why
+		r.halted = cmp.Or(o.Why, "a call of the backend hangs or spins")
 	}
 	if o.seen.advice != "" {
 		t.Log(o.seen.advice)
@@ -92,6 +95,9 @@ func (r *runner) runGroup(t *testing.T, cases []check) {
 			}
 			r.runCase(t, c, o)
 		})
+		if !passed && o.hung { // its faults may still be on
+			r.halted = afterHang
+		}
 		if !passed && c.needs&basic != 0 {
 			r.halted = cmp.Or(o.Why, brokenStore)
 		}
@@ -116,7 +122,17 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 		o.finding = aborted(outOfTime)
 		t.Skip(o.finding)
 	}
-	r.around(t, func(t *testing.T) { c.on(t, r.h, o) })
+	h := r.h
+	h.watchdog = new(watchdog)
+	found := *o // an abandoned case may still write to it
+	why := h.watchdog.run(t, h, func() {
+		h.around(t, func(t *testing.T) { c.on(t, h, &found) })
+	})
+	if why != "" {
+		h.watchdog.judge(t, c, why, o)
+		return
+	}
+	*o = found
 	if o.Result != held && !t.Failed() {
 		t.SkipNow() // a skip inside a bubble does not reach t
 	}
@@ -135,13 +151,16 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	t := newTrial(tb, h, c)
 	o.backend = raw(t.b)
 	t.play()
-	for t.excuse == repeatCase && !tb.Failed() {
+	for t.excuse == repeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
 		number := t.number + 1
 		stall := max(t.stall(), t.earlierStall)
 		t = newTrial(tb, h, c)
 		t.number = number
 		t.earlierStall = stall
 		t.play()
+	}
+	if h.watchdog.abandoned.Load() {
+		return
 	}
 	o.finding = t.ruling()
 	o.broke = t.breaks()

@@ -96,6 +96,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		t.atEnd = append(t.atEnd, stop)
 	}
 	t.startBudget()
+	h.watchdog.follow(t)
 	return t
 }
 

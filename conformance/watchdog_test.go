@@ -1,0 +1,76 @@
+package conformance_test
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
+)
+
+const hangEnv = "DISTMUTEX_CONFORMANCE_HANG"
+
+// hanging has a Release that calls hang.
+func hanging(hang func()) conformance.Harness {
+	return harness(func(f *faulty) {
+		f.release = func(context.Context, backend.Lease) error {
+			hang()
+			return nil
+		}
+	})
+}
+
+func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
+	effort.Full(t, "the suite on backends that hang")
+	block := func() { select {} }
+	spin := func() {
+		for {
+			runtime.Gosched()
+		}
+	}
+	var taken sync.Mutex
+	taken.Lock()
+	const blamesBackend = "BROKEN        8 prompt cancel"
+	hangs := map[string]struct {
+		h    conformance.Harness
+		says string
+	}{
+		"blocks":              {hanging(block), blamesBackend},
+		"blocks in real time": {edited(hanging(block), func(h *conformance.Harness) { h.Around = nil }), blamesBackend},
+		"waits for a mutex":   {hanging(taken.Lock), blamesBackend},
+		"spins":               {hanging(spin), blamesBackend},
+		"harness blocks": {
+			conformance.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { select {} }},
+			"wrong harness or backend: case release/frees does not end",
+		},
+	}
+	if name := os.Getenv(hangEnv); name != "" {
+		conformance.Run(t, conformance.WithHangLimit(hangs[name].h, time.Second))
+		return
+	}
+	run := "-test.run=^" + t.Name() + "$/^(release|tokens)$/^(frees|over-release)$"
+	for name, hang := range hangs {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cmd := exec.Command(os.Args[0], run, "-test.timeout=5m")
+			cmd.Env = append(os.Environ(), hangEnv+"="+name)
+			out, err := cmd.CombinedOutput()
+			for _, text := range []string{hang.says, "watchdog_test.go:", "conformance of "} {
+				if err == nil || !strings.Contains(string(out), text) {
+					t.Fatalf("got the error %v, want a failure that says %q\n%s", err, text, out)
+				}
+			}
+			if n := strings.Count(string(out), "the case does not end"); n != 1 {
+				t.Errorf("%d cases hung, want the run to stop at the first\n%s", n, out)
+			}
+		})
+	}
+}
