@@ -28,6 +28,8 @@ type casServer struct {
 	mu      sync.Mutex
 	rows    map[string]cas.Entry
 	ahead   time.Duration
+	latency time.Duration // added to each request
+	started time.Time
 	clients []*casStore
 
 	pool  chan struct{} // one connection
@@ -40,10 +42,11 @@ type casStore struct {
 	mistake mistake
 
 	// casServer.mu guards these.
-	cache map[string]cas.Entry
-	held  bool
-	down  bool
-	slow  time.Duration
+	cache  map[string]cas.Entry
+	unread *cas.Entry // the reply to a Get that has ended
+	held   bool
+	down   bool
+	slow   time.Duration
 }
 
 func (s *casStore) with(f func()) {
@@ -57,10 +60,15 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if s.mistake == mistake(method+" ignores its context") {
 		ctx = context.Background()
 	}
+	if s.mistake == mistake(method+" watches only its deadline") {
+		var cancel func()
+		ctx, cancel = deadlineOnly(ctx)
+		defer cancel()
+	}
 	var held, down bool
 	var slow time.Duration
 	for held = true; held; {
-		if !sleep.For(ctx, time.Millisecond) {
+		if !sleep.For(ctx, time.Millisecond+s.latency) {
 			return ctx.Err()
 		}
 		if s.with(func() { held, down, slow = s.held, s.down, s.slow }); held {
@@ -93,6 +101,9 @@ func (s *casStore) name(key string) string {
 func (s *casStore) entry(key string) cas.Entry {
 	e := s.rows[s.name(key)]
 	now := time.Now().Add(s.ahead)
+	if s.mistake == "lets records expire" && now.Sub(s.started) > time.Hour {
+		e = cas.Entry{}
+	}
 	e.Earliest, e.Latest = now, now.Add(time.Microsecond)
 	switch s.mistake {
 	case "has a coarse clock":
@@ -125,6 +136,15 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 		s.cache[key] = e
 	})
 	switch after := time.Now(); s.mistake {
+	case "reuses a connection":
+		s.with(func() {
+			if err != nil {
+				s.unread = new(s.entry(key))
+			} else if s.unread != nil {
+				e = *s.unread
+				s.unread = nil
+			}
+		})
 	case "fails without a record":
 		if err == nil && e.Version == "" {
 			err = errors.New("no rows")
@@ -403,7 +423,7 @@ func casHarness(m mistake) conformance.Harness {
 	return conformance.Harness{
 		Around: synctest.Test, Wakes: true,
 		New: func(t testing.TB) backend.Backend {
-			return open(t, &casServer{rows: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
+			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
 		},
 		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).casServer) },
 		Faults: conformance.Faults{

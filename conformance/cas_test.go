@@ -35,6 +35,8 @@ var storeMistakes = map[string][]mistake{
 		"Delete ignores its context", "DeleteBatch ignores its context", "SwapEntry ignores its context"},
 	"store/unavailable": {"Get marks no error", "Swap marks no error", "Scan marks no error", "Page marks no error",
 		"Delete marks no error", "DeleteBatch marks no error", "SwapEntry marks no error"},
+	"store/cancel":         {"Get watches only its deadline", "Swap watches only its deadline", "Page watches only its deadline"},
+	"store/own-reply":      {"reuses a connection"},
 	"store/watch-wakes":    {"Watch wakes nobody", "Watch always fails"},
 	"store/watch-context":  {"Watch ignores its context"},
 	"store/delete":         {"Delete removes nothing", "DeleteBatch removes nothing", "Delete fails without a record", "creates on replacement"},

@@ -12,6 +12,8 @@ import (
 
 var storeFaultChecks = []check{
 	ofStore("context", 8, "The methods of a store return when their context ends, although the store does not answer.", pausing, storeContext),
+	ofStore("cancel", 8, "The methods of a store return when they are cancelled, long before their deadline.", pausing, storeCancel),
+	ofStore("own-reply", 1, "The reply to a call that has ended answers no later call.", pausing, storeOwnReply),
 	ofStore("unavailable", 12, "The error of a broken connection is one of package net, or is marked as ErrUnavailable.", disconnecting, storeUnavailable),
 }
 
@@ -20,7 +22,7 @@ var watchChecks = []check{
 	ofStore("watch-context", 8, "Watch returns when its context ends.", watching, watchContext),
 }
 
-// method is one call of a store, which has to reach the server.
+// method is one call of a backend or a store, which has to reach the server.
 type method struct {
 	name string
 	call func(context.Context) error
@@ -91,6 +93,32 @@ func storeContext(t *storeTrial) {
 	}
 }
 
+func storeCancel(t *storeTrial) {
+	methods := t.methods()
+	paused(t.trial)
+	for _, m := range methods {
+		_ = t.faults.cancelled(m) // store/context judges the errors
+	}
+}
+
+// storeOwnReply abandons the read of one record, and then reads another.
+func storeOwnReply(t *storeTrial) {
+	t.create(t.key + "a")
+	want := t.create(t.key)
+	for _, e := range endings {
+		resume := paused(t.trial)
+		ctx, cancel := e.begin(t.ctx)
+		_ = t.faults.returns("Get", func() error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
+		cancel()
+		resume()
+		for range reuses {
+			if d := difference(t.get(t.mine, t.key), want); d != "" {
+				t.Fatalf("Get, after that of another key had ended by %s: %s; %s", e.name, d, staleReply)
+			}
+		}
+	}
+}
+
 func storeUnavailable(t *storeTrial) {
 	methods := t.methods()
 	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
@@ -140,8 +168,8 @@ func watchWakes(t *storeTrial) {
 
 func watchContext(t *storeTrial) {
 	last, waiter := t.create(t.key), crand.Text()[:22]
-	for range 3 { // the first may fail at once, while a listener starts
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
+	for n := range 3 { // the first may fail at once, while a listener starts
+		ctx, cancel := endings[n%len(endings)].begin(t.ctx)
 		defer cancel()
 		if running, _ := outlasts(soon, func() error { return t.mine.(cas.Watcher).Watch(ctx, t.key, last.Version, waiter) }); running {
 			t.put(t.other, t.key, last, t.turnOf(waiter)) // to end that call

@@ -159,7 +159,9 @@ func checks() []check {
 		exclusionChecks, keyChecks, acquireChecks, renewChecks, releaseChecks,
 		tokenChecks, raiseChecks, inputChecks, errorChecks, cancelChecks, waitChecks, queueChecks, historyChecks,
 		inspectChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks,
-		lostChecks, unavailableChecks, lateChecks, overtakenChecks, requestChecks, slowChecks, cutChecks, endingChecks, outageChecks,
+		lostChecks, unavailableChecks, lateChecks, overtakenChecks, requestChecks, slowChecks, cutChecks, endingChecks,
+		receiptChecks, deniedChecks, inFlightChecks, recoveryChecks, outageChecks,
+		longestChecks, // last: a clock that is weeks ahead ends all other leases
 	)
 }
 

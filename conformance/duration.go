@@ -22,17 +22,28 @@ func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now(
 
 // runsAlone reports whether no other case may run at the same time as c.
 func (h Harness) runsAlone(c check) bool {
-	return h.Around != nil || c.needs&faults != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+	return h.Around != nil || c.needs&(faults|skipping) != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+}
+
+// parallelism returns the value of go test's -parallel.
+func parallelism() int {
+	n := 1
+	if f := flag.Lookup("test.parallel"); f != nil {
+		n, _ = strconv.Atoi(f.Value.String())
+	}
+	return max(n, 1)
+}
+
+// runsBeside reports whether c runs in the background of the following groups.
+func (h Harness) runsBeside(c check) bool {
+	return c.needs&lengthy != 0 && h.Around == nil && parallelism() > 1
 }
 
 // forecast says how long a run of all cases will take.
 func (h Harness) forecast() string {
 	text := fmt.Sprintf("%d cases", len(h.cases()))
 	if h.Around == nil {
-		parallel := 1
-		if f := flag.Lookup("test.parallel"); f != nil {
-			parallel, _ = strconv.Atoi(f.Value.String())
-		}
+		parallel := parallelism()
 		text += fmt.Sprintf(" take about %v on a quick store with -parallel %d", h.estimate(max(parallel, 1)).Round(5*time.Second), parallel)
 	} else {
 		text += " take a few seconds if Harness.Around runs them in virtual time"

@@ -68,6 +68,9 @@ func errorKinds(t *trial) {
 		if got := errors.As(k.err, &invalid); got != (k.is == nil) {
 			t.Errorf("%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.is == nil)
 		}
+		if backend.IsDefinite(k.err) && errors.Is(k.err, backend.ErrUnavailable) {
+			t.Errorf("%s: %v: an answer is marked as ErrUnavailable", k.what, k.err)
+		}
 		for _, is := range []error{backend.ErrHeld, backend.ErrLost, context.Canceled, context.DeadlineExceeded} {
 			if got := errors.Is(k.err, is); got != (is == k.is) {
 				t.Errorf("%s: %v: errors.Is(%q) is %v, want %v", k.what, k.err, is, got, is == k.is)

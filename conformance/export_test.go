@@ -36,6 +36,9 @@ func Law(id string) int { return find(id).law }
 // NeedsFaults says that a case takes faults.
 func NeedsFaults(id string) bool { return find(id).needs&faults != 0 }
 
+// LayerHarness is the harness of RunLayer. Without its Around it serves one case.
+var LayerHarness = layerHarness
+
 // WithStalls replaces the measurement of the machine's stalls.
 func WithStalls(h Harness, longest func() time.Duration) Harness {
 	h.stall = longest

@@ -14,7 +14,8 @@ import (
 //
 // Each fault is optional. The suite checks the laws under those that a harness offers, and the
 // report names the others. Cases that use faults run one at a time. The client b is a value that
-// New or Peer returned.
+// New or Peer returned. After each fault, the clients have to work again within 40 s, or ten
+// minutes of virtual time.
 //
 // The network's faults find these mistakes:
 //
@@ -65,7 +66,8 @@ type Faults struct {
 	Forget func(t testing.TB, b backend.Backend)
 
 	// MoveClock moves the store's clock from its current reading, on as many servers as the
-	// backend claims to tolerate without a token going back.
+	// backend claims to tolerate without a token going back. To let the longest terms and parks pass,
+	// the suite moves it ahead by up to 32 days, and back again.
 	MoveClock func(t testing.TB, b backend.Backend, by time.Duration)
 
 	// NotApplicable names the faults that can't happen to the backend, such as "Minority" to one
@@ -89,6 +91,11 @@ type Faults struct {
 	// Disconnect breaks b's connections, and each new one, until reconnect is called. b sees the
 	// errors that a stopped server causes, and has to mark them as backend.ErrUnavailable.
 	Disconnect func(t testing.TB, b backend.Backend) (reconnect func())
+
+	// Deny makes the store answer b with an error that somebody has to fix, such as a missing right,
+	// until allow is called. It may hit the other clients too. b must not mark that error as
+	// backend.ErrUnavailable.
+	Deny func(t testing.TB, b backend.Backend) (allow func())
 }
 
 // offer is a fault by its name, and whether the harness has it.
@@ -109,6 +116,7 @@ func (f *Faults) offers() []offer {
 		{delayingAny, "DelayAfter", f.DelayAfter != nil, true, "Delay"},
 		{slowing, "Slow", f.Slow != nil, true, "Hold"},
 		{disconnecting, "Disconnect", f.Disconnect != nil, false, "LoseReply"},
+		{denying, "Deny", f.Deny != nil, false, ""},
 		{cutting, "CutOff", f.CutOff != nil, true, ""},
 		{pausing, "Pause", f.Pause != nil, false, ""},
 		{sickness, "Minority", f.Minority != nil, false, ""},

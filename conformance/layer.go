@@ -10,7 +10,7 @@ import (
 
 // LayerFault is something that works on the memory backend, and not through a layer over it.
 type LayerFault struct {
-	Method  string // of the backend, such as Wait
+	Method  string // of the backend, such as Wait; or Receipt, for what a Release tells of a lost key
 	Missing bool   // the layer does not offer the method; otherwise it gives a wrong result
 	Detail  string
 }
@@ -24,9 +24,9 @@ func (f LayerFault) String() string {
 
 // CheckLayer makes every call through a layer over the memory backend, and returns at most one fault
 // for each method. It repeats the calls that change a lock during an outage, with a lost reply, and
-// with a store that does not answer. Two instances of the layer stand for two processes. The layer
-// has to accept keys that begin with "conformance/". If it is meant to refuse keys, pass some as
-// refused: no call may then get them.
+// with a store that denies them or does not answer. Two instances of the layer stand for two
+// processes. The layer has to accept keys that begin with "conformance/". If it is meant to refuse
+// keys, pass some as refused: no call may then get them.
 //
 // Some calls overlap, as those of a session do.
 //
@@ -64,6 +64,7 @@ var layerMethods = []layerMethod{
 	{"Acquire", []layerCheck{layerTokens, layerAcquire, layerRefusal, layerKeysApart, layerReaders, layerOneAttempt, refusalsBlockNothing}, acquireCall, ""},
 	{"Renew", []layerCheck{layerRenew, layerEveryRenewal, queuedCallEnds}, renewCall, ""},
 	{"Release", []layerCheck{layerRelease}, releaseCall, ""},
+	{"Receipt", []layerCheck{layerReceipt}, nil, withoutReceipt + "; pass on each Release once, with the values of its context"},
 	{"Unwrap", []layerCheck{layerUnwrap}, nil, "the backend's largest term, its Close and its observer are hidden"},
 	{"Wait", []layerCheck{layerWait, waitsBlockNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
 	{"AcquireBatch", []layerCheck{layerBatch}, batchCall, "groups and semaphores need a request for each key"},
@@ -73,7 +74,7 @@ var layerMethods = []layerMethod{
 	{"Inspect", []layerCheck{layerInspect}, nil, "Session.Inspect and Hold.Wanted fail"},
 	{"Describe", []layerCheck{layerDescribe}, nil, "Inspect does not say who holds a key"},
 	{"Revoke", []layerCheck{layerRevoke}, revokeCall, "Session.Revoke fails"},
-	{"List", []layerCheck{layerList}, nil, "Session.List fails"},
+	{"List", []layerCheck{layerList, layerListsOwnKeys}, nil, "Session.List fails"},
 }
 
 func (m layerMethod) firstFailure(layer backend.Middleware, refused []string) error {

@@ -14,7 +14,7 @@ const layerCrowd = 128
 
 var errDeadlock = errors.New("a call blocks in the layer: check that it frees its locks and slots on every path, also after an error")
 
-// catchDeadlock abandons a check that has outlasted its context, unless its calls still reach the link.
+// catchDeadlock abandons a check that has outlasted its context. It waits longer while calls still reach the link.
 func catchDeadlock(link *layerLink, check func() error) error {
 	answer := inBackground(check)
 	began := time.Now()
@@ -27,6 +27,9 @@ func catchDeadlock(link *layerLink, check func() error) error {
 		moving := link.used.Swap(false)
 		if !moving && time.Since(began) > layerBudget+soon {
 			return errDeadlock
+		}
+		if time.Since(began) > 4*layerBudget {
+			return fmt.Errorf("%w, and that it repeats no call after its context has ended", errDeadlock)
 		}
 	}
 }

@@ -236,3 +236,18 @@ func layerList(t *layerTrial) error {
 	all, err := backend.Resolve(t.peer).List(t.ctx, strings.TrimSuffix(layerKey, "a"))
 	return require(len(all) == 1 && all[0].Key == layerKey, err, "it lists %d keys, and not just %q", len(all), layerKey)
 }
+
+// layerListsOwnKeys locks a key past the layer. List may show it only if it is locked through the layer too.
+func layerListsOwnKeys(t *layerTrial) error {
+	if _, err := t.store.Acquire(t.ctx, t.other); err != nil {
+		return err
+	}
+	all, err := backend.Resolve(t.peer).List(t.ctx, otherLayerKey)
+	if err != nil || len(all) == 0 {
+		return require(true, err, "")
+	}
+	want := layerLease(all[0].Key)
+	_, err = t.peer.Acquire(t.ctx, want)
+	_ = t.peer.Release(t.ctx, want)
+	return require(err != nil, nil, "it shows another application's lock as %q: Unkey has to refuse what Key can't return", want.Key)
+}

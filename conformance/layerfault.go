@@ -26,7 +26,18 @@ func underFaults(prepare func(*layerTrial) layerCall) []layerCheck {
 			return failsHonestly(t, "after a lost reply", lose, prepare(t))
 		},
 		func(t *layerTrial) error { return endsWithContext(t, prepare(t)) },
+		func(t *layerTrial) error { return passesDenial(t, prepare(t)) },
 	}
+}
+
+// passesDenial checks that an error which somebody has to fix does not become an outage.
+func passesDenial(t *layerTrial, c layerCall) error {
+	defer t.link.divert(oneDenial())()
+	err := c.send(t.ctx)
+	if c.undo != nil {
+		_ = c.undo()
+	}
+	return require(!errors.Is(err, backend.ErrUnavailable), nil, "it turns %q into ErrUnavailable, so Lock waits and does not report it", errDenied)
 }
 
 // failsHonestly checks that a call either has its effect, or says that its outcome is unknown.

@@ -150,6 +150,12 @@ var layerMistakes = []struct {
 		}
 		return next(ctx, l)
 	}, backendtest.Acquire)},
+	{`Acquire is wrong: it turns "wrong password" into ErrUnavailable`, marksEveryFailure},
+	{"Receipt is missing", dropsValues},
+	{"List is wrong: it shows another application's lock", backend.NewLayer(backend.Hooks{
+		Key:   func(key string) string { return "acme/" + key },
+		Unkey: func(stored string) (string, bool) { return strings.TrimPrefix(stored, "acme/"), true },
+	})},
 	{"their grants have lost Shared", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
 		got, err := next(ctx, l)
 		got.Shared = false
@@ -214,6 +220,25 @@ func TestCheckLayerNamesADeadlock(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCheckLayerAbandonsEndlessRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		running, stop := context.WithCancel(t.Context())
+		faults := conformance.CheckLayer(hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			reply, err := c.Next(ctx)
+			for err != nil && running.Err() == nil {
+				time.Sleep(time.Second)
+				reply, err = c.Next(ctx)
+			}
+			return reply, err
+		}))
+		stop()
+		time.Sleep(time.Minute)
+		if len(faults) != 1 || !strings.Contains(faults[0].Detail, "repeats no call") {
+			t.Errorf("got %q, want a call that is repeated for ever", faults)
+		}
+	})
 }
 
 func TestCheckLayerFindsOrdinaryMistakes(t *testing.T) {

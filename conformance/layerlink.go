@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -36,6 +37,28 @@ func (l *layerLink) divert(r route) (restore func()) {
 }
 
 var errLinkDown = backend.Unavailable(errors.New("the connection is broken"))
+
+var errDenied = errors.New("wrong password")
+
+// failing answers each call with err. That takes a moment, or a layer that repeats calls without a
+// pause would stop a bubble's clock.
+func failing(err error) route {
+	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
+		time.Sleep(time.Millisecond)
+		return backend.Reply{}, cmp.Or(ctx.Err(), err)
+	}
+}
+
+// oneDenial denies the first call, so it ends for a layer that keeps trying.
+func oneDenial() route {
+	var done atomic.Bool
+	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if done.CompareAndSwap(false, true) {
+			return backend.Reply{}, errDenied
+		}
+		return c.Next(ctx)
+	}
+}
 
 // shortOutage refuses calls. It outlasts a few quick retries, and ends for a layer that keeps trying.
 func shortOutage() route {

@@ -1,8 +1,6 @@
 package conformance
 
 import (
-	"cmp"
-	"context"
 	"testing"
 	"testing/synctest"
 
@@ -37,8 +35,8 @@ func RunLayer(t *testing.T, layer backend.Middleware, refused ...string) {
 // layerHarness has one store at a time, since its cases run one after the other. Its faults hit both
 // clients: a layer need not be comparable, so it can't tell them apart.
 func layerHarness(layer backend.Middleware) Harness {
-	var link *layerLink
-	var store backend.Backend
+	link := new(layerLink)
+	store := link.to(memory.New(nil))
 	return Harness{
 		Server: "memory",
 		Around: func(t *testing.T, run func(*testing.T)) {
@@ -56,11 +54,8 @@ func layerHarness(layer backend.Middleware) Harness {
 				link.divert(lose)
 				return lost
 			},
-			Disconnect: func(testing.TB, backend.Backend) func() {
-				return link.divert(func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
-					return backend.Reply{}, cmp.Or(ctx.Err(), errLinkDown)
-				})
-			},
+			Disconnect: func(testing.TB, backend.Backend) func() { return link.divert(failing(errLinkDown)) },
+			Deny:       func(testing.TB, backend.Backend) func() { return link.divert(failing(errDenied)) },
 			Pause: func(testing.TB, backend.Backend) func() {
 				over := make(chan struct{})
 				restore := link.divert(silence(over, func() {}))

@@ -23,6 +23,8 @@ const (
 	batching
 	sharing
 	counting // it uses CutOff if the harness has that
+	skipping // it lets days pass, in virtual time or by MoveClock
+	lengthy  // it waits for many seconds, so in real time it runs beside the following groups
 	storing  // the backend is one of package cas; the next ones are of its store
 	basic    // all later cases rely on the rule
 	storeClock
@@ -40,13 +42,14 @@ const (
 	delayingAny
 	slowing
 	disconnecting
+	denying
 	cutting
 	pausing
 	sickness
 	crashing
 	forgetting
 	clock
-	faults = losing | losingAny | holding | delaying | delayingAny | slowing | disconnecting | cutting |
+	faults = losing | losingAny | holding | delaying | delayingAny | slowing | disconnecting | denying | cutting |
 		pausing | sickness | crashing | forgetting | clock
 )
 
@@ -80,6 +83,9 @@ func (n needs) missing(t *trial) finding {
 		return notOffered(expiryFeature)
 	case n&expiry != 0 && t.h.endless:
 		return unchecked("leases do not end with their terms")
+	}
+	if n&skipping != 0 && !t.virtual {
+		n |= clock
 	}
 	return t.h.Faults.missing(n, t.h.Peer != nil)
 }

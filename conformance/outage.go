@@ -24,8 +24,7 @@ var outageChecks = []check{
 
 func pausePrompt(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
-	t.faults.silence = "Pause"
-	resume := t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+	resume := paused(t)
 	asked := t.faults.unanswered(t.b, resume)
 	resume()
 	kept := t.faults.recovered(held)

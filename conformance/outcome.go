@@ -76,11 +76,13 @@ type outcome struct {
 
 // observations are what a case has seen besides its rule.
 type observations struct {
-	works    string        // a feature that the harness does not claim
-	advice   string        // a likely mistake of the harness
-	handOver time.Duration // from a Release to the waiter's grant, if measured
-	endless  bool          // a lease did not end with its term
-	progress *loadFigures
+	works      string        // a feature that the harness does not claim
+	advice     string        // a likely mistake of the harness
+	handOver   time.Duration // from a Release to the waiter's grant, if measured
+	endless    bool          // a lease did not end with its term
+	progress   *loadFigures
+	term, park time.Duration // the longest that were seen to last
+	lostKey    string        // what a Release tells of a key that the store has lost
 }
 
 // as returns the outcome of a case for a law, or nil if it has none. A case that saw another law

@@ -69,6 +69,8 @@ func (r *report) origin(b *strings.Builder) {
 		{"server", cmp.Or(r.Server, "not named (Harness.Server)")},
 		{"suite", "distmutex " + r.Suite},
 		{"tested", r.Began.UTC().Format(time.DateOnly) + ", with terms of " + r.Term + " that may end " + late},
+		{"longest", r.longest()},
+		{"lost key", cmp.Or(r.LostKey, saysNotChecked)},
 		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
 		{"hand-over", handOver},
 	} {
@@ -77,6 +79,29 @@ func (r *report) origin(b *strings.Builder) {
 		}
 	}
 	b.WriteString("\n")
+}
+
+// longest says up to which length terms and parks were seen to last.
+func (r *report) longest() string {
+	if slices.Contains(r.Lacks, expiryFeature) {
+		return ""
+	}
+	text := checkedUpTo("terms", r.LongestTerm)
+	if !slices.Contains(r.Lacks, "Parker") {
+		text += ", " + checkedUpTo("parks", r.LongestPark)
+	}
+	return text
+}
+
+func checkedUpTo(what string, seconds float64) string {
+	d := time.Duration(seconds * float64(time.Second))
+	switch {
+	case d == 0:
+		return "long " + what + " not checked"
+	case d%time.Hour == 0:
+		return fmt.Sprintf("%s checked up to %dh", what, d/time.Hour)
+	}
+	return fmt.Sprintf("%s checked up to %v", what, d)
 }
 
 // print writes the law and its details. It does not repeat the reason that the headline gives.

@@ -19,11 +19,15 @@ type planted struct {
 	id    string
 	plant func(*faulty)
 
-	defect *defect // in place of plant, of a simulated store
-	flaw   *flaw   // in place of plant, of a backend that reads and then writes
+	defect *defect            // in place of plant, of a simulated store
+	flaw   *flaw              // in place of plant, of a backend that reads and then writes
+	layer  backend.Middleware // in place of plant, over a store behind a faulty link
 }
 
 func (p planted) harness() conformance.Harness {
+	if p.layer != nil {
+		return conformance.LayerHarness(p.layer)
+	}
 	if p.flaw != nil {
 		return twoSteps(*p.flaw)
 	}
@@ -38,7 +42,8 @@ func (p planted) harness() conformance.Harness {
 
 func faults() []planted {
 	return slices.Concat(holdFaults, termFaults, endFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
-		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults)
+		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults,
+		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults)
 }
 
 func harness(fault func(*faulty)) conformance.Harness {
@@ -75,6 +80,9 @@ func sound(id string) conformance.Harness {
 	if id == "share/lost" { // nor share
 		return losingGrants(nil)
 	}
+	if id == "receipt/lost-reply" { // nor give receipts
+		return conformance.LayerHarness(backend.NewLayer(backend.Hooks{}))
+	}
 	return simulated(defect{})
 }
 
@@ -99,8 +107,13 @@ func TestFaultsWithoutEffect(t *testing.T) {
 	h.Faults.LoseReplyAfter = func(testing.TB, backend.Backend, int) func() bool { return func() bool { return false } }
 	h.Faults.DelayAfter = h.Faults.LoseReplyAfter
 	h.Faults.Hold, h.Faults.Pause, h.Faults.Disconnect = nothing, nothing, nothing
+	h.Faults.Deny = nothing
+	others := []string{
+		"late/prompt", "late/every-request", "late/cancel", "late/own-reply",
+		"pause/prompt", "pause/cancel", "pause/own-reply", "disconnect/cancel", "denied/unmarked",
+	}
 	for _, id := range conformance.IDs() {
-		if !strings.HasPrefix(id, "lost/") && id != "late/prompt" && id != "late/every-request" && id != "pause/prompt" {
+		if !strings.HasPrefix(id, "lost/") && !slices.Contains(others, id) {
 			continue
 		}
 		if r := record(t, h, id); !r.failed {

@@ -41,6 +41,10 @@ type report struct {
 	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
 	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
+	LongestTerm float64 `json:"longest_term"` // seconds that a lease was seen to last; zero: not checked beyond Term
+	LongestPark float64 `json:"longest_park"` // the same of a park
+	LostKey     string  `json:"lost_key"`     // what a Release tells of it; empty: not checked
+
 	Progress []loadFigures `json:"progress,omitempty"`
 
 	// These are set only for a backend of package cas.
@@ -117,6 +121,9 @@ func (r *report) sum(all []check) {
 		}
 		r.advice = cmp.Or(r.advice, o.seen.advice)
 		r.HandOver = cmp.Or(r.HandOver, o.seen.handOver.Seconds())
+		r.LongestTerm = max(r.LongestTerm, o.seen.term.Seconds())
+		r.LongestPark = max(r.LongestPark, o.seen.park.Seconds())
+		r.LostKey = cmp.Or(r.LostKey, o.seen.lostKey)
 		if o.seen.progress != nil {
 			r.Progress = append(r.Progress, *o.seen.progress)
 		}

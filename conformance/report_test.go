@@ -24,27 +24,28 @@ const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 // guests are harnesses of others, some of which fail: TestGuest runs one in a
 // process of its own.
 var guests = map[string]conformance.Harness{
-	"sound":       {New: newMemory},
-	"exempt":      {New: newUnfenced, Unfenced: true, NoExpiry: true},
-	"modest":      {New: newMemory, Unfenced: true},
-	"broken":      harness(skipUnknown),
-	"busy":        {New: newMemory, Progress: true},
-	"idle":        {New: newSlowToGrant, Progress: true},
-	"stranger":    {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
-	"other store": {New: emptyStore{}.open, Peer: emptyStore{}.peer},
-	"times 30":    timesTerms(30),
-	"times 1000":  timesTerms(1000),
-	"prolongs":    harness(prolonging),
-	"stalls":      stalling(),
-	"bad cleanup": {New: failingCleanup},
-	"cut off":     {New: newMemory},
-	"frank":       {New: harness(endless).New, NoExpiry: true},
-	"whole":       whole(),
-	"polls":       {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
-	"no server":   {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
-	"skips some":  {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
-	"panics":      {New: func(testing.TB) backend.Backend { panic("oops") }},
-	"skips all":   {New: skipping(func(string) bool { return true })},
+	"sound":          {New: newMemory},
+	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
+	"hides receipts": {New: newHidingReceipts},
+	"modest":         {New: newMemory, Unfenced: true},
+	"broken":         harness(skipUnknown),
+	"busy":           {New: newMemory, Progress: true},
+	"idle":           {New: newSlowToGrant, Progress: true},
+	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
+	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
+	"times 30":       timesTerms(30),
+	"times 1000":     timesTerms(1000),
+	"prolongs":       harness(prolonging),
+	"stalls":         stalling(),
+	"bad cleanup":    {New: failingCleanup},
+	"cut off":        {New: newMemory},
+	"frank":          {New: harness(endless).New, NoExpiry: true},
+	"whole":          whole(),
+	"polls":          {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
+	"no server":      {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
+	"skips some":     {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"panics":         {New: func(testing.TB) backend.Backend { panic("oops") }},
+	"skips all":      {New: skipping(func(string) bool { return true })},
 }
 
 // endless has leases that end by Release alone.
@@ -169,22 +170,25 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
 			"KEPT          1 exclusion        No two holds of one key overlap",
-			"14 of 18 cases checked; for the rest: set Faults.Slow; set Faults.Crash; set Faults.MoveClock",
+			"14 of 20 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
 			"ELSEWHERE     6 loss in time",
 			"package mutex keeps it, over any backend",
 			"with Harness.Progress the report has figures",
+			"longest      terms checked up to 24h, parks checked up to 744h",
+			"lost key     told at its Release",
 			" 0 broken, ",
 		}},
 		"whole": {true, []string{
 			"conformance of *conformance_test.conn: the contract is kept\n",
 			"server       a simulated store",
-			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, CutOff, Pause, Crash, Forget, MoveClock",
+			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, Deny, CutOff, Pause, Crash, Forget, MoveClock",
+			"lost key     not offered: Unlock and Do return nil",
 			"NOT OFFERED  16 sharing",
 			"NOT OFFERED  11 sick minority",
 			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 55 not offered, 2 not applicable; ",
+			"0 broken, 0 not checked, 58 not offered, 2 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
@@ -239,7 +243,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 12 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 15 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
 	} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)

@@ -13,6 +13,8 @@ type runner struct {
 	h      Harness
 	report *report
 	halted string // the reason why no further case is run
+
+	beside []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
 }
 
 func (r *runner) runAll(t *testing.T) {
@@ -32,13 +34,46 @@ func (r *runner) runAll(t *testing.T) {
 			r.omit(g.cases...)
 			continue
 		}
-		t.Run(g.name, func(t *testing.T) { r.runGroup(t, g.cases) })
+		own := r.startLengthy(t, g.cases)
+		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
 		// Within a group, the order of the goroutines would decide which cases learn of it.
 		r.h.endless = r.report.has(func(o *outcome) bool { return o.seen.endless })
 		if r.report.has(func(o *outcome) bool { return o.hung }) {
 			r.halted = afterHang
 		}
 	}
+	r.awaitLengthy()
+}
+
+// startLengthy starts the cases that run in the background, and returns the others.
+func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
+	for _, c := range cases {
+		if !r.h.runsBeside(c) {
+			others = append(others, c)
+			continue
+		}
+		ended := make(chan *outcome, 1)
+		r.beside = append(r.beside, ended)
+		own := &runner{h: r.h}
+		go func() {
+			var o *outcome
+			defer func() { ended <- o }()
+			t.Run(c.id, func(t *testing.T) {
+				o = &outcome{ID: c.id, Rule: c.rule, law: c.law}
+				own.runCase(t, c, o)
+			})
+		}()
+	}
+	return others
+}
+
+func (r *runner) awaitLengthy() {
+	for _, ended := range r.beside {
+		if o := <-ended; o != nil {
+			r.report.add(o)
+		}
+	}
+	r.beside = nil
 }
 
 func (h Harness) around(t *testing.T, run func(*testing.T)) {
@@ -85,6 +120,9 @@ func (r *runner) runGroup(t *testing.T, cases []check) {
 		if r.halted != "" {
 			r.omit(c)
 			continue
+		}
+		if r.h.runsAlone(c) && r.h.Faults.missing(c.needs, r.h.Peer != nil) == (finding{}) {
+			r.awaitLengthy()
 		}
 		o := &outcome{ID: c.id, Rule: c.rule, law: c.law}
 		_, name, _ := strings.Cut(c.id, "/")

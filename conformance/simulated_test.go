@@ -57,6 +57,7 @@ func simulated(d defect) conformance.Harness {
 			DelayAfter: func(_ testing.TB, b backend.Backend, answers int) func() bool { return connOf(b).DelayAfter(answers) },
 			Slow:       func(_ testing.TB, b backend.Backend, by time.Duration) func() { return connOf(b).Slow(by) },
 			Disconnect: func(_ testing.TB, b backend.Backend) func() { return connOf(b).Disconnect() },
+			Deny:       func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.deny() },
 			Pause:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.sleep() },
 			Minority:   func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.sicken() },
 			Crash:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.crash() },

@@ -14,7 +14,8 @@ import (
 // faultSteps cause the faults of the harness, and check what must hold during and after them.
 type faultSteps struct {
 	*trial
-	silence string // the fault that lets no answer through
+	silence string   // the fault that lets no answer through
+	ends    []func() // of the lasting faults
 
 	lossMu sync.Mutex
 	losses []func() bool // report whether LoseReply has lost a reply
@@ -63,6 +64,7 @@ func (t *faultSteps) during(what string, begin func(testing.TB, backend.Backend)
 			t.record("it is over")
 		}
 	}
+	t.ends = append(t.ends, end)
 	t.atEnd = append(t.atEnd, end)
 	return end
 }

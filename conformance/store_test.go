@@ -19,6 +19,7 @@ type store struct {
 	locked map[string]time.Time // until when a client keeps a key to itself, in the middle of a verb
 	skew   time.Duration
 	down   bool
+	denies bool
 	asleep chan struct{} // closed when it goes on; nil: it does not pause
 	defect defect
 }
@@ -49,7 +50,8 @@ type defect struct {
 	minority        bool // a sick minority stops it
 	healBringsBack  bool
 
-	client func(*conn) backend.Backend
+	rowLife time.Duration // a row expires this long after its grant
+	client  func(*conn) backend.Backend
 }
 
 var errDown = errors.New("connection refused")
@@ -69,7 +71,13 @@ func (s *store) change(ctx context.Context, op string, l backend.Lease, verb fun
 	if s.down && err == nil {
 		err = errDown
 	}
+	if s.denies && err == nil {
+		err = errors.New("permission denied")
+	}
 	e := s.rows[l.Key]
+	if s.defect.rowLife > 0 && now.Sub(e.began) > s.defect.rowLife {
+		e = entry{}
+	}
 	if !now.Before(e.ends) || s.defect.endsFromBegin && e.began.Sub(now).Abs() > e.ends.Sub(e.began) {
 		e.owner = ""
 	}
@@ -191,6 +199,16 @@ func (s *store) crash() (restart func()) {
 			s.bringBack()
 		}
 	}
+}
+
+func (s *store) deny() (allow func()) {
+	set := func(denies bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.denies = denies
+	}
+	set(true)
+	return func() { set(false) }
 }
 
 // bringBack gives every lease that was ever granted last its owner again.

@@ -11,6 +11,7 @@ var termChecks = []check{
 	{"term/ends", 10, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", expiry, termEnds},
 	{"term/shortest", 2, "The shortest valid term is granted, and ends.", expiry, termShortest},
 	{"term/again", 10, "A key whose lease ran out can be held again, by the same client too.", expiry, termAgain},
+	{"term/default", 2, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", expiry | lengthy, termDefault},
 }
 
 // termLasts begins terms at two points of a second, and one of them has a fraction, since a store

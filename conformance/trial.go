@@ -122,6 +122,9 @@ func (t *trial) play() {
 		}
 		t.run(t)
 		t.faults.tookEffect()
+		if t.needs&faults != 0 && !t.out.failed() {
+			t.faults.worksAgain()
+		}
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
 			t.end(aborted(outOfTime))
 		}

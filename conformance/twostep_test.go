@@ -71,6 +71,7 @@ func twoSteps(f flaw) conformance.Harness {
 		return client(t, b.(interface{ store() *records }).store())
 	}
 	h.Faults.Pause, h.Faults.Minority, h.Faults.Crash, h.Faults.Forget, h.Faults.MoveClock = nil, nil, nil, nil, nil
+	h.Faults.Deny = nil
 	return h
 }
 

@@ -26,8 +26,7 @@ func lostUnavailable(t *trial) {
 	t.note(asked)
 	t.note(waited)
 
-	t.faults.silence = "Disconnect"
-	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+	reconnect := disconnected(t)
 	for verb, call := range verbsOf(t.b) {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
 		err := t.faults.returns(verb, func() error { return call(ctx, leases[verb]) }, reconnect)

@@ -53,7 +53,7 @@ func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
 		},
 	}
 	if name := os.Getenv(hangEnv); name != "" {
-		conformance.Run(t, conformance.WithHangLimit(hangs[name].h, time.Second))
+		conformance.Run(t, conformance.WithHangLimit(hangs[name].h, 2*time.Second))
 		return
 	}
 	run := "-test.run=^" + t.Name() + "$/^(release|tokens)$/^(frees|over-release)$"

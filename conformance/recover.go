@@ -1,0 +1,82 @@
+package conformance
+
+import (
+	"context"
+	crand "crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var recoveryChecks = []check{
+	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", disconnecting, failMany},
+}
+
+// failMany leaves the verdict to worksAgain, which follows every case with a fault.
+func failMany(t *trial) {
+	reconnect := disconnected(t)
+	length := time.Second
+	if t.virtual {
+		length = waitLimit
+	}
+	end := time.Now().Add(length)
+	for n := 0; n < layerCrowd && time.Now().Before(end); n++ {
+		want := t.lease(t.short) // so that it needs no clean-up
+		ctx, cancel := context.WithTimeout(t.ctx, briefly)
+		_ = t.faults.returns("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)
+		cancel()
+	}
+}
+
+// virtualRecovery replaces recovery where waiting costs nothing. It outlasts the pause of a circuit breaker.
+const virtualRecovery = 10 * time.Minute
+
+// worksAgain ends the faults, and checks that both clients come to give the right answers again.
+func (t *faultSteps) worksAgain() {
+	t.Helper()
+	for _, end := range t.ends {
+		end()
+	}
+	limit := recovery
+	if t.virtual {
+		limit = virtualRecovery
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), limit) // the case may have used up its budget
+	defer cancel()
+	for _, b := range []backend.Backend{t.b, t.peer} {
+		err := t.cycle(ctx, b)
+		first := err
+		for pause := 10 * time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
+			if ctx.Err() != nil || !t.virtual && t.h.pastDeadline() {
+				t.Fatalf("a client does not work again within %v after the fault: %v", limit, first)
+			}
+			time.Sleep(pause)
+			err = t.cycle(ctx, b)
+		}
+	}
+}
+
+// cycle makes each call of a hold on a new key, and returns the first answer that is not the right one.
+func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
+	want := t.lease(long)
+	want.Key += "~" + crand.Text()[:8]
+	held, err := b.Acquire(ctx, want)
+	if err != nil {
+		t.note(want)
+		return fmt.Errorf("a free key is not granted: %w", err)
+	}
+	rival := t.batches.rival(want)
+	if _, err := b.Acquire(ctx, rival); !errors.Is(err, backend.ErrHeld) {
+		t.note(want)
+		t.note(rival)
+		return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
+	}
+	held.Start = time.Now()
+	if err := errors.Join(b.Renew(ctx, held), b.Release(ctx, held)); err != nil {
+		t.note(want)
+		return fmt.Errorf("the holder can't renew and release: %w", err)
+	}
+	return nil
+}
