@@ -45,6 +45,9 @@ func receiptGone(t *trial) {
 	if t.h.Peer == nil { // the client may remember that it has freed the key itself
 		t.end(needsField("Harness.Peer"))
 	}
+	if storeOf(raw(t.b)) != nil {
+		endWithoutReceipts(t, "not offered unless the store returns cas.Conflict")
+	}
 	endWithoutReceipts(t, "not offered, or a layer sends each Release twice")
 }
 
