@@ -128,7 +128,7 @@ func (h *history) lapses(told map[string]bool) (ops []porcupine.Operation) {
 		case c.granted():
 			end := h.atOrAfter(c.got.Until())
 			from[owner] = max(from[owner], end)
-			if c.ended > end {
+			if c.ended >= end {
 				ops = append(ops, porcupine.Operation{
 					Input: step{call: c, lapse: true, maybe: true}, Call: int64(2*end - 1), Return: nextTerm(owner, h.calls[i+1:]),
 				})

@@ -14,6 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // refusing has a backend that refuses a free key in its first trials, and calls before then.
@@ -76,6 +77,20 @@ func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 	for _, id := range []string{"share/dead-reader", "share/live-reader"} {
 		if r := record(t, h, id); r.failed || r.skipped {
 			t.Errorf("%s did not hold\n%s", id, r)
+		}
+	}
+}
+
+// The answer to a repeated Acquire may be the first event after the end of its own term.
+func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
+	slow := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		sleep.For(ctx, 100*time.Millisecond)
+		return c.Next(ctx)
+	})
+	h := conformance.Harness{New: func(t testing.TB) backend.Backend { return slow(newMemory(t)) }}
+	for range effort.Rounds(40) {
+		if r := record(t, h, "history/lapses"); r.failed {
+			t.Fatal(r)
 		}
 	}
 }
