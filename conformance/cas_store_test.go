@@ -55,6 +55,9 @@ func (s *casStore) with(f func()) {
 	f()
 }
 
+// sameRequest marks the context of a batch after its first key.
+type sameRequest struct{}
+
 // send has the server call do.
 func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if s.mistake == mistake(method+" ignores its context") {
@@ -67,8 +70,12 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	}
 	var held, down bool
 	var slow time.Duration
+	way := time.Millisecond
+	if ctx.Value(sameRequest{}) == nil {
+		way += s.latency
+	}
 	for held = true; held; {
-		if !sleep.For(ctx, time.Millisecond+s.latency) {
+		if !sleep.For(ctx, way) {
 			return ctx.Err()
 		}
 		if s.with(func() { held, down, slow = s.held, s.down, s.slow }); held {
@@ -269,8 +276,10 @@ func (s *casStore) DeleteBatch(ctx context.Context, versions map[string]string) 
 	if len(versions) > 1000 && s.mistake == "takes only 1000 keys" {
 		return 0, errors.New("too many parameters")
 	}
+	rest := context.WithValue(ctx, sameRequest{}, true)
 	for key, version := range versions {
 		matched, found, err := s.remove(ctx, "DeleteBatch", key, version)
+		ctx = rest
 		if err != nil {
 			return deleted, err
 		}

@@ -50,7 +50,7 @@ type Harness struct {
 
 	// Around runs a case, and New is called inside it. Set it to testing/synctest.Test to run each
 	// case in a bubble, where waiting costs no time. If it is nil, the cases run in parallel in real
-	// time, and take some seconds in all.
+	// time, and take half a minute or more.
 	Around func(t *testing.T, run func(t *testing.T))
 
 	// These say what the backend lacks. The cases that need it are skipped with a reason. The suite
@@ -96,7 +96,8 @@ type Harness struct {
 	deadline time.Time            // no case is judged after it; zero: none
 	stall    func() time.Duration // replaces the measurement of stalls, in tests
 
-	hangLimit time.Duration // the real time after which a trial is abandoned
+	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
+	pace      pace          // zero if it was not measured
 	watchdog  *watchdog     // of the case that runs
 }
 
@@ -108,7 +109,6 @@ func (h Harness) withDefaults() Harness {
 	}
 	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
 	h.Term = cmp.Or(h.Term, short)
-	h.hangLimit = cmp.Or(h.hangLimit, budget+100*h.Term+3*recovery)
 	h.watchdog = new(watchdog)
 	return h
 }
@@ -124,17 +124,18 @@ func (h Harness) withDefaults() Harness {
 // does not fit its backend, fails, or skips some cases, and if go test's time-out cuts the run off.
 // If most cases could not be checked for other reasons, the test is skipped.
 //
-// It first logs how long it will take. A case that fails after a stall of this process is repeated
-// with new clients, twice at most. If it keeps failing while the process stalls for a second or more,
-// it is not checked. A case that hangs or spins fails after about three minutes, or more with a long
-// Harness.Term. It shows its goroutines, and ends the run.
+// It first measures a few calls, and logs how long the run will take and which -timeout it needs.
+//
+// A case that fails after a stall of this process is repeated with new clients, twice at most. If it
+// keeps failing while the process stalls for a second or more, it is not checked. A case that hangs
+// or spins fails after about three minutes, or later on a slow store. It shows its goroutines, and
+// ends the run. The harness's own cleanups have no such limit.
 func Run(t *testing.T, h Harness) {
 	if h.New == nil {
 		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")
 	}
 	h = h.withDefaults()
 	h.deadline = deadlineOf(t)
-	t.Log(h.forecast())
 	if h.Dir != "" {
 		writeUnfinished(t, h)
 	}

@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"flag"
-	"fmt"
 	"strconv"
 	"testing"
 	"time"
@@ -39,44 +38,5 @@ func (h Harness) runsBeside(c check) bool {
 	return c.needs&lengthy != 0 && h.Around == nil && parallelism() > 1
 }
 
-// forecast says how long a run of all cases will take.
-func (h Harness) forecast() string {
-	text := fmt.Sprintf("%d cases", len(h.cases()))
-	if h.Around == nil {
-		parallel := parallelism()
-		text += fmt.Sprintf(" take about %v on a quick store with -parallel %d", h.estimate(max(parallel, 1)).Round(5*time.Second), parallel)
-	} else {
-		text += " take a few seconds if Harness.Around runs them in virtual time"
-	}
-	if !h.deadline.IsZero() {
-		text += fmt.Sprintf("; the run fails as incomplete if any are left after %v", time.Until(h.deadline).Round(time.Second))
-	}
-	return text
-}
-
-// estimate adds up the waiting in the cases that the harness can run. The figures are rough:
-// a case lets about three terms pass, and a fault takes about a second.
-func (h Harness) estimate(parallel int) (total time.Duration) {
-	for _, g := range groupsOf(checks()) {
-		var together, longest time.Duration
-		for _, c := range g.cases {
-			if h.Faults.missing(c.needs, h.Peer != nil) != (finding{}) {
-				continue
-			}
-			d := 100 * time.Millisecond
-			if c.needs&faults != 0 {
-				d = time.Second
-			}
-			if c.needs&expiry != 0 && !h.NoExpiry {
-				d += 3*h.Term + h.Late
-			}
-			if h.runsAlone(c) {
-				total += d
-			} else {
-				together, longest = together+d, max(longest, d)
-			}
-		}
-		total += max(longest, together/time.Duration(parallel))
-	}
-	return total
-}
+// caseBudget returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
+func (h Harness) caseBudget() time.Duration { return budget + 100*h.Term + 1000*h.pace.call }

@@ -57,6 +57,16 @@ func WithHangLimit(h Harness, limit time.Duration) Harness {
 	return h
 }
 
+// Forecast measures the backend. It returns the harness as Run would go on with it, and the time
+// of all cases one after the other.
+func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
+	h = h.withDefaults()
+	var o outcome
+	paceCheck.on(tb, h, &o)
+	h.pace = o.seen.pace
+	return h, h.estimate(append(storeChecks(), checks()...), 1)
+}
+
 // RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
 func RunCutOff(t *testing.T, h Harness, last string) {
 	h = h.withDefaults()

@@ -49,6 +49,7 @@ const (
 	skippedByHarness = "skipped by the harness, which claims what it needs"
 	notMade          = "the harness could not make a client: New or Peer failed"
 	failedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
+	callHangs        = "a call of the backend hangs or spins"
 	afterHang        = "an earlier case did not end"
 	brokenStore      = "the store breaks a rule of package cas" // later cases would only repeat that
 )
@@ -80,6 +81,7 @@ type observations struct {
 	advice     string        // a likely mistake of the harness
 	handOver   time.Duration // from a Release to the waiter's grant, if measured
 	endless    bool          // a lease did not end with its term
+	pace       pace
 	progress   *loadFigures
 	term, park time.Duration // the longest that were seen to last
 	lostKey    string        // what a Release tells of a key that the store has lost

@@ -58,6 +58,8 @@ func (t *faultSteps) worksAgain() {
 	}
 }
 
+const callsInCycle = 4
+
 // cycle makes each call of a hold on a new key, and returns the first answer that is not the right one.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	want := t.lease(long)

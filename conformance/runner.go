@@ -18,7 +18,11 @@ type runner struct {
 }
 
 func (r *runner) runAll(t *testing.T) {
-	if r.setUp(t) {
+	mayHaveStore := r.setUp(t)
+	if r.halted == "" {
+		r.announce(t)
+	}
+	if mayHaveStore {
 		t.Run("store", func(t *testing.T) { r.runGroup(t, storeChecks()) })
 		if r.report.has(func(o *outcome) bool { return o.Result == broken }) {
 			r.halted = brokenStore
@@ -103,11 +107,30 @@ func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 	return mayHaveStore
 }
 
+// announce logs the number of cases, and the time that they will take.
+func (r *runner) announce(t *testing.T) {
+	all := r.h.cases()
+	if r.report.Store != "" {
+		all = append(storeChecks(), all...)
+	}
+	if r.h.Around != nil {
+		t.Logf("%d cases take a few seconds if Harness.Around runs them in virtual time", len(all))
+		return
+	}
+	var o outcome
+	if !t.Run(paceCheck.id, func(t *testing.T) { r.runCase(t, paceCheck, &o) }) {
+		r.halted = cmp.Or(o.Why, callHangs)
+		return
+	}
+	r.h.pace = o.seen.pace
+	t.Log(r.h.forecast(all))
+}
+
 // checkHarness halts the run if the harness does not fit, since the cases would blame the backend.
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
-		r.halted = cmp.Or(o.Why, "a call of the backend hangs or spins")
+		r.halted = cmp.Or(o.Why, callHangs)
 	}
 	if o.seen.advice != "" {
 		t.Log(o.seen.advice)

@@ -127,7 +127,7 @@ func TestStoppedProcessIsNoticed(t *testing.T) {
 		t.Skip("not checked: Windows has no SIGSTOP")
 	}
 	out, passed := guestCases(t, "/^release$/^frees$", "stopped")
-	for _, line := range []string{" cases take about ", "not counted (longest stall of the machine: ", "1 cases kept, 0 broken"} {
+	for _, line := range []string{" cases take about ", "give go test -timeout ", "not counted (longest stall of the machine: ", "1 cases kept, 0 broken"} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
 		}

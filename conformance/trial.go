@@ -29,7 +29,8 @@ type trial struct {
 	b, peer backend.Backend
 	ctx     context.Context // ends with the budget, or with the case
 	cancel  context.CancelFunc
-	key     string // unique to this run; only the cases about keys use odd characters
+	key     string    // unique to this run; only the cases about keys use odd characters
+	began   time.Time // before the clients were made
 
 	// The steps of the cases that need more than the basic contract.
 	terms    termSteps
@@ -58,6 +59,7 @@ type trial struct {
 }
 
 func newTrial(tb testing.TB, h Harness, c check) *trial {
+	began := time.Now()
 	raw := h.New(tb)
 	if raw == nil {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
@@ -65,6 +67,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t := &trial{
 		referee:  &referee{TB: tb, check: c, h: h, out: newOutput(tb), number: 1},
 		key:      "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
+		began:    began,
 		unfenced: h.Unfenced,
 		late:     h.Late,
 	}
@@ -101,7 +104,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 }
 
 func (t *trial) startBudget() {
-	limit := budget + 100*t.short
+	limit := t.h.caseBudget()
 	if !t.virtual && !t.h.deadline.IsZero() {
 		limit = min(limit, time.Until(t.h.deadline))
 	}

@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	crand "crypto/rand"
 	"fmt"
@@ -67,8 +68,8 @@ func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 
 // overdue returns the reason for abandoning the case now, or "".
 func (w *watchdog) overdue(t *testing.T, h Harness) string {
-	if w.elapsed() > h.hangLimit {
-		return fmt.Sprintf("it still runs after %v of real time", h.hangLimit)
+	if limit := cmp.Or(h.hangLimit, h.caseBudget()+3*recovery); w.elapsed() > limit {
+		return fmt.Sprintf("it still runs after %v of real time", limit.Round(time.Second))
 	}
 	// Half of the time after the suite's deadline is for the case's clean-up, and half for the report.
 	if end, ok := t.Deadline(); ok && h.pastDeadline() && time.Until(end) < time.Since(h.deadline) {
