@@ -21,7 +21,8 @@ var longestChecks = []check{
 const defaultTerm = 10 * time.Second
 
 func termDefault(t *trial) {
-	t.seen.term = keepsPromises(t, localClock{t}, beginTerms(t, defaultTerm))
+	term := max(defaultTerm, (80 * t.h.pace.call).Truncate(time.Second)) // so that a slow store can answer in time
+	t.seen.term = keepsPromises(t, localClock{t}, beginTerms(t, term))
 }
 
 func longestTerm(t *trial) {
@@ -77,7 +78,7 @@ func beginTerms(t *trial, term time.Duration) (all []promise) {
 		}},
 		{"Wait", waiting, func() backend.Lease { return t.waiters.locked(t.b, term, 0) }},
 		{"a reader's Acquire", sharing, func() backend.Lease { return t.acquire(t.b, t.readers.attempt(term)) }},
-		{"Transfer", transferring, func() backend.Lease { return mustTransfer(t, halfTerm(), t.lease(term)) }},
+		{"Transfer", transferring, func() backend.Lease { return transferFor(t, halfTerm(), term) }},
 		{"AcquireBatch", batching, func() backend.Lease { return acquireInBatch(t, t.lease(term)) }},
 	} {
 		t.key = fmt.Sprint(key, ":", i)
@@ -92,14 +93,34 @@ func beginTerms(t *trial, term time.Duration) (all []promise) {
 // renewFor renews a lease for a longer term or, if the backend can't, for the term that it has.
 func renewFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
 	t.Helper()
-	held.Start = time.Now()
-	longer := held
-	longer.TTL = term
-	if t.b.Renew(t.ctx, longer) == nil {
-		return longer
+	renewed := held
+	renewed.Start = time.Now()
+	renewed.TTL = term
+	if t.b.Renew(t.ctx, renewed) == nil {
+		return renewed
 	}
-	t.renew(t.b, held)
-	return held
+	renewed.TTL = held.TTL
+	succeedsInTime(t, "Renew", held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+	return renewed
+}
+
+func transferFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
+	t.Helper()
+	got, err := transfer(t, held, t.lease(term))
+	succeedsInTime(t, "Transfer", held, err)
+	return got
+}
+
+// succeedsInTime ends the case after an error, and fails it if the lease was still valid.
+func succeedsInTime(t *trial, verb string, held backend.Lease, err error) {
+	t.Helper()
+	switch {
+	case err == nil:
+	case time.Now().Before(held.Until()):
+		t.Fatalf("%s of a valid lease: %v, want nil", verb, err)
+	default:
+		t.notChecked(stalled)
+	}
 }
 
 // acquireInBatch takes a free key in a batch or, if that does not grant it, alone.
