@@ -71,6 +71,9 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 			Disconnect: func(_ testing.TB, b backend.Backend) func() {
 				return of(b).reroute(func(context.Context, request) error { return errDown })
 			},
+			Deny: func(_ testing.TB, b backend.Backend) func() {
+				return of(b).reroute(func(context.Context, request) error { return errors.New("permission denied") })
+			},
 			Delay: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool { return of(b).delay(l.Key, "") },
 			Hold:  func(_ testing.TB, b backend.Backend) func() { return of(b).hold() },
 			CutOff: func(_ testing.TB, b backend.Backend, answers int) func() bool {

@@ -133,6 +133,17 @@ func underFaults(t testing.TB, servers []*redistest.Server, connect func(t testi
 		return h
 	}
 	h.Faults.Pause = func(testing.TB, backend.Backend) func() { return freeze(servers) }
+	h.Faults.Deny = func(t testing.TB, _ backend.Backend) func() {
+		setRule := func(rule string) {
+			for _, s := range servers {
+				if err := s.Look().ACLSetUser(t.Context(), "default", rule).Err(); err != nil {
+					t.Errorf("ACL SETUSER %s: %v", rule, err)
+				}
+			}
+		}
+		setRule("-@scripting")
+		return func() { setRule("+@all") }
+	}
 	h.Faults.Crash = func(testing.TB, backend.Backend) func() {
 		servers[0].Kill()
 		return servers[0].Restart

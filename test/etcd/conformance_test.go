@@ -70,6 +70,22 @@ func harness(c *etcdtest.Cluster, addrs []string, setup string) conformance.Harn
 			}
 		}
 	}
+	h.Faults.Deny = func(t testing.TB, _ backend.Backend) func() {
+		do := func(_ any, err error) {
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		admin := etcdtest.Connect(t, clientv3.Config{Endpoints: c.Endpoints()})
+		do(admin.UserAdd(t.Context(), "root", "root"))
+		do(admin.UserGrantRole(t.Context(), "root", "root"))
+		do(admin.AuthEnable(t.Context()))
+		return func() {
+			root := etcdtest.Connect(t, clientv3.Config{Endpoints: c.Endpoints(), Username: "root", Password: "root"})
+			do(root.AuthDisable(t.Context()))
+			do(admin.UserDelete(t.Context(), "root"))
+		}
+	}
 	h.Server, h.Wakes = c.Version+", "+setup, true
 	h.Term, h.Late = time.Second, time.Second
 	return h
