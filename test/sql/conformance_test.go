@@ -73,6 +73,17 @@ func testConformance(t *testing.T, d *database) {
 		db := d.open(t, "")
 		eventually(t, "the table is dropped", func() bool { _, err := db.Exec("DROP TABLE " + table); return err == nil })
 	}
+	h.Faults.Deny = func(t testing.TB, _ backend.Backend) func() {
+		db := d.open(t, "")
+		rename := func(columns string) {
+			eventually(t, "the column is renamed", func() bool {
+				_, err := db.Exec("ALTER TABLE " + table + " RENAME COLUMN " + columns)
+				return err == nil
+			})
+		}
+		rename("version TO renamed")
+		return func() { rename("renamed TO version") }
+	}
 	h.Server, h.Wakes = d.version, listens
 	if d.driver != "postgres" { // that is lib/pq, and the stored reports are those with pgx
 		product, _, _ := strings.Cut(d.version, " ")
