@@ -21,10 +21,11 @@ import (
 func TestConformance(t *testing.T) {
 	server := s3test.MinIO(t)
 	var offset atomic.Int64
+	var anonymous atomic.Bool
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		client := server.Client(t, func(o *awss3.Options) {
 			o.BaseEndpoint = new("http://" + link.Proxy(server.Addr))
-			o.HTTPClient = movedClock{o.HTTPClient, &offset}
+			o.HTTPClient = movedClock{unsigned{o.HTTPClient, &anonymous}, &offset}
 			o.DisableClockSkewCorrection = true // MinIO checks signatures by its real clock
 		})
 		// One machine answers, so there is no skew, which would only prolong the cases.
@@ -45,6 +46,10 @@ func TestConformance(t *testing.T) {
 	h.Faults.MoveClock = func(t testing.TB, _ backend.Backend, by time.Duration) {
 		offset.Add(int64(by))
 		t.Cleanup(func() { offset.Store(0) })
+	}
+	h.Faults.Deny = func(testing.TB, backend.Backend) func() {
+		anonymous.Store(true)
+		return func() { anonymous.Store(false) }
 	}
 	h.Faults.NotApplicable = []string{"Minority"}
 	h.Dir = storereport.Dir(t, "minio")
@@ -77,4 +82,17 @@ func (c movedClock) Do(req *http.Request) (*http.Response, error) {
 		resp.Header.Set("Date", date.Add(time.Duration(c.offset.Load())).Format(http.TimeFormat))
 	}
 	return resp, nil
+}
+
+// unsigned removes the signature of each request while on is true.
+type unsigned struct {
+	awss3.HTTPClient
+	on *atomic.Bool
+}
+
+func (c unsigned) Do(req *http.Request) (*http.Response, error) {
+	if c.on.Load() {
+		req.Header.Del("Authorization")
+	}
+	return c.HTTPClient.Do(req)
 }
