@@ -21,16 +21,16 @@ func deniedUnmarked(t *trial) {
 			continue
 		}
 		err := deniedCall(t, call)
-		// A connection may have broken when the fault began.
-		for n := 0; n < 3 && errors.Is(err, backend.ErrUnavailable); n++ {
-			time.Sleep(briefly << n)
+		// A client may doubt a sudden denial for a while, since some servers deny everything while they start.
+		for end := time.Now().Add(recovery); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
+			time.Sleep(10 * briefly)
 			err = deniedCall(t, call)
 		}
 		switch {
 		case err == nil && verb == "Acquire":
 			t.eitherFailed("Faults.Deny does nothing, or its error is dropped: an Acquire was granted")
 		case errors.Is(err, backend.ErrUnavailable), errors.Is(err, backend.ErrHeld):
-			t.Errorf("%s that the store denies: %v. Lock would wait for ever; mark only errors that pass by themselves", verb, err)
+			t.Fatalf("%s that the store denies: %v. Lock would wait for ever; mark only errors that pass by themselves", verb, err)
 		}
 	}
 }

@@ -93,8 +93,8 @@ type Faults struct {
 	Disconnect func(t testing.TB, b backend.Backend) (reconnect func())
 
 	// Deny makes the store answer b with an error that somebody has to fix, such as a missing right,
-	// until allow is called. It may hit the other clients too. b must not mark that error as
-	// backend.ErrUnavailable.
+	// until allow is called. It may hit the other clients too. b may mark that error as
+	// backend.ErrUnavailable for 40 s at most.
 	Deny func(t testing.TB, b backend.Backend) (allow func())
 }
 
