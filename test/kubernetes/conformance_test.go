@@ -14,12 +14,14 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
+	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/storereport"
 )
 
 // testConformance runs the suite as a service account that has only the shipped Role.
 func testConformance(t *testing.T, c cluster) {
 	var ahead atomic.Int64
+	var anonymous atomic.Bool
 	lists := c.NewNamespace(t, "lists") // List reads every Lease, and the other cases leave many
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		namespace := c.Namespace
@@ -29,6 +31,7 @@ func testConformance(t *testing.T, c cluster) {
 		config := rest.CopyConfig(namespace.Config)
 		config.Dial = link.DialContext
 		config.Wrap(moveDate(&ahead))
+		config.Wrap(dropToken(&anonymous))
 		b := open(t, config, namespace.Name, kubernetes.Options{Timeout: 10 * time.Second})
 		eventually(t, "the API server answers", func() bool { return b.Check(context.Background()) == nil })
 		return b
@@ -39,6 +42,12 @@ func testConformance(t *testing.T, c cluster) {
 	}
 	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.removeAll(t) }
 	h.Faults.MoveClock = func(_ testing.TB, _ backend.Backend, by time.Duration) { ahead.Add(int64(by)) }
+	if effort.IsLong() { // the backend doubts a sudden denial for 30 s
+		h.Faults.Deny = func(testing.TB, backend.Backend) func() {
+			anonymous.Store(true)
+			return func() { anonymous.Store(false) }
+		}
+	}
 	h.Faults.NotApplicable = []string{"Minority"}
 	h.Server, h.Wakes = c.Version, true
 	h.Term, h.Late = time.Second, 2*time.Second // the Date header has whole seconds, and Skew is one more
@@ -62,6 +71,19 @@ func moveDate(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
 			}
 			reply.Header.Set("Date", date.Add(time.Duration(ahead.Load())).Format(http.TimeFormat))
 			return reply, nil
+		})
+	}
+}
+
+// dropToken removes the token of each request while on is true.
+func dropToken(on *atomic.Bool) func(http.RoundTripper) http.RoundTripper {
+	return func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			if on.Load() {
+				r = r.Clone(r.Context())
+				r.Header.Del("Authorization")
+			}
+			return next.RoundTrip(r)
 		})
 	}
 }
