@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/receipt"
 )
 
 // Release returns nil for a free key. Only the receipt in its context tells a session that the
@@ -62,8 +61,8 @@ func receiptLostReply(t *trial) {
 
 // foundGone releases a lease, and reports whether the receipt tells of a loss within its validity.
 func foundGone(t *trial, held backend.Lease) bool {
-	r := receipt.New(t.ctx)
-	_ = t.persist(func() error { return t.b.Release(r, held) }) // the cases of Release judge that
+	ctx, r := backend.WithReceipt(t.ctx)
+	_ = t.persist(func() error { return t.b.Release(ctx, held) }) // the cases of Release judge that
 	return r.Gone() && time.Now().Before(held.Until())
 }
 
@@ -87,13 +86,13 @@ func needReceipts(t *trial) {
 
 // takesReceipt releases a lease that was never granted, and reports whether b has counted the call.
 func takesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) bool {
-	r := receipt.New(ctx)
+	ctx, _ = backend.WithReceipt(ctx)
 	for range 3 {
-		if b.Release(r, unused) == nil {
+		if b.Release(ctx, unused) == nil {
 			break
 		}
 	}
-	return receipt.Begin(r) == nil
+	return backend.BeginRelease(ctx) == backend.Receipt{}
 }
 
 func endWithoutReceipts(t *trial, why string) {
@@ -106,8 +105,8 @@ func layerReceipt(t *layerTrial) error {
 	if t.peer.Release(t.ctx, t.held) != nil || t.state().Held {
 		return nil // the check of Release names that
 	}
-	r := receipt.New(t.ctx)
-	if t.b.Release(r, t.held) == nil && !r.Gone() {
+	ctx, r := backend.WithReceipt(t.ctx)
+	if t.b.Release(ctx, t.held) == nil && !r.Gone() {
 		return errors.ErrUnsupported
 	}
 	return nil

@@ -40,7 +40,7 @@ var layers = map[string]layer{
 	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
 	"mutex/mutextest":      {ours: []string{"backend", "backend/memory", "mutex"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
-	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress", "internal/receipt"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
+	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
 	// Adapters satisfy the interfaces of frameworks without importing them.
