@@ -19,6 +19,7 @@ import (
 //	    raise          asks the nodes that granted less than the largest token again, with that as the floor
 //	                   (not for a shared lease, which needs only a majority)
 //	  end              returns the grant, or releases what was granted and says why (leftover.go)
+//	repair             a moment after a grant, asks the nodes that have refused it again (repair.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
 // refusal (quarantine.go). A Redis node finds that out in backend/redis/guarded.go.
@@ -32,6 +33,9 @@ import (
 //
 // A majority of the configured nodes has stored the token. Any later majority shares a node with
 // that one, and this node grants a larger token.
+//
+// A node that has refused a lease which a majority granted is asked again after 100 ms, and up to twice
+// more, unless the lease is released, parked or transferred first.
 //
 // A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
 // on a token: each has stored that of the lease, or a larger one.
@@ -137,7 +141,7 @@ func (b *ballot) trySend(nr nodeRequest) bool {
 func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
 	got, err := nr.acquire(b.ctx, l, b.call)
 	if errors.Is(err, backend.ErrHeld) {
-		b.call.noteRefusal(nr.index)
+		b.noteRefusal(nr.index)
 	}
 	nr.done()
 	b.votes.cast(nr.index, got, err)

@@ -16,6 +16,7 @@ type ballot struct {
 	want   backend.Lease // with the ticket that the nodes get
 	ticket string        // the caller's
 	votes  *votes[backend.Lease]
+	held   backend.Lease // the grant; set before the round is won
 	standing
 }
 
@@ -63,14 +64,17 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	if v := b.verdict(); err == nil && v != agreed {
 		err = b.fail(v)
 	}
-	b.votes.close(err == nil)
 	if err != nil {
+		b.votes.close(false)
 		// A writer needs to know whether it waits for readers.
 		return backend.Lease{Token: b.holderToken(), Shared: b.countFunc(isRefusalByReaders) > 0}, err
 	}
 
 	got := b.lease(b.want)
+	b.held = got
+	b.votes.close(true)
 	b.call.noteGrant(got)
+	b.planRepairs()
 	got.Ticket = b.ticket
 	return got, nil
 }

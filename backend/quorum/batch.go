@@ -133,6 +133,9 @@ func (s *batch) send(ctx context.Context, all []part) {
 		} else {
 			r.Err = forKey(wants[i].Key, err)
 		}
+		if errors.Is(r.Err, backend.ErrHeld) {
+			x.ballot.noteRefusal(nr.index)
+		}
 		x.to.done()
 		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)
 		x.request.done()

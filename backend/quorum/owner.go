@@ -31,6 +31,8 @@ type ownerState struct {
 
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
 
+	repairsCancelled bool // no timer repairs a node any more
+
 	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
 	complete bool      // the state began with the owner's first call, so nodes covers all requests
 	nodes    []ownerOnNode
@@ -46,6 +48,7 @@ type ownerOnNode struct {
 	released   bool          // the owner was released on this node, while the hold goes on elsewhere
 	promise    promise       // the one that ends last
 	described  *description  // the last that the node has stored, unless it has lost the lease since
+	repair     *time.Timer   // of the last repair that was planned after a refusal
 	last       chan struct{} // closed when the last request is done; nil if it is
 }
 
@@ -220,6 +223,7 @@ func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
+	s.cancelRepairs() // Park makes its own
 	repeated = !s.parkEnds.IsZero()
 	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
@@ -290,6 +294,63 @@ func (c *call) noteRefusal(node int) {
 	c.owner.nodes[node].refusedIn = c
 }
 
+// refusingNodes returns the nodes whose last answer was to refuse an Acquire of this call.
+func (c *call) refusingNodes() (nodes []int) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	for i := range c.owner.nodes {
+		if c.owner.nodes[i].refusedIn == c {
+			nodes = append(nodes, i)
+		}
+	}
+	return nodes
+}
+
+// needsRepair reports whether the lease is still wanted on a node that has never backed it.
+func (c *call) needsRepair(node int) bool {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	return c.owner.needsRepair(node)
+}
+
+func (s *ownerState) needsRepair(node int) bool {
+	return !s.repairsCancelled && s.nodes[node].promise.until.IsZero()
+}
+
+// setRepairTimer has repair called after d, if the node needs it. It replaces an earlier timer.
+func (c *call) setRepairTimer(node int, d time.Duration, repair func()) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	if c.owner.needsRepair(node) {
+		n := &c.owner.nodes[node]
+		n.stopRepairTimer()
+		n.repair = time.AfterFunc(d, repair)
+	}
+}
+
+func (n *ownerOnNode) stopRepairTimer() {
+	if n.repair != nil {
+		n.repair.Stop()
+		n.repair = nil
+	}
+}
+
+// cancelRepairs stops the owner's planned repairs, and prevents further ones. Renewals still repair.
+func (o *order) cancelRepairs(owner string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if s := o.owners[owner]; s != nil {
+		s.cancelRepairs()
+	}
+}
+
+func (s *ownerState) cancelRepairs() {
+	s.repairsCancelled = true
+	for i := range s.nodes {
+		s.nodes[i].stopRepairTimer()
+	}
+}
+
 // undoSend takes back a send whose request never left this process.
 func (c *call) undoSend(node int) {
 	c.order.mu.Lock()
@@ -336,6 +397,7 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	s.released = true
+	s.cancelRepairs()
 	s.askedAt = cmp.Or(s.askedAt, l.Start)
 	for i := range s.nodes {
 		if s.isUntouched(i) {

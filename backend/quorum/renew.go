@@ -22,8 +22,11 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
 	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
 	err := q.extend(ctx, "renew", c, ask, restore)
-	if err == nil {
+	switch {
+	case err == nil:
 		c.noteGrant(held)
+	case errors.Is(err, backend.ErrLost):
+		q.order.cancelRepairs(held.Owner)
 	}
 	return err
 }
@@ -99,7 +102,7 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 
 // refill gives the key to a node that does not have it, and reports whether it may have it now. It does
 // so only after a majority has confirmed the lease, before until, and if the owner is not released.
-// It runs as a part of the request that found the key missing, so that a release queues behind it.
+// It runs as a part of a queued request, so that a release queues behind it.
 func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
 	case <-r.closed:

@@ -33,6 +33,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	c := q.order.begin(to.Key, to.Owner)
 	defer c.end()
 	granted := c.noteTransfer(to)
+	q.order.cancelRepairs(from.Owner)
 
 	s, err := q.transferOnNodes(ctx, c, from, to)
 	switch {
