@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"reflect"
 	"strings"
+	"time"
 )
 
 // This file has what depends on a particular driver. The package imports none, so it knows them by
@@ -93,15 +94,30 @@ func discard(conn *sql.Conn) {
 	})
 }
 
-// closeWhenCancelled closes a connection of lib/pq when ctx ends. That driver only asks the server
+// cancelGrace is the time for a cancel request of lib/pq to arrive. PgBouncer drops the request if its
+// client has gone, and the statement then goes on in the server.
+const cancelGrace = 500 * time.Millisecond
+
+// closeWhenCancelled closes a connection of lib/pq soon after ctx ends. That driver only asks the server
 // to cancel, so a silent connection would keep its place in the pool until TCP gives up. intact ends
-// the watch, and reports whether it has left the connection open.
+// the watch, and reports whether the connection may be used again.
 func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool) {
 	intact = func() bool { return true }
 	_ = conn.Raw(func(raw any) error {
 		// Its Close may run beside a statement: it writes no buffer of the connection.
 		if inner := connOf(raw, pqPackage); inner.IsValid() {
-			intact = context.AfterFunc(ctx, func() { _ = inner.Interface().(driver.Conn).Close() })
+			returned := make(chan struct{})
+			stop := context.AfterFunc(ctx, func() {
+				select {
+				case <-returned:
+				case <-time.After(cancelGrace):
+					_ = inner.Interface().(driver.Conn).Close()
+				}
+			})
+			intact = func() bool {
+				close(returned)
+				return stop()
+			}
 		}
 		return nil
 	})
