@@ -147,8 +147,13 @@ func classifyPostgreSQL(err error) class {
 	}
 }
 
+// mysqlNumber returns the number of an error that MySQL has sent.
+func mysqlNumber(err error) (int64, bool) {
+	return code(err, func(v reflect.Value) reflect.Value { return field(v, "Number") })
+}
+
 func classifyMySQL(err error) class {
-	number, ok := code(err, func(v reflect.Value) reflect.Value { return field(v, "Number") })
+	number, ok := mysqlNumber(err)
 	if !ok {
 		return unknown
 	}

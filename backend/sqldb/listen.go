@@ -144,7 +144,7 @@ func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan s
 	limited, cancel := context.WithTimeout(ctx, muteAfter)
 	defer cancel()
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
-		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn) (sql.Result, error) {
+		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn, _ tag) (sql.Result, error) {
 			r, err := l.routeOf(ctx, conn)
 			if err != nil {
 				return nil, err

@@ -46,7 +46,9 @@ type pool struct {
 	slots   func() *limit.Limiter // with one for each connection
 	reached atomic.Bool           // the pool has given a connection
 	file    atomic.Pointer[file]  // only of SQLite
+	tags    tags                  // only of MySQL
 	running inflight.Counter
+	report  func(op string, err error)
 
 	mu         sync.Mutex
 	generation int
@@ -54,8 +56,8 @@ type pool struct {
 	drained    chan struct{} // closed when no idle connection of an earlier generation is left
 }
 
-func newPool(db *sql.DB, d Dialect) *pool {
-	p := &pool{db: db, dialect: d, drained: make(chan struct{})}
+func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
+	p := &pool{db: db, dialect: d, report: report, drained: make(chan struct{})}
 	close(p.drained)
 	// Statements queue here, renewals first. In the queue of database/sql, a wait would look like silence.
 	p.slots = sync.OnceValue(func() *limit.Limiter {
@@ -65,27 +67,42 @@ func newPool(db *sql.DB, d Dialect) *pool {
 }
 
 // withConn calls work with a connection. It does so in a goroutine, and returns when ctx ends, which
-// not every driver does. work must be safe to repeat.
-func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn) (T, error)) (T, error) {
+// not every driver does. work must be safe to repeat, and apply the tag to a statement that can wait.
+func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, tag) (T, error)) (T, error) {
 	var none, result T
 	slot, generation, err := p.admit(ctx)
 	if err != nil {
 		return none, err
 	}
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	end := sync.OnceFunc(func() { cancel(); slot.Leave() })
+	leave := sync.OnceFunc(func() { slot.Leave() })
+	abandon := func() {
+		cancel()
+		if p.dialect != MySQL { // there the statement goes on: see abandoned.go
+			leave()
+		}
+	}
 	began, done := time.Now(), make(chan error, 1)
 	started := p.start(func() {
-		defer end()
-		done <- p.lend(own, generation, func(conn *sql.Conn) (err error) {
-			if err = ctx.Err(); err == nil {
-				result, err = work(own, conn)
-			}
-			return err
+		defer leave()
+		p.withTag(func(t tag) (unanswered bool) {
+			defer cancel()
+			done <- p.lend(own, generation, func(conn *sql.Conn) (err error) {
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				result, err = work(own, conn, t)
+				if err != nil && (own.Err() != nil || isBrokenConnection(err)) {
+					unanswered = true
+				}
+				return err
+			})
+			return unanswered
 		})
 	})
 	if !started {
-		end()
+		cancel()
+		leave()
 		return none, errClosed
 	}
 	select {
@@ -95,13 +112,13 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(began) >= silenceLimit {
 		if p.refresh(generation) { // the connection is lost anyway, and the next try may need its place
-			end()
+			abandon()
 		}
 	}
 	time.AfterFunc(cancelAfter, func() {
 		if own.Err() == nil {
 			p.refresh(generation)
-			end()
+			abandon()
 		}
 	})
 	return none, ctx.Err()

@@ -28,6 +28,7 @@ type server struct {
 	newConn  behavior           // of the next connections
 	onWrite  func(string) error // called with mu held
 	noMatch  bool               // writes change no row
+	listed   oneRow             // the process list
 }
 
 type behavior struct {
@@ -127,6 +128,10 @@ func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedVa
 	switch {
 	case strings.HasPrefix(text, "SELECT @@"):
 		return &oneRow{readOnly, !b.noAutocommit}, err
+	case text == "SHOW PROCESSLIST":
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return &processList{c.listed}, err
 	case strings.Contains(text, "pg_settings"):
 		return new(c.catalog), err
 	case strings.Contains(text, "pg_db_role_setting"):

@@ -14,6 +14,9 @@
 // refused login: a token may have expired. Before that, a hook that fetches credentials can mark its
 // error with [backend.Unavailable].
 //
+// On MySQL the backend ends a statement that it has given up with KILL QUERY, and counts it against the
+// size of the pool until the server no longer lists it.
+//
 // The database must not lose a committed write, and all statements must go to the primary.
 // Package cas has the rules of the locks.
 package sqldb
@@ -75,8 +78,9 @@ type Options struct {
 	// minutes. If it is negative, rows are never deleted.
 	Retain time.Duration
 
-	// Report receives the errors that no caller sees: those of notifications, and of deleting unused
-	// rows. Locks work in spite of them. It must not block. If it is nil, they are dropped.
+	// Report receives the errors that no caller sees: those of notifications, of deleting unused
+	// rows, and of killing abandoned statements. Locks work in spite of them.
+	// It must not block. If it is nil, they are dropped.
 	Report func(error)
 }
 
@@ -125,13 +129,14 @@ func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
 		return nil, &backend.InvalidError{Field: "Listen", Reason: "is only for PostgreSQL"}
 	}
 	s := &store{
-		pool: newPool(db, d), dialect: d, table: table, noCreate: opts.NoCreate,
+		dialect: d, table: table, noCreate: opts.NoCreate,
 		report: func(op string, err error) {
 			if opts.Report != nil {
 				opts.Report(&backend.Error{Op: op, Key: channel, Node: opts.Name, Err: err})
 			}
 		},
 	}
+	s.pool = newPool(db, d, s.report)
 	if d == MySQL {
 		s.primary = new(primaryCheck)
 	}

@@ -159,7 +159,12 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var sent atomic.Int32
-			err := open(t, test.dialect, func(context.Context, string) error { sent.Add(1); return test.err }).Check(t.Context())
+			err := open(t, test.dialect, func(_ context.Context, text string) error {
+				if text != "SHOW PROCESSLIST" { // the search for an unanswered statement is no repetition
+					sent.Add(1)
+				}
+				return test.err
+			}).Check(t.Context())
 			for _, mark := range []error{backend.ErrUnavailable, backend.ErrFull} {
 				if err == nil || errors.Is(err, mark) != (mark == test.want) || sent.Load() > 1 != test.repeated {
 					t.Errorf("%v %#v: got %v after %d statements, want %v, repeated: %v", test.dialect, test.err, err, sent.Load(), test.want, test.repeated)

@@ -75,8 +75,8 @@ func (s *store) exec(ctx context.Context, text string, args ...any) (execResult,
 
 func (s *store) execOn(ctx context.Context, table, text string, args []any) (execResult, error) {
 	broken := false
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (execResult, error) {
-		text, args := r.render(text, table, args)
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t tag) (execResult, error) {
+		text, args := r.render(t.apply(text), table, args)
 		rows, err := s.primary.guard(ctx, conn, func() (int64, error) {
 			result, err := conn.ExecContext(ctx, text, args...)
 			if err != nil {
@@ -96,8 +96,8 @@ func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error)
 }
 
 func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), table, text string, args []any) ([]T, error) {
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route) (all []T, _ error) {
-		text, args := r.render(text, table, args)
+	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t tag) (all []T, _ error) {
+		text, args := r.render(t.apply(text), table, args)
 		rows, err := conn.QueryContext(ctx, text, args...)
 		if err != nil {
 			return nil, err
@@ -116,15 +116,15 @@ func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, erro
 
 // run executes a statement, and marks its error. It repeats the statement after the database has
 // rolled it back because of another.
-func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route) (T, error)) (T, error) {
+func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route, tag) (T, error)) (T, error) {
 	var collided error
 	for attempt := 0; ; attempt++ {
-		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn) (none T, _ error) {
+		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn, t tag) (none T, _ error) {
 			r, err := s.routeOf(ctx, conn)
 			if err != nil {
 				return none, err
 			}
-			return statement(ctx, conn, r)
+			return statement(ctx, conn, r, t)
 		})
 		if err == nil {
 			return result, nil

@@ -60,6 +60,7 @@ func TestPostgreSQL(t *testing.T) {
 	d.run(t, "lazy commits", testLazyCommitsBegin)
 	d.run(t, "listen", testListen)
 	d.run(t, "errors", testPostgreSQLErrors)
+	d.full(t, "abandoned statements", testAbandonedStatements)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
 	d.full(t, "conformance", testConformance)
@@ -72,6 +73,7 @@ func TestPgBouncer(t *testing.T) {
 	d := served(sqldb.PostgreSQL, sqltest.PgBouncer(t, pg), pg)
 	d.long(t, "mute listener", testMuteListener)
 	d.run(t, "errors", testPgBouncerErrors)
+	d.long(t, "abandoned statements", testAbandonedStatements)
 	d.run(t, "modes of pgx", testModesOfPgx)
 	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
 	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
@@ -94,6 +96,7 @@ func TestPq(t *testing.T) {
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)
 	d.run(t, "list and sweep", testListAndSweep)
+	d.run(t, "abandoned statements", testAbandonedStatements)
 	d.run(t, "conformance", testConformance)
 }
 
@@ -104,6 +107,7 @@ func TestMySQL(t *testing.T) {
 	d := served(sqldb.MySQL, my, my)
 	d.direct(t)
 	d.run(t, "errors", testMySQLErrors)
+	d.run(t, "abandoned statements", testAbandonedStatements)
 	d.common(t)
 	d.long(t, "cookbook", testCookbook)
 	d.full(t, "conformance", testConformance)

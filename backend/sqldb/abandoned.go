@@ -1,0 +1,171 @@
+package sqldb
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+)
+
+// MySQL's driver gives up a statement by closing its connection. The server does not notice that while
+// the statement waits for a row or a table, so each try would take up another of its connections. The pool
+// therefore kills such a statement, and counts it against its limit until it has ended.
+//
+// It finds the statement by a tag in its text. A connection's ID would not do: after a restart or a
+// failover, the same ID belongs to somebody else.
+
+const (
+	// killLimit is the time for a login and one attempt to kill a statement.
+	killLimit = 2 * time.Second
+
+	// The pause between those attempts doubles from the first to the longest.
+	firstKillPause   = 10 * time.Millisecond
+	longestKillPause = time.Second
+)
+
+// tag is a comment that no other running statement has, in any process. It is empty except on MySQL.
+type tag string
+
+// apply puts the tag behind the statement's verb. Proxies route by the first word, and the
+// server lists only the beginning of a long statement.
+func (t tag) apply(text string) string {
+	if t == "" {
+		return text
+	}
+	return strings.Replace(text, " ", " "+string(t)+" ", 1)
+}
+
+// isOn reports whether the tag was applied to the statement.
+func (t tag) isOn(text string) bool {
+	_, afterVerb, _ := strings.Cut(text, " ")
+	return strings.HasPrefix(afterVerb, string(t))
+}
+
+// tags has the tags of statements that have ended. They are used again, since proxies and monitors
+// remember each text.
+type tags struct {
+	mu   sync.Mutex
+	free []tag
+}
+
+func (s *tags) take() tag {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last := len(s.free) - 1
+	if last < 0 {
+		return tag("/* distmutex " + rand.Text() + " */")
+	}
+	t := s.free[last]
+	s.free = s.free[:last]
+	return t
+}
+
+func (s *tags) giveBack(t tag) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.free = append(s.free, t)
+}
+
+// withTag calls send, and then ends its statement on the server if that got no answer.
+func (p *pool) withTag(send func(tag) (unanswered bool)) {
+	if p.dialect != MySQL {
+		send("")
+		return
+	}
+	t := p.tags.take()
+	if send(t) {
+		p.endAbandoned(t)
+	} else {
+		p.tags.giveBack(t)
+	}
+}
+
+// endAbandoned kills the statement with the tag, and waits until the server no longer lists it. It gives
+// up if the server can't be asked, which must not block the pool. A closed pool does not wait.
+func (p *pool) endAbandoned(t tag) {
+	reported := false
+	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
+		running, err := p.killIfRunning(t)
+		isRefusal := err != nil && p.dialect.classify(err) == refused // callers see an outage for themselves
+		if isRefusal && !reported {
+			p.report("kill", fmt.Errorf("a statement that was given up may go on; allow SHOW PROCESSLIST and KILL QUERY: %w", err))
+			reported = true
+		}
+		if !running || p.running.Closed() {
+			return
+		}
+		time.Sleep(pause)
+	}
+}
+
+// killIfRunning reports whether the server has listed the statement, even if it then fails to kill it.
+// A user needs no right to see and kill its own statements.
+func (p *pool) killIfRunning(t tag) (running bool, err error) {
+	generation, drained := p.current()
+	<-drained
+	ctx, cancel := context.WithTimeout(context.Background(), killLimit)
+	defer cancel()
+	err = p.lend(ctx, generation, func(conn *sql.Conn) error {
+		found, err := findThread(ctx, conn, t)
+		if found == nil {
+			return err
+		}
+		running = true
+		if strings.Contains(found.state.String, "semi-sync") {
+			return nil // a kill could complete the commit without the replica
+		}
+		_, err = conn.ExecContext(ctx, fmt.Sprintf("KILL QUERY %d", found.id))
+		const noSuchThread = 1094
+		if number, _ := mysqlNumber(err); number == noSuchThread {
+			return nil
+		}
+		return err
+	})
+	return running, err
+}
+
+// thread is a row of the process list.
+type thread struct {
+	id               uint64
+	state, statement sql.NullString
+}
+
+// findThread returns the thread that runs the statement with the tag, or nil. The list in information_schema
+// would not do: MySQL fails to read it while a statement has binary data.
+func findThread(ctx context.Context, conn *sql.Conn, t tag) (*thread, error) {
+	rows, err := conn.QueryContext(ctx, "SHOW PROCESSLIST")
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	columns, err := rows.Columns()
+	if err != nil {
+		return nil, err
+	}
+	var row thread
+	targets := make([]any, len(columns))
+	for i, name := range columns {
+		switch strings.ToLower(name) {
+		case "id":
+			targets[i] = &row.id
+		case "state":
+			targets[i] = &row.state
+		case "info":
+			targets[i] = &row.statement
+		default:
+			targets[i] = new(any)
+		}
+	}
+	for rows.Next() {
+		if err := rows.Scan(targets...); err != nil {
+			return nil, err
+		}
+		if t.isOn(row.statement.String) {
+			return &row, nil
+		}
+	}
+	return nil, rows.Err()
+}
