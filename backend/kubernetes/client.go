@@ -130,7 +130,8 @@ func send[T any, P interface {
 	}
 }
 
-// exchange sends a request once. It uses a goroutine, since a credential plugin ignores ctx.
+// exchange sends a request once. It uses a goroutine, since a credential plugin ignores ctx. That
+// goroutine keeps the slot, so requests don't pile up behind a plugin that hangs.
 func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -139,16 +140,17 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	if err != nil {
 		return nil, err
 	}
-	defer slot.Leave()
 	var header http.Header
 	done := make(chan error, 1)
 	started := c.start(func() {
+		defer slot.Leave()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(c.life, cancel)()
 		done <- r.Do(keepHeader(ctx, &header)).Into(reply)
 	})
 	if !started {
+		slot.Leave()
 		return nil, errClosed
 	}
 	sent := c.noteRequest()

@@ -412,6 +412,29 @@ func TestPluginThatHasNeverWorkedIsNoOutage(t *testing.T) {
 	}
 }
 
+func TestAbandonedRequestsCountUntilTheyEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var waiting atomic.Int64
+		pluginDone := make(chan struct{})
+		f := newFake()
+		b := open(t, f.config(), nil)
+		f.setRefuse(func(*http.Request) (*http.Response, error) {
+			waiting.Add(1)
+			<-pluginDone
+			return nil, nil
+		})
+		for range 2 * maxInFlight {
+			_, err := b.Inspect(t.Context(), "k")
+			is(t, err, backend.ErrUnavailable)
+		}
+		if got := waiting.Load(); got != maxInFlight {
+			t.Errorf("%d requests wait for the plugin, want %d", got, maxInFlight)
+		}
+		close(pluginDone)
+		acquire(t, b, "k")
+	})
+}
+
 func TestDateIsTheClock(t *testing.T) {
 	for _, skew := range []time.Duration{0, 5 * time.Second, -1} {
 		bubble(t, fmt.Sprint("Skew ", skew), func(t *testing.T) {
