@@ -29,25 +29,69 @@ type cluster struct {
 	logins  *logins
 	watcher *watcher
 
-	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended in errNoKeepAlive
+	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended as it does behind the gRPC proxy
+	stall     leaderStall
+	roundTrip atomic.Int64 // the time.Duration of the last try that was answered
 }
 
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 	links := newLinks(client)
-	return &cluster{client: client, timeout: timeout, links: links, logins: newLogins(), watcher: newWatcher(links, timeout)}
+	return &cluster{
+		client:  client,
+		timeout: timeout,
+		links:   links,
+		logins:  newLogins(),
+		watcher: newWatcher(links, timeout),
+		stall:   leaderStall{timeout: timeout},
+	}
 }
 
 // request sends one request on conn.
 type request func(ctx context.Context, conn grpc.ClientConnInterface) error
 
-// ask sends a request. Those of Wait get the room that their session's renewals leave.
+// answerer says which member has the answer to a request.
+type answerer int
+
+const (
+	anyMember  answerer = iota
+	onlyLeader          // the others pass the request on
+)
+
+// ask sends a request.
 func (c *cluster) ask(ctx context.Context, send request) error {
+	return inSlot(ctx, func() error { return c.askMembers(ctx, anyMember, send) })
+}
+
+// askLeader is ask for a keep-alive. It returns errNoKeepAlive if the leader is stalled.
+func (c *cluster) askLeader(ctx context.Context, send request) error {
+	return inSlot(ctx, func() error {
+		if !c.stall.admit() {
+			return errNoKeepAlive
+		}
+		roundTrip := time.Duration(c.roundTrip.Load())
+		stalledAt := time.Now().Add(c.stall.patience(ctx, roundTrip))
+		limited, cancel := context.WithDeadline(ctx, stalledAt)
+		defer cancel()
+		err := c.askMembers(limited, onlyLeader, send)
+		switch {
+		case err == nil || isLeaseGone(err):
+			c.stall.reset()
+		case !time.Now().Before(stalledAt):
+			c.stall.noteSilence()
+			return errNoKeepAlive
+		}
+		return err
+	})
+}
+
+// inSlot calls ask. The requests of Wait get the room that their session's renewals leave.
+func inSlot(ctx context.Context, ask func() error) error {
 	slot, err := limit.EnterPoll(ctx)
 	if err != nil {
 		return err
 	}
 	defer slot.Leave()
-	err = c.askMembers(ctx, send)
+	err = ask()
 	if err == nil {
 		slot.Answered()
 	}
@@ -56,7 +100,7 @@ func (c *cluster) ask(ctx context.Context, send request) error {
 
 // askMembers sends a request until a member answers. The client sends each request to its next endpoint,
 // also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
-func (c *cluster) askMembers(ctx context.Context, send request) error {
+func (c *cluster) askMembers(ctx context.Context, by answerer, send request) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -70,7 +114,7 @@ func (c *cluster) askMembers(ctx context.Context, send request) error {
 	}
 	var refusal error // it counts only if no other member serves the request
 	for deadline := time.Now().Add(c.timeout); ; tries-- {
-		silent, err := c.try(ctx, min(limit, time.Until(deadline)), send)
+		silent, err := c.try(ctx, min(limit, time.Until(deadline)), by, send)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return err
@@ -92,7 +136,7 @@ func (c *cluster) askMembers(ctx context.Context, send request) error {
 
 // try sends a request once, and leaves a link that has failed it. silent reports that the limit or
 // ctx ended first.
-func (c *cluster) try(ctx context.Context, limit time.Duration, send request) (silent bool, err error) {
+func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, send request) (silent bool, err error) {
 	l := c.links.take()
 	defer c.links.giveBack(l)
 	var conn grpc.ClientConnInterface = l.conn
@@ -108,8 +152,10 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, send request) (s
 	switch {
 	case !errors.Is(err, backend.ErrUnavailable):
 		l.answers.Add(1)
+		c.roundTrip.Store(int64(time.Since(began)))
 	case !silent:
 		c.links.abandon(l)
+	case by == onlyLeader: // its silence says nothing about the link, and the next member may be that leader
 	case time.Since(began) >= c.timeout/10 && l.answers.Load() == answers:
 		c.links.redial(l)
 	}
@@ -141,6 +187,9 @@ func (c *cluster) grant(ctx context.Context, ttl seconds) (id leaseID, err error
 		id = leaseID(resp.GetID())
 		return err
 	})
+	if errors.Is(err, backend.ErrFull) {
+		c.stall.reset() // only keep-alives can renew now
+	}
 	return id, err
 }
 
@@ -175,7 +224,8 @@ func (c *cluster) left(ctx context.Context, id leaseID, raftTerm uint64) (left s
 }
 
 // keepAlive starts an etcd lease anew, and returns the Raft term of the answer. The error is
-// rpctypes.ErrLeaseNotFound if the lease has run out, and errNoKeepAlive behind etcd's gRPC proxy.
+// rpctypes.ErrLeaseNotFound if the lease has run out, and errNoKeepAlive behind etcd's gRPC proxy or
+// while the leader is stalled.
 //
 // The method is a stream, but is called like any other: one message, and the end of the stream. On
 // the wire that is the same, and the client does not log in for it as it does for each stream.
@@ -186,7 +236,7 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 	if !c.keepsAlive() {
 		return 0, errNoKeepAlive
 	}
-	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+	err = c.askLeader(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		call, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		stopRepeats := grpc.OnFinish(func(err error) {
@@ -216,5 +266,6 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 // member that shuts down can answer like the proxy, so the finding does not last.
 func (c *cluster) keepsAlive() bool {
 	seen := c.proxySeen.Load()
-	return seen == nil || time.Since(*seen) > time.Minute
+	behindProxy := seen != nil && time.Since(*seen) <= time.Minute
+	return !behindProxy && !c.stall.blocks()
 }

@@ -67,6 +67,10 @@ func (m *members) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, e
 	return &pb.TxnResponse{}, m.next(ctx)
 }
 
+func (m *members) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	return &pb.LeaseGrantResponse{}, m.next(ctx)
+}
+
 func (m *members) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.next(ctx)
 }

@@ -220,7 +220,7 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 }
 
 // Renew takes a read and a keep-alive, and writes nothing unless the term or the token changes.
-// Behind etcd's gRPC proxy it moves the entry to a new etcd lease.
+// Behind etcd's gRPC proxy, and while the leader answers no keep-alive, it moves the entry to a new etcd lease.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err

@@ -395,3 +395,9 @@ func (m *Member) Replace(t testing.TB) {
 // CutOff separates the member from its peers until heal is called. Clients still reach it. The
 // cluster has to be Separable.
 func (m *Member) CutOff() (heal func()) { return m.cluster.network.cutOff(m.peerURL) }
+
+// IsDefragmenting reports whether the member has a temporary copy of its database.
+func (m *Member) IsDefragmenting() bool {
+	copies, _ := filepath.Glob(filepath.Join(m.dir, "data", "member", "snap", "db.tmp*"))
+	return len(copies) > 0
+}

@@ -1,0 +1,62 @@
+package etcd
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// leaderStall is a circuit breaker for keep-alives. Only the leader answers those, and it answers none
+// while it defragments its database. It still leads, so the other members take writes, and an entry
+// can move to a new lease instead.
+type leaderStall struct {
+	timeout time.Duration // Options.Timeout
+
+	mu        sync.Mutex
+	nextProbe time.Time // zero while keep-alives are answered
+}
+
+// patience returns the silence that counts as a stall. It leaves the caller time for the writes, unless
+// all answers are slow: writes would only add to the load then.
+func (s *leaderStall) patience(ctx context.Context, roundTrip time.Duration) time.Duration {
+	patience := s.timeout / 4 // two tries of askMembers, since one frozen member is no stall
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	oneTry := s.timeout / 10
+	return max(patience, oneTry, 4*roundTrip)
+}
+
+// blocks reports whether admit would refuse a keep-alive.
+func (s *leaderStall) blocks() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Now().Before(s.nextProbe)
+}
+
+// admit reports whether a keep-alive is to be sent. During a stall, one is sent in each Timeout as a
+// probe. More would take the little time that a repeated renewal has left.
+func (s *leaderStall) admit() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch now := time.Now(); {
+	case now.Before(s.nextProbe):
+		return false
+	case !s.nextProbe.IsZero():
+		s.nextProbe = now.Add(s.timeout)
+	}
+	return true
+}
+
+func (s *leaderStall) noteSilence() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.nextProbe = time.Now().Add(s.timeout)
+}
+
+// reset lets all keep-alives through again.
+func (s *leaderStall) reset() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.nextProbe = time.Time{}
+}
