@@ -3,6 +3,8 @@ package limit
 import (
 	"context"
 	"errors"
+	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 const (
@@ -148,4 +151,82 @@ func TestWindowFollowsTheStore(t *testing.T) {
 			all.Wait()
 		})
 	}
+}
+
+// stream sends requests at a constant rate to a store that serves any number at once. It returns the
+// percentage of those in its second half that have missed their deadline.
+func stream(rate int, length, deadline time.Duration, roundTrip func() time.Duration) int {
+	l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
+	request := func(takes time.Duration) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), deadline)
+		defer cancel()
+		slot, err := l.Enter(ctx, Ordinary)
+		defer slot.Leave()
+		if err != nil || !sleep.For(ctx, takes) {
+			return false
+		}
+		slot.Answered()
+		return true
+	}
+
+	half := rate * int(length/time.Second) / 2
+	var missed atomic.Int64
+	var all sync.WaitGroup
+	for i := range 2 * half {
+		takes := roundTrip()
+		all.Go(func() {
+			if !request(takes) && i >= half {
+				missed.Add(1)
+			}
+		})
+		time.Sleep(time.Second / time.Duration(rate))
+	}
+	all.Wait()
+	return 100 * int(missed.Load()) / half
+}
+
+func TestUnevenAnswersAreNoBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		random := rand.New(rand.NewPCG(1, 2))
+		uneven := func() time.Duration {
+			return time.Duration(float64(300*time.Millisecond) * min(math.Exp(0.8*random.NormFloat64()), 6))
+		}
+		if missed := stream(200, 10*time.Second, 2*time.Second, uneven); missed > 1 {
+			t.Errorf("%d %% of the requests have failed, want at most 1 %%", missed)
+		}
+	})
+}
+
+func TestWindowRecoversFromAHiccup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		hiccup := func() time.Duration {
+			if at := time.Since(began); at > time.Second && at < 3*time.Second {
+				return 700 * time.Millisecond
+			}
+			return 100 * time.Millisecond
+		}
+		if missed := stream(400, 12*time.Second, time.Second, hiccup); missed > 0 {
+			t.Errorf("from three seconds after the hiccup, %d %% of the requests have failed, want none", missed)
+		}
+	})
+}
+
+func TestOldestAndNewestTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
+		last := occupy(t, l, Ordinary, burst)
+		var got []int
+		for i := range 5 {
+			l.Go(Ordinary, func() bool {
+				got = append(got, i)
+				return false
+			})
+		}
+		last.Leave()
+		synctest.Wait()
+		if want := []int{0, 4, 1, 3, 2}; !slices.Equal(got, want) {
+			t.Errorf("got the order %v, want %v", got, want)
+		}
+	})
 }
