@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
@@ -23,6 +24,11 @@ var (
 
 	// ErrClosed is the error of a Lock on a closed Session.
 	ErrClosed = errors.New("session closed")
+
+	// ErrBacklog says that a request was not sent, since too many others of this process were under way:
+	// see Options.MaxInFlight. The error is also backend.ErrUnavailable, or the error of the caller's context.
+	// backend.Unsent says whether no earlier attempt for the key was sent either.
+	ErrBacklog = limit.ErrBusy
 
 	// ErrNotUnlocked tells Options.Report that an Unlock is missing: a Hold or Holds was garbage collected
 	// while it had the lock, or a hold was lost or exported a minute ago. The session does not unlock it,

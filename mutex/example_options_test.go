@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
@@ -100,4 +101,22 @@ func ExampleOptions_asyncUnlock() {
 	// <nil>
 	// <nil>
 	// <nil>
+}
+
+// A job locks many keys at once. Its store has capacity to spare, so no call has to wait for another.
+func ExampleOptions_maxInFlight() {
+	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{MaxInFlight: -1})
+	ctx := context.Background()
+	defer s.Close(ctx)
+
+	errs := make([]error, 200)
+	var all sync.WaitGroup
+	for i := range errs {
+		all.Go(func() {
+			errs[i] = s.Mutex(fmt.Sprint("invoice/", i)).Do(ctx, func(context.Context) error { return nil })
+		})
+	}
+	all.Wait()
+	fmt.Println(errors.Join(errs...))
+	// Output: <nil>
 }

@@ -79,6 +79,20 @@ type Options struct {
 	// for a server, and none of its calls is sent again.
 	Patience time.Duration
 
+	// MaxInFlight limits the calls that the session has under way at the store, so that a backlog stays
+	// in the process, where renewals can pass it. By default the limit starts at 64 and follows the times
+	// of the store's answers. A positive number fixes it: choose what the store serves within a tenth
+	// of TTL. Negative: no limit. That suits bursts on a store with capacity to spare, but an overload
+	// then costs held locks.
+	//
+	// At the limit a new lock waits as for an unavailable server, or fails with ErrBacklog. Renewals
+	// wait only for that many other renewals, and the releases of calls that gave up only for each other.
+	// Unlock, and waiting in the store's queue, don't count.
+	//
+	// On SQL, Kubernetes and S3, where a call takes several requests, the same limit applies to those.
+	// It gives a backend no more connections.
+	MaxInFlight int
+
 	// Wait paces the attempts of a Lock that finds the key held, where the
 	// backend does not offer a better way of waiting or that way fails. When it
 	// says stop, Lock returns ErrHeld. Default: full jitter, growing from 5 ms

@@ -213,7 +213,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
 	began := time.Now()
 	class := limit.ClassOf(ctx)
-	slot, err := b.requests.Enter(ctx, class)
+	requests := limit.SettingOf(ctx).Apply(b.requests)
+	slot, err := requests.Enter(ctx, class)
 	if err != nil {
 		return err
 	}

@@ -7,9 +7,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// Config is all that a Pool knows of its surroundings. Only Observe may be nil.
+// Config is all that a Pool knows of its surroundings. Only InFlight and Observe may be nil.
 type Config struct {
 	Backend backend.Backend
 	Stack   *backend.Stack // of Backend, for the optional calls
@@ -23,6 +24,8 @@ type Config struct {
 	MaxTTL      time.Duration // the backend's largest term
 	AsyncUnlock bool          // Unlock need not wait for the release
 	Resend      bool          // Unlock, Export and Close may send a call again that got no answer
+
+	InFlight *limit.Setting // the user's limit for calls in flight
 
 	Errors Errors
 

@@ -1,0 +1,53 @@
+package limit
+
+import (
+	"context"
+	"math"
+	"sync"
+)
+
+// Setting is a window that the user of a session has chosen. It replaces the estimate of each adaptive
+// limiter that the session's requests pass. A nil Setting replaces nothing.
+type Setting struct {
+	window int
+
+	// Each node of a quorum needs its own window, or a silent node would take the slots of the others.
+	replacements sync.Map // of *Limiter, by the *Limiter that it replaces
+}
+
+// NewSetting interprets mutex.Options.MaxInFlight.
+func NewSetting(maxInFlight int) *Setting {
+	switch {
+	case maxInFlight == 0:
+		return nil
+	case maxInFlight < 0:
+		return &Setting{window: math.MaxInt}
+	}
+	return &Setting{window: maxInFlight}
+}
+
+// Apply returns the limiter to use in place of adaptive. It differs only in that its window never changes.
+func (s *Setting) Apply(adaptive *Limiter) *Limiter {
+	if s == nil {
+		return adaptive
+	}
+	l, ok := s.replacements.Load(adaptive)
+	if !ok {
+		fixed := &Limiter{window: s.window, maxWait: adaptive.maxWait, unavailable: adaptive.unavailable}
+		l, _ = s.replacements.LoadOrStore(adaptive, fixed)
+	}
+	return l.(*Limiter)
+}
+
+type settingKey struct{}
+
+// WithSetting returns a context for the calls of a session that has s.
+func WithSetting(ctx context.Context, s *Setting) context.Context {
+	return context.WithValue(ctx, settingKey{}, s)
+}
+
+// SettingOf returns the setting from WithSetting, or nil.
+func SettingOf(ctx context.Context) *Setting {
+	s, _ := ctx.Value(settingKey{}).(*Setting)
+	return s
+}
