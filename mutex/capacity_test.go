@@ -55,7 +55,7 @@ func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 				h, err := s.Mutex(strconv.Itoa(i)).Hold(t.Context())
 				time.Sleep(time.Until(end))
 				switch {
-				case errors.Is(err, backend.ErrUnavailable) && errors.Is(err, limit.ErrBusy):
+				case errors.Is(err, backend.ErrUnavailable) && errors.Is(err, mutex.ErrBacklog):
 					refused.Add(1)
 				case err != nil:
 					t.Errorf("got %v, want an error that names the backlog", err)
@@ -177,4 +177,45 @@ func TestSilentShardCostsNoLockOnAnother(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		wantNoErr(t, h.Err())
 	})
+}
+
+func TestWaitersThatGiveUpCostNoLock(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const waiters = 300
+		store := memory.New(nil)
+		s := newSession(t, narrowLink(store), &mutex.Options{TTL: 1500 * ms, Report: func(string, error) {}})
+		defer s.Close(t.Context())
+		rival := newSession(t, store, nil)
+		defer rival.Close(t.Context())
+
+		ctx, giveUp := context.WithCancel(t.Context())
+		for i := range waiters {
+			wantNoErr(t, rival.Mutex(strconv.Itoa(i)).Lock(t.Context()))
+			go s.Mutex(strconv.Itoa(i)).Lock(ctx)
+		}
+		time.Sleep(3 * time.Second)
+		h := hold(t, s.Mutex("held"))
+		time.Sleep(400 * ms) // its renewal is nearly due
+		giveUp()
+		time.Sleep(3 * time.Second)
+		wantNoErr(t, h.Err())
+	})
+}
+
+// narrowLink serves 200 requests a second, in order. A Wait takes no capacity.
+func narrowLink(b backend.Backend) backend.Backend {
+	connection := make(chan struct{}, 1)
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Wait {
+			return c.Next(ctx)
+		}
+		select {
+		case connection <- struct{}{}:
+			defer func() { <-connection }()
+		case <-ctx.Done():
+			return backend.Reply{}, ctx.Err()
+		}
+		time.Sleep(5 * ms)
+		return c.Next(ctx)
+	}})(b)
 }

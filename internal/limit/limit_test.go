@@ -230,3 +230,16 @@ func TestOldestAndNewestTakeTurns(t *testing.T) {
 		}
 	})
 }
+
+func TestWithdrawalsTakeAtMostHalfOfTheRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
+		occupy(t, l, Withdrawal, burst)
+		occupy(t, l, Ordinary, burst/2)
+		for _, c := range []Class{Withdrawal, Ordinary} {
+			if _, err := l.Enter(t.Context(), c); !errors.Is(err, ErrBusy) {
+				t.Errorf("class %d: got %v, want ErrBusy", c, err)
+			}
+		}
+	})
+}
