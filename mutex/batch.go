@@ -125,10 +125,24 @@ func (b *batch) acquire(ctx context.Context, wants []backend.Lease) ([]backend.R
 	return b.s.stack.AcquireBatch(ctx, wants)
 }
 
+// acquireAlone does the same for the Acquire of a call that the batch has not served.
+func (b *batch) acquireAlone(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	slot, err := b.s.leases.Requests.Enter(ctx, limit.Ordinary)
+	if err != nil {
+		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: err, Unsent: true}
+	}
+	defer slot.Leave()
+	got, err := b.s.backend.Acquire(ctx, want)
+	if err == nil || errors.Is(err, backend.ErrHeld) {
+		slot.Answered()
+	}
+	return got, err
+}
+
 // Acquire makes the first Acquire as a part of the batch, and later ones alone.
 func (e *batchEntry) Acquire(ctx context.Context, want backend.Lease, onRetry func(error)) (got backend.Lease, again bool, err error) {
 	if e.used {
-		got, err = e.batch.s.backend.Acquire(ctx, want)
+		got, err = e.batch.acquireAlone(ctx, want)
 		return got, false, err
 	}
 	got, err = e.join(ctx, want)
@@ -160,7 +174,7 @@ func (e *batchEntry) join(ctx context.Context, want backend.Lease) (backend.Leas
 	case ctx.Err() != nil:
 		return backend.Lease{}, &backend.Error{Op: "acquire", Key: want.Key, Err: ctx.Err(), Unsent: true}
 	}
-	return e.batch.s.backend.Acquire(ctx, want)
+	return e.batch.acquireAlone(ctx, want)
 }
 
 // Leave lets the batch go without waiting for this call any longer.
