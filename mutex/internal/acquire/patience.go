@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
@@ -46,6 +47,7 @@ type patience struct {
 
 	calledAt    time.Duration // the beginning of the last call of the backend
 	failures    int           // calls that got neither a grant nor a refusal
+	sent        bool          // one of the calls may have reached a server
 	unavailable error         // see Findings
 	gaveUp      error         // likewise
 
@@ -103,6 +105,7 @@ func (p *patience) answered() {
 	for _, o := range p.outages() {
 		o.end()
 	}
+	p.sent = true
 	p.unavailable = nil
 	if p.onAttempt != nil {
 		p.onAttempt(nil)
@@ -113,6 +116,11 @@ func (p *patience) answered() {
 // time, it pauses and returns nil. Otherwise it returns the error with which the caller gives up. The
 // pauses are drawn from seed.
 func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
+	if !backend.Unsent(err) {
+		p.sent = true
+	} else if p.sent && errors.Is(err, limit.ErrBusy) {
+		err = mask.Repeated(err)
+	}
 	if p.cancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
 		return err
 	}
@@ -160,6 +168,9 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 // server's last error if there is one, and does not look like the end of the caller's context.
 func (p *patience) timeOutError(err error) error {
 	cause := mask.Context(cmp.Or(p.unavailable, err))
+	if !p.sent && errors.Is(err, limit.ErrBusy) {
+		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.Unavailable(cause), Unsent: true}
+	}
 	err = fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
 	return &backend.Error{Op: "acquire", Key: p.key, Err: err}
 }
