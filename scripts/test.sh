@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs one level of tests for the Makefile, after it has fetched that level's servers.
 #
-#   scripts/test.sh test|rest|long-PART
+#   scripts/test.sh test|rest|compare|long-PART
 #
 # SKIPS=1 lists the reasons for skipped tests. PACKAGES is the number of packages that are tested at
 # a time. VET goes to go test -vet; it is off, since make check vets all code.
@@ -43,6 +43,9 @@ run() {
 # run_long also rewrites the stores' reports, unless DISTMUTEX_REPORTS is set and empty.
 run_long() { DISTMUTEX_LONG=1 DISTMUTEX_REPORTS=${DISTMUTEX_REPORTS-$PWD/doc/stores/reports} run -timeout=60m "$@"; }
 
+# run_comparison names no package, so that go test shows the table of a test that passes.
+run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
+
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
@@ -51,6 +54,7 @@ sim='./test/sim'
 interrupt='./test/interrupt'
 model='./test/model'
 progress='./test/progress/...'
+compare='./test/compare'
 chaos='./test/chaos/... ./test/endtoend'
 stores='./test/stores ./test/kubernetes ./test/etcd ./test/s3 ./test/sql'
 
@@ -71,8 +75,11 @@ case $level in
     [ -f "$left_out" ] || { echo 'make rest: make test has to pass first; make full runs both' >&2; exit 1; }
     fetch_all
     root=$(cut -d' ' -f1 "$left_out")
-    others=$(without work ./...)
+    others=$(without work "./... $compare")
     run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $stores ./cmd/dmutex $root $others
+    ;;
+  compare)
+    run_comparison
     ;;
   long-core)
     fetch_redis
@@ -98,6 +105,9 @@ case $level in
     fetch_all
     run_long $progress
     ;;
+  long-compare)
+    DISTMUTEX_LONG=1 run_comparison
+    ;;
   long-chaos)
     fetch_redis
     run_long $chaos
@@ -108,7 +118,7 @@ case $level in
     ;;
   long-other)
     fetch_all
-    packages=$(without work "./... $sim $interrupt $model $progress $chaos $stores")
+    packages=$(without work "./... $sim $interrupt $model $progress $compare $chaos $stores")
     run_long ./cmd/dmutex $packages
     scripts/installs.sh --tags
     ;;

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+// store returns a new client, which reaches it over the network.
+type store func(*network) backend.Backend
+
+var stores = map[string]func() store{"memory": newMemory, "quorum": newQuorum, "cas": newCAS}
+
+// newMemory stands for one server that wakes its waiters.
+func newMemory() store {
+	server := memory.New(nil)
+	return func(n *network) backend.Backend {
+		pooled := n.newLink()
+		around := func(ctx context.Context, c backend.Call) (reply backend.Reply, err error) {
+			send := pooled
+			if c.Wait {
+				send = n.travel // a subscription occupies no connection
+			}
+			cut := send(ctx, c.Keys()[0], func() { reply, err = c.Next(ctx) })
+			if cut != nil && !errors.Is(err, cut) { // a Wait that ctx has ended keeps its own reply
+				return backend.Reply{}, cut
+			}
+			return reply, err
+		}
+		return backend.NewLayer(backend.Hooks{Around: around})(server)
+	}
+}
+
+func newQuorum() store {
+	a, b, c := newMemory(), newMemory(), newMemory()
+	return func(n *network) backend.Backend {
+		return must(quorum.New([]backend.Backend{a(n), b(n), c(n)}, nil))
+	}
+}
+
+// newCAS stands for SQL, Kubernetes and S3.
+func newCAS() store {
+	t := &table{rows: make(map[string]cas.Entry)}
+	return func(n *network) backend.Backend {
+		return must(cas.New(tableClient{t, n.newLink()}, nil))
+	}
+}
+
+type table struct {
+	mu     sync.Mutex
+	rows   map[string]cas.Entry
+	writes int
+}
+
+func (t *table) get(key string) cas.Entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.rows[key]
+	e.Earliest = time.Now()
+	e.Latest = e.Earliest.Add(ms)
+	return e
+}
+
+func (t *table) swap(key, version string, data []byte) (string, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.rows[key].Version != version {
+		return "", cas.ErrConflict
+	}
+	t.writes++
+	next := strconv.Itoa(t.writes)
+	t.rows[key] = cas.Entry{Data: data, Version: next}
+	return next, nil
+}
+
+// tableClient is a cas.Store.
+type tableClient struct {
+	table *table
+	send  link
+}
+
+func (c tableClient) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+	err = c.send(ctx, key, func() { e = c.table.get(key) })
+	return e, err
+}
+
+func (c tableClient) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
+	cut := c.send(ctx, key, func() { next, err = c.table.swap(key, version, data) })
+	if cut != nil {
+		return "", cut
+	}
+	return next, err
+}

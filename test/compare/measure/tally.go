@@ -1,0 +1,78 @@
+package main
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// tally counts what the callers of a load see. It is safe for concurrent use.
+type tally struct {
+	mu     sync.Mutex
+	ratios map[string]ratio // by the name of the figure
+	kept   []hold           // until the end of the load
+	turns  []int            // of each contender
+}
+
+type ratio struct{ part, whole float64 }
+
+func (t *tally) add(figure string, part, whole float64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ratios == nil {
+		t.ratios = make(map[string]ratio)
+	}
+	r := t.ratios[figure]
+	t.ratios[figure] = ratio{r.part + part, r.whole + whole}
+}
+
+func (t *tally) addOutcome(figure string, err error) {
+	if err != nil {
+		t.add(figure, 1, 1)
+	} else {
+		t.add(figure, 0, 1)
+	}
+}
+
+// called counts a call that should succeed.
+func (t *tally) called(err error) { t.addOutcome("failed", err) }
+
+// held counts a hold whose work is done.
+func (t *tally) held(h hold) { t.addOutcome("lost", h.Err()) }
+
+// offered adds to the time for which a contended lock could be in use.
+func (t *tally) offered(d time.Duration) { t.add("use", 0, d.Seconds()) }
+
+// used adds to the time for which it was.
+func (t *tally) used(d time.Duration) { t.add("use", d.Seconds(), 0) }
+
+// keep notes a hold that should last until the end of the load.
+func (t *tally) keep(h hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.kept = append(t.kept, h)
+}
+
+// finished notes how many turns a contender has had.
+func (t *tally) finished(turns int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.turns = append(t.turns, turns)
+}
+
+// figures returns the percentages that apply to the load. It is called once, when all callers have ended.
+func (t *tally) figures() map[string]float64 {
+	for _, h := range t.kept {
+		t.held(h)
+	}
+	for _, turns := range t.turns {
+		t.add("share", float64(slices.Min(t.turns)), float64(turns))
+	}
+	figures := make(map[string]float64)
+	for name, r := range t.ratios {
+		if r.whole > 0 {
+			figures[name] = 100 * r.part / r.whole
+		}
+	}
+	return figures
+}
