@@ -104,6 +104,38 @@ func (c *Cluster) setNodeTimeout(milliseconds int) {
 	}
 }
 
+// URL returns the cluster's address for redis.Open.
+func (c *Cluster) URL() string { return "redis+cluster://" + strings.Join(Addrs(c.Masters), ",") }
+
+// FailOver lets the i-th master and its replica change places, also in Masters and Replicas. It
+// loses no data, and returns when all masters know.
+func (c *Cluster) FailOver(i int) {
+	c.tb.Helper()
+	old, next := c.Masters[i], c.Replicas[i]
+	var asked time.Time
+	within30(c.tb, "the replica is a master", func() bool {
+		if time.Since(asked) > 6*time.Second { // an attempt is given up after 5 s
+			next.Look().ClusterFailover(c.tb.Context())
+			asked = time.Now()
+		}
+		return field(admin(c.tb, next, "info", "replication"), "role") == "master"
+	})
+	c.Masters[i], c.Replicas[i] = next, old
+	awaitLink(c.tb, old)
+	follows := "slave " + c.id(next)
+	c.await("all masters know of the failover", c.Masters, func(s *Server) bool {
+		return strings.Contains(admin(c.tb, s, "cluster", "nodes"), follows)
+	})
+}
+
+// awaitLink waits until a server is a replica, and has its primary's data.
+func awaitLink(tb testing.TB, s *Server) {
+	tb.Helper()
+	within30(tb, "a replica has caught up", func() bool {
+		return field(admin(tb, s, "info", "replication"), "master_link_status") == "up"
+	})
+}
+
 // Owner is the master that has a key's slot, as the first running server sees it.
 func (c *Cluster) Owner(key string) *Server {
 	c.tb.Helper()

@@ -32,9 +32,7 @@ func StartSentinels(tb testing.TB, f Flavour, replicas, sentinels int) *Sentinel
 	host, port, _ := strings.Cut(s.Primary.Addr, ":")
 	for _, r := range s.Replicas {
 		admin(tb, r, "replicaof", host, port)
-		within30(tb, "a replica has caught up", func() bool {
-			return field(admin(tb, r, "info", "replication"), "master_link_status") == "up"
-		})
+		awaitLink(tb, r)
 	}
 	conf := fmt.Sprintf("sentinel monitor %[1]s %[2]s %[3]s %[4]d\nsentinel down-after-milliseconds %[1]s 300000\n",
 		Watched, host, port, sentinels/2+1)
@@ -63,6 +61,11 @@ func startSentinels(tb testing.TB, f Flavour, n int, conf string, args ...string
 		ps = append(ps, p)
 	}
 	return run(tb, f, ps)
+}
+
+// URL returns the primary's address for redis.Open.
+func (s *Sentinels) URL() string {
+	return "redis+sentinel://" + strings.Join(Addrs(s.Sentinels), ",") + "/" + Watched
 }
 
 // Hurry makes the first sentinel suspect a silent primary soon, and fail over. The others only
