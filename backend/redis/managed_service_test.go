@@ -140,32 +140,6 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 	})
 }
 
-// Some servers lack redis.set_repl, by which a grant is kept from subscribers at replicas.
-// Those who wait there are told to ask, and no release fails.
-func TestLineWithoutSetRepl(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		lacking := make(map[string]string)
-		for _, text := range redis.Scripts() {
-			lacking[goredis.NewScript(text).Hash()] = strings.ReplaceAll(text, "redis.set_repl", "redis.lacking")
-		}
-		client := func() *goredis.Client {
-			c := worst(t, s.Addr)
-			c.AddHook(changed{texts: lacking})
-			return c
-		}
-		holder, waiter := newBackend(t, client()), newBackend(t, client())
-		for range 3 {
-			held, want := mustAcquire(t, holder, lease("k", 20*time.Second)), lease("k", 20*time.Second)
-			got := standing(t, waiter, s.Client(), want)
-			mustRelease(t, holder, held)
-			if !arrives(unpolled, got, s.Look()) {
-				t.Fatal("nobody told the waiter")
-			}
-			releaseShort(t, waiter, (<-got).of(t, want))
-		}
-	})
-}
-
 // The name of a primary leads to the replica that was promoted, while the old primary lives
 // on as a replica, with all its connections.
 func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {

@@ -40,9 +40,11 @@ local function grant(owner, term, floor, life)
 end
 
 -- pass grants the lock to the first waiter whose process is subscribed, for maxTerm
--- milliseconds at most, and returns whether there was one. If not, the lock may have been
--- granted to a waiter that has gone, and the caller deletes it. head is the first entry,
--- if the caller has removed it from the line already.
+-- milliseconds at most, and returns whether there was one. If not, the caller deletes the lock.
+-- head is the first entry, if the caller has removed it from the line already.
+--
+-- PUBLISH also reaches subscribers that it does not count, at a replica or another node of a
+-- cluster. So an empty message does the counting, and a grant that was sent is never taken back.
 local function pass(maxTerm, counterLife, lineLife, head)
   for _ = 1, 1000 do
     head = head or redis.call('ZPOPMIN', KEYS[4])
@@ -50,27 +52,21 @@ local function pass(maxTerm, counterLife, lineLife, head)
     if not id then
       return false
     end
-    readClock()
-    term = math.min(tonumber(term), maxTerm)
-    local token = grant(owner, term, tonumber(floor), counterLife)
-    local heard
-    if token and redis.set_repl then
-      redis.set_repl(redis.REPL_NONE) -- subscribers at a replica are not counted, so they must not get it
-      heard = redis.pcall('PUBLISH', inbox, table.concat({id, token, term, stamp}, ' '))
-      redis.set_repl(redis.REPL_ALL)
-    elseif token then -- as on Dragonfly: the waiter is only told to ask at once
-      heard = redis.pcall('PUBLISH', inbox, id)
-      heard = heard == 0 and heard
-    end
-    if type(heard) ~= 'number' then -- the grant failed, or the user may not publish: let them poll
-      redis.call('ZADD', KEYS[4], head[2], head[1])
-      redis.call('PEXPIRE', KEYS[4], lineLife) -- it may have been empty, and is a new key then
-      return false
-    end
-    if heard > 0 then
+    local heard = redis.pcall('PUBLISH', inbox, '')
+    if heard ~= 0 then
+      readClock()
+      term = math.min(tonumber(term), maxTerm)
+      local token = type(heard) == 'number' and grant(owner, term, tonumber(floor), counterLife)
+      if not token then -- the user may not publish, or the grant failed: let them poll
+        redis.call('ZADD', KEYS[4], head[2], head[1])
+        redis.call('PEXPIRE', KEYS[4], lineLife) -- it may have been empty, and is a new key then
+        return false
+      end
+      redis.pcall('PUBLISH', inbox, table.concat({id, token, term, stamp}, ' '))
       return true
     end
     head = nil
   end
   return false
 end
+
