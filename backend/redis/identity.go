@@ -49,8 +49,7 @@ func (b *Backend) identity(ctx context.Context) (string, error) {
 // info returns the server's reply to INFO, and an error if the server is unfit. It is empty
 // for clients of several servers.
 func (b *Backend) info(ctx context.Context) (guard.Info, error) {
-	switch b.server.Redis.(type) {
-	case *goredis.ClusterClient, *goredis.Ring:
+	if b.server.Sharded() {
 		return "", nil
 	}
 	cmd := goredis.NewStringCmd(ctx, "info")
@@ -61,7 +60,11 @@ func (b *Backend) info(ctx context.Context) (guard.Info, error) {
 	if err != nil {
 		return "", err
 	}
-	return guard.Info(text), guard.Info(text).Unfit()
+	info := guard.Info(text)
+	if info.InCluster() {
+		b.server.NoteCluster()
+	}
+	return info, info.Unfit()
 }
 
 // Clock is plumbing for package quorum. It returns how far the server's clock is ahead of this

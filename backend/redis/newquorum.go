@@ -94,7 +94,8 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	var servers []guard.Config
 	for _, b := range nodes {
 		servers = append(servers, guard.Config{
-			Redis: b.server.Redis, Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedTexts,
+			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedTexts,
+			Optional: b.server.Wrapped, // programs rely on such clients to work without the guard's rights
 		})
 	}
 	for i, g := range guard.New(servers) {

@@ -123,8 +123,8 @@ func (b *Backend) own(url string, o *Options) {
 // checkServers returns an error if a server, or a primary of a cluster, is unfit.
 func (b *Backend) checkServers(ctx context.Context) error {
 	var err error
-	if c, ok := b.server.Redis.(*goredis.ClusterClient); ok {
-		err = c.ForEachMaster(ctx, func(ctx context.Context, primary *goredis.Client) error {
+	if b.server.Sharded() {
+		err = b.server.EachPrimary(ctx, func(ctx context.Context, primary goredis.Cmdable) error {
 			info, err := primary.Info(ctx).Result()
 			if err != nil {
 				return err

@@ -102,10 +102,10 @@ func (s scripted) release(ctx context.Context, held backend.Lease, value *secret
 // leaves a tombstone, and a native command can't shorten the counter. It reports whether it
 // released the lock; otherwise it has changed nothing.
 func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (bool, error) {
-	switch native := s.native.Load(); {
+	switch {
 	case tombstone > 0:
 		return false, nil
-	case (native == nil || native.name == "" || s.keepCounter > 0) && s.mayShare(ctx):
+	case s.mayShare(ctx) && (s.keepCounter > 0 || !s.hasNative(held.Key)):
 		return s.releaseShared(ctx, held, value)
 	case s.keepCounter > 0:
 		return false, nil

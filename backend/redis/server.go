@@ -21,18 +21,17 @@ type server struct {
 	turnLife    time.Duration // tests lengthen it
 	owners      owners
 	subscribers subscribers
-	unsharded   bool                         // see Options.Unsharded
-	gaps        bool                         // see Options.Gaps
-	hasScripts  bool                         // scripts run there, so it has token counters
-	sentScripts sync.Map                     // the hashes of scripts whose text was sent
-	native      atomic.Pointer[nativeDelete] // nil: not known
-	mgetRefused atomic.Pointer[time.Time]    // when the server last refused MGET; nil: never
-	detecting   atomic.Bool                  // a request that finds out is in progress
+	unsharded   bool                      // see Options.Unsharded
+	gaps        bool                      // see Options.Gaps
+	hasScripts  bool                      // scripts run there, so it has token counters
+	sentScripts sync.Map                  // the hashes of scripts whose text was sent
+	mgetRefused atomic.Pointer[time.Time] // when the server last refused MGET; nil: never
 }
 
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
 	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
+	s.subscribers.client = c
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 	})

@@ -75,23 +75,3 @@ func (c *Client) Share(ctx context.Context, p *Part) error {
 	}
 	return c.pipelines.share(request{ctx: ctx, part: p})
 }
-
-// Routing says which keys one command may name.
-type Routing int
-
-const (
-	OneKey  Routing = iota // those of one lock: a Ring sends a command to the server of its first key
-	OneSlot                // those of one slot of a cluster
-	AnyKeys                // all: there is one primary
-)
-
-// Routing returns OneKey for any kind of client that it does not know.
-func (c *Client) Routing() Routing {
-	switch c.Redis.(type) {
-	case *goredis.Client, failover:
-		return AnyKeys
-	case *goredis.ClusterClient:
-		return OneSlot
-	}
-	return OneKey
-}

@@ -6,8 +6,6 @@ package client
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -18,24 +16,37 @@ import (
 
 // Client sends requests through a go-redis client. It is safe for concurrent use.
 type Client struct {
-	Redis goredis.UniversalClient
-	Name  string // the address, without a password, for errors and logs
+	Redis    goredis.UniversalClient
+	Name     string // the address, without a password, for errors and logs
+	Topology Topology
+	Wrapped  bool // New got another type around the client of go-redis
 
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
-	calls     inflight.Counter // the calls in progress, and the requests that they leave behind
-	pipelines *pipeliner       // nil: Redis reaches several servers
-	owned     bool             // Close closes Redis
-	spare     spare
-	flusher   flusher
-	accepted  atomic.Bool // a server has accepted the credentials once
+	// At most one of these is Redis, and the others are nil.
+	one     *goredis.Client
+	cluster *goredis.ClusterClient
+	ring    *goredis.Ring
+
+	only      *Node      // nil unless there is one primary
+	pipelines *pipeliner // of that node
+	shards    shards
+	inCluster atomic.Bool
+
+	calls    inflight.Counter // the calls in progress, and the requests that they leave behind
+	owned    bool             // Close closes Redis
+	spare    spare
+	flusher  flusher
+	accepted atomic.Bool // a server has accepted the credentials once
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.
 func New(c goredis.UniversalClient) *Client {
-	client := &Client{Redis: c, Name: nameOf(c)}
-	if one, ok := c.(*goredis.Client); ok {
-		client.pipelines = &pipeliner{redis: one, foreign: true, calls: &client.calls}
+	client := new(Client)
+	client.classify(c)
+	if client.one != nil {
+		client.only = client.newNode(client.one)
+		client.pipelines = client.only.pipelines
 	}
 	return client
 }
@@ -52,7 +63,7 @@ func (c *Client) Own() {
 // connection is closed when the context of its call ends, so a request that was sent on it
 // may arrive later than the next one.
 func (c *Client) DedicateConn(url string, base TLSSource) {
-	if c.pipelines != nil {
+	if c.Single() {
 		c.pipelines.dedicated = &dedicatedConn{options: func() *goredis.Options {
 			o, _ := serverOptions(strings.TrimSpace(url), base) // valid, since FromURL made the client of it
 			return o
@@ -83,10 +94,13 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(cmds, nil)
 	}
-	if c.pipelines != nil {
-		err = c.pipelines.do(ctx, cmds)
-	} else {
+	switch n := c.routeAll(cmds); {
+	case n == nil:
 		err = c.doAlone(ctx, cmds...)
+	case c.Topology == Cluster:
+		err = c.doInCluster(ctx, n, cmds)
+	default:
+		err = n.pipelines.do(ctx, cmds)
 	}
 	if err == nil && !c.accepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
 		c.accepted.Store(true)
@@ -128,24 +142,15 @@ func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	return err
 }
 
-// reloadSlots reads the slot map of a cluster anew after a network error: a primary may
-// have failed, and go-redis reloads the map by itself only once a minute.
-func (c *Client) reloadSlots(cmds []goredis.Cmder) {
-	cluster, ok := c.Redis.(*goredis.ClusterClient)
-	if ok && slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool { return cmd.Err() != nil && !IsReply(cmd.Err()) }) {
-		cluster.ReloadState(context.Background())
-	}
-}
-
 // EachPrimary calls f for each server that takes writes, concurrently if there are several, and
 // returns the first error.
 func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredis.Cmdable) error) error {
 	each := func(ctx context.Context, server *goredis.Client) error { return f(ctx, server) }
-	switch r := c.Redis.(type) {
-	case *goredis.ClusterClient:
-		return r.ForEachMaster(ctx, each)
-	case *goredis.Ring:
-		return r.ForEachShard(ctx, each)
+	switch c.Topology {
+	case Cluster:
+		return c.cluster.ForEachMaster(ctx, each)
+	case Ring:
+		return c.ring.ForEachShard(ctx, each)
 	}
 	return f(ctx, c.Redis)
 }
@@ -172,12 +177,11 @@ func (c *Client) Close() (err error) {
 
 // ClosedConns counts the connections that were closed so far. After each, another server
 // may answer at the address.
-func (c *Client) ClosedConns() (closed uint32) {
-	closed = closedConns(c.Redis)
-	if c.pipelines != nil && c.pipelines.dedicated != nil {
-		closed += c.pipelines.dedicated.closedConns()
+func (c *Client) ClosedConns() uint32 {
+	if c.only != nil {
+		return c.only.ClosedConns()
 	}
-	return closed
+	return closedConns(c.Redis)
 }
 
 // OpenConns counts the open connections.
@@ -205,33 +209,4 @@ func (c *Client) ServerChanged() {
 	if c.pipelines != nil && c.pipelines.dedicated != nil {
 		c.pipelines.dedicated.pause(changedPause)
 	}
-}
-
-// Single reports whether there is one server, whose address is the Name.
-func (c *Client) Single() bool {
-	one, ok := c.Redis.(*goredis.Client)
-	return ok && one.Options().Addr != failoverAddr
-}
-
-// failoverAddr is the address that go-redis gives to a client behind sentinels.
-const failoverAddr = "FailoverClient"
-
-// failover is such a client with a useful name.
-type failover struct {
-	goredis.UniversalClient
-	name string
-}
-
-func nameOf(client goredis.UniversalClient) string {
-	switch c := client.(type) {
-	case *goredis.Client:
-		return c.Options().Addr
-	case *goredis.ClusterClient:
-		return strings.Join(c.Options().Addrs, ",")
-	case *goredis.Ring:
-		return strings.Join(slices.Sorted(maps.Values(c.Options().Addrs)), ",")
-	case failover:
-		return c.name
-	}
-	return "redis"
 }

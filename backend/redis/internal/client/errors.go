@@ -15,6 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/mask"
 )
 
+var errRingDown = errors.New("all servers of the Ring are down")
+
 // IsReply reports whether err is a reply of the server.
 func IsReply(err error) bool {
 	_, ok := errors.AsType[goredis.Error](err)
@@ -80,6 +82,12 @@ func IsRefusal(err error) bool {
 // if the write is a script's.
 func IsReadOnly(err error) bool {
 	return IsReply(err) && goredis.IsReadOnlyError(err)
+}
+
+// IsRedirect reports whether a node of a cluster refused a command because some of its keys are, or
+// may be, on another node.
+func IsRedirect(err error) bool {
+	return err != nil && (goredis.HasErrorPrefix(err, "ASK ") || goredis.HasErrorPrefix(err, "MOVED") || goredis.HasErrorPrefix(err, "TRYAGAIN"))
 }
 
 // IsDial reports whether err says that no connection could be made.

@@ -54,36 +54,8 @@ func (c *Client) flushIfSlow(cmds []goredis.Cmder) *time.Timer {
 	}
 	pipelined := len(cmds) > 1
 	return time.AfterFunc(suspectAfter, func() {
-		if server := c.serverOf(key); server != nil {
-			c.flusher.flush(&c.calls, server, pipelined, math.MaxUint32)
+		if n := c.Route(key); n != nil {
+			c.flusher.flush(&c.calls, n.pipelines.redis, pipelined, math.MaxUint32)
 		}
 	})
-}
-
-// firstKey returns the key by which a command is routed, or nothing.
-func firstKey(args []any) (key string) {
-	at := 1
-	if args[0] == "eval" || args[0] == "evalsha" {
-		at = 3
-	}
-	if at < len(args) {
-		key, _ = args[at].(string)
-	}
-	return key
-}
-
-// serverOf returns the client of the server that has key. It is nil if that is not known, or if the
-// pipeliner looks after the pool.
-func (c *Client) serverOf(key string) (server *goredis.Client) {
-	switch r := c.Redis.(type) {
-	case failover:
-		server, _ = r.UniversalClient.(*goredis.Client)
-	case *goredis.ClusterClient:
-		ctx, cancel := context.WithTimeout(context.Background(), suspectAfter)
-		defer cancel()
-		server, _ = r.MasterForKey(ctx, key)
-	case *goredis.Ring:
-		server, _ = r.GetShardClientForKey(key)
-	}
-	return server
 }

@@ -8,8 +8,6 @@ import (
 	"net"
 	"strings"
 	"syscall"
-
-	goredis "github.com/redis/go-redis/v9"
 )
 
 // ErrNoHello is for a proxy such as twemproxy. No option of go-redis leaves HELLO out.
@@ -23,7 +21,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 	if !isHangUp(err) || ctx.Err() != nil || c.accepted.Load() || !c.Single() {
 		return false
 	}
-	o := c.Redis.(*goredis.Client).Options()
+	o := c.one.Options()
 	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // a Dialer may ignore ctx
 		ctx, cancel := context.WithTimeout(ctx, max(o.DialTimeout, dialTimeout))
 		defer cancel()

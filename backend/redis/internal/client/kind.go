@@ -8,8 +8,6 @@ import (
 	"net"
 	"strings"
 	"time"
-
-	goredis "github.com/redis/go-redis/v9"
 )
 
 // Errors about a server of another kind than its URL says.
@@ -41,19 +39,20 @@ func (c *Client) ExplainKind(ctx context.Context, err error) error {
 
 func (c *Client) otherKind(ctx context.Context, err error) error {
 	text := strings.ToLower(err.Error())
-	switch r := c.Redis.(type) {
-	case *goredis.ClusterClient:
+	switch c.Topology {
+	case Cluster:
 		if strings.Contains(text, "cluster support disabled") {
 			return errNoCluster
 		}
-		return otherTransport(ctx, err, r.Options().Addrs[0], r.Options().DialTimeout, r.Options().TLSConfig != nil)
-	case failover:
+		o := c.cluster.Options()
+		return otherTransport(ctx, err, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
+	case Sentinels:
 		if strings.Contains(text, "unknown command") && strings.Contains(text, "sentinel") {
 			return errNoSentinel
 		}
-	case *goredis.Client:
-		if r.Options().Network == "tcp" {
-			return otherTransport(ctx, err, r.Options().Addr, r.Options().DialTimeout, r.Options().TLSConfig != nil)
+	case Direct:
+		if o := c.one.Options(); o.Network == "tcp" {
+			return otherTransport(ctx, err, o.Addr, o.DialTimeout, o.TLSConfig != nil)
 		}
 	}
 	return nil

@@ -71,7 +71,10 @@ type request struct {
 	part *Part
 }
 
-func (p *pipeline) send(client *goredis.Client, pipelined bool) {
+// executor is the function execute for one client.
+type executor func(ctx context.Context, cmds []goredis.Cmder, pipelined bool)
+
+func (p *pipeline) send(execute executor, pipelined bool) {
 	var cmds []goredis.Cmder
 	var parts []*Part
 	for _, r := range p.requests {
@@ -88,7 +91,7 @@ func (p *pipeline) send(client *goredis.Client, pipelined bool) {
 		ctx, pipelined = context.WithoutCancel(ctx), true
 	}
 	if cmds = append(cmds, mergeParts(ctx, parts)...); len(cmds) > 0 {
-		execute(ctx, client, cmds, pipelined)
+		execute(ctx, cmds, pipelined)
 	}
 }
 

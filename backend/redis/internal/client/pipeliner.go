@@ -19,6 +19,7 @@ import (
 // needs none.
 type pipeliner struct {
 	redis     *goredis.Client
+	execute   executor
 	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
 	dedicated *dedicatedConn // nil: there is none
 	calls     *inflight.Counter
@@ -168,7 +169,7 @@ func (p *pipeliner) sendAnother() {
 // send sends one pipeline after another, until none waits.
 func (p *pipeliner) send() {
 	for next := p.next(0); next != nil; next = p.next(len(next.requests)) {
-		next.send(p.redis, p.foreign)
+		next.send(p.execute, p.foreign)
 		next.end()
 		runtime.Gosched() // callers with a reply may have another request, for the same pipeline
 	}

@@ -18,8 +18,8 @@ type spare struct {
 // Watch is like Watch of go-redis, and gives f a connection of its own. It does not wait for a
 // connection that the program is using, since a renewal would come too late.
 func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error {
-	if one, ok := c.Redis.(*goredis.Client); ok && !c.owned {
-		return c.spare.instead(one).Watch(ctx, f, keys...)
+	if c.one != nil && !c.owned {
+		return c.spare.instead(c.one).Watch(ctx, f, keys...)
 	}
 	return c.Redis.Watch(ctx, f, keys...)
 }

@@ -143,6 +143,7 @@ func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	// All commands name their keys. With policies, go-redis would send COMMAND before each of them
 	// for as long as the user may not.
 	o.DisableRoutingPolicies = true
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
 	return goredis.NewClusterClient(o), nil
 }
 
@@ -174,7 +175,8 @@ func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
-	return failover{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
+	return named{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
 }
 
 // several parses what follows the scheme of a URL with a list of hosts. In the URL

@@ -14,7 +14,7 @@ var ErrNotNew = errors.New("the server is not new")
 
 // CheckNew returns an error if the server can't be new.
 func (g *Guard) CheckNew(ctx context.Context) error {
-	return g.onConn(ctx, func(conn *goredis.Tx) error {
+	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
 		if err != nil || s.unguardable != "" {
 			return err
@@ -30,12 +30,13 @@ func (g *Guard) CheckNew(ctx context.Context) error {
 		}
 		return nil
 	})
+	return err
 }
 
 // DeclareNew writes the marker of a server that has never lost locks, so that it counts at
 // once.
 func (g *Guard) DeclareNew(ctx context.Context) error {
-	return g.onConn(ctx, func(conn *goredis.Tx) error {
+	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
 		if err != nil || s.unguardable != "" {
 			return err
@@ -48,4 +49,5 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		}
 		return err
 	})
+	return err
 }

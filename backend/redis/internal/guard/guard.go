@@ -23,12 +23,15 @@ import (
 
 // Config describes a server to its Guard.
 type Config struct {
-	Redis   goredis.UniversalClient
 	Watch   func(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error // of client.Client
 	Server  string                                                                     // its name, for the log
 	Log     *slog.Logger
 	MaxTTL  time.Duration // of this client's locks
 	Durable bool          // the operator vouches that a restart loses nothing
+
+	// Optional lets a server that refuses the guard, or is too old for it, count unguarded with a warning.
+	// Otherwise that is an error.
+	Optional bool
 
 	// Scripts returns the texts of the scripts for one server process: for one lock, and for many.
 	Scripts func(runID string) (one, many string)

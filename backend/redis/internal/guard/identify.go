@@ -5,6 +5,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -30,10 +31,7 @@ var (
 // loads the scripts that are bound to the process. All of it uses one connection, and so
 // reaches one process.
 func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
-	if _, ok := g.Redis.(*goredis.Client); !ok {
-		return g.unguarded(snapshot{unguardable: "the client reaches several servers"}), nil // marker and lock may be on two
-	}
-	err = g.onConn(ctx, func(conn *goredis.Tx) error {
+	unguardable, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		for range 10 {
 			var settled bool
 			if p, settled, err = g.identifyOn(ctx, conn); settled || err != nil {
@@ -42,17 +40,33 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 		}
 		return ErrUnsettled
 	})
+	if unguardable != "" {
+		return g.unguarded(snapshot{unguardable: unguardable})
+	}
 	return p, err
 }
 
-// onConn calls f with a connection of its own, and so with one server process; not for
-// clients of several servers. It is a Tx that watches nothing, since a goredis.Conn has a
-// data race with its client when both connect.
-func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) error {
-	if _, ok := g.Redis.(*goredis.Client); ok {
-		return g.Watch(ctx, f)
+// onConn calls f with a connection of its own, and so with one server process, or returns why the
+// node can't be guarded. The connection is a Tx that watches nothing, since a goredis.Conn has a
+// data race with its client when both connect. A client of several servers refuses such a Tx,
+// whatever type is wrapped around it.
+func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguardable string, err error) {
+	err = g.Watch(ctx, f)
+	switch {
+	case err == nil:
+		return "", nil
+	case strings.Contains(err.Error(), "Watch requires at least one key"): // go-redis has no type for it
+		return "the client reaches several servers", nil // marker and lock may be on two
+	case g.Optional && allowsNoGuard(err):
+		return err.Error(), nil
 	}
-	return nil
+	return "", err
+}
+
+// allowsNoGuard reports whether a check has failed for a server's version, settings or rights.
+func allowsNoGuard(err error) bool {
+	refused := goredis.HasErrorPrefix(err, "NOPERM") || goredis.HasErrorPrefix(err, "unknown ") || goredis.HasErrorPrefix(err, "MOVED")
+	return refused || errors.Is(err, errKeepsScripts) || errors.Is(err, ErrEviction) || errors.Is(err, errClusterNode)
 }
 
 func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, settled bool, err error) {
@@ -60,15 +74,13 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 	if err != nil {
 		return nil, false, err
 	}
+	if s.unguardable != "" {
+		p, err = g.unguarded(s)
+		return p, true, err
+	}
 	g.mu.Lock()
 	known := g.known
 	g.mu.Unlock()
-	switch {
-	case s.unguardable != "" && known.generation != "":
-		return nil, false, fmt.Errorf("%w: %s", ErrSwitched, s.unguardable) // a guarded one was here before
-	case s.unguardable != "":
-		return g.unguarded(s), true, nil
-	}
 	m, intact := s.judge(known, g.MaxTTL)
 	one, many := g.Scripts(s.runID)
 	p = &Process{
@@ -102,6 +114,9 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	s := snapshotOf(text, g.Durable)
 	if refusal, _ := inScripts.Text(); refusal != "" && s.unguardable == "" {
 		s.unguardable = "scripts may not call INFO: " + refusal
+	}
+	if text.InCluster() && s.unguardable == "" {
+		return snapshot{}, errClusterNode // no script may name both the marker and a lock
 	}
 	s.server, s.local = clock.Val(), sent
 	s.text = mark.Val()
@@ -164,14 +179,17 @@ func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
 	g.current, g.used, g.stale = p, time.Time{}, false
 }
 
-// unguarded returns the Process of a server that can't be guarded.
-func (g *Guard) unguarded(s snapshot) *Process {
+// unguarded returns the Process of a server that can't be guarded, unless a guarded one was here before.
+func (g *Guard) unguarded(s snapshot) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.known.generation != "" {
+		return nil, fmt.Errorf("%w: %s", ErrSwitched, s.unguardable)
+	}
 	g.current, g.used, g.stale = &Process{runID: s.runID}, time.Time{}, false
 	if !g.warned {
 		g.warned = true
 		g.Log.Warn("distmutex: the lock server can't be guarded, so it counts at once after a restart", "server", g.Server, "reason", s.unguardable)
 	}
-	return g.current
+	return g.current, nil
 }

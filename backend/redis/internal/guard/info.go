@@ -11,6 +11,7 @@ var (
 	ErrReplica  = errors.New("the server is a replica and takes no locks: connect to its primary")
 	ErrEviction = errors.New("the server may evict locks")
 
+	errClusterNode  = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 	errKeepsScripts = errors.New("the server is too old: a quorum needs Redis 7 or newer, or Valkey")
 )
 
@@ -26,6 +27,9 @@ func (i Info) Field(name string) string {
 	}
 	return ""
 }
+
+// InCluster reports whether the server is a node of a cluster.
+func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
 // Unfit returns an error that wraps ErrReplica or ErrEviction, or nil.
 func (i Info) Unfit() error {

@@ -10,13 +10,14 @@ import (
 // Peek returns a *quorum.UncountedError if the server may have lost a lock that is still valid. Unlike
 // Identify it writes nothing, and so begins no quarantine.
 func (g *Guard) Peek(ctx context.Context) error {
-	return g.onConn(ctx, func(conn *goredis.Tx) error {
+	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
 		if err != nil || s.unguardable != "" {
 			return err
 		}
 		return g.quarantineOf(s, time.Now())
 	})
+	return err
 }
 
 func (g *Guard) quarantineOf(s snapshot, now time.Time) error {

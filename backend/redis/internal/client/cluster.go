@@ -1,0 +1,66 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// aloneAfterRedirect is for how long a node's requests share no pipeline after it has refused a key whose
+// slot moves. go-redis pauses before it follows a redirection in a pipeline, which delays all other keys.
+const aloneAfterRedirect = time.Second
+
+// doInCluster is Do for a node of a cluster. What fails in the shared pipeline is sent again alone,
+// with the retries of go-redis.
+func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
+	if at := n.redirected.Load(); at != nil && time.Since(*at) < aloneAfterRedirect {
+		return c.doAlone(ctx, cmds...)
+	}
+	if err := n.pipelines.do(ctx, cmds); err != nil {
+		return err
+	}
+	var again []goredis.Cmder
+	for _, cmd := range cmds {
+		switch err := cmd.Err(); {
+		case IsRedirect(err):
+			n.redirected.Store(new(time.Now()))
+		case err == nil, !IsTemporary(err), IsDial(err): // a pipeline has repeated its dial already
+			continue
+		}
+		again = append(again, cmd)
+	}
+	if len(again) == 0 {
+		return nil
+	}
+	setAll(again, nil)
+	return c.doAlone(ctx, again...)
+}
+
+// executeShared sends a pipeline of a node, and may overwrite the elements of cmds. It goes through
+// the whole client, which runs the program's hooks and follows redirections.
+func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
+	if c.Topology == Cluster {
+		for i, cmd := range cmds {
+			cmds[i] = unrepeated{cmd}
+		}
+	}
+	execute(ctx, c.Redis, cmds, pipelined)
+	c.reloadSlots(cmds)
+}
+
+// unrepeated is a command that go-redis redirects, but does not retry. If the first command of a
+// cluster's pipeline fails, it would send all again, and a redirected one to two nodes at once.
+type unrepeated struct{ goredis.Cmder }
+
+func (unrepeated) NoRetry() bool { return true }
+
+// reloadSlots reads the slot map of a cluster anew after a network error: a primary may
+// have failed, and go-redis reloads the map by itself only once a minute.
+func (c *Client) reloadSlots(cmds []goredis.Cmder) {
+	unanswered := func(cmd goredis.Cmder) bool { return cmd.Err() != nil && !IsReply(cmd.Err()) }
+	if c.Topology == Cluster && slices.ContainsFunc(cmds, unanswered) {
+		c.cluster.ReloadState(context.Background())
+	}
+}

@@ -1,0 +1,158 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/wake"
+)
+
+// Node is the way to one primary. Each has its own pipelines, so a slow shard delays no other.
+type Node struct {
+	Native    atomic.Pointer[NativeDelete] // nil: not known
+	Detecting atomic.Bool                  // a request that finds out is in progress
+
+	pipelines  *pipeliner
+	subscriber *wake.Subscriber          // of a shard; nil until it is needed; under shards.mu
+	redirected atomic.Pointer[time.Time] // when it last refused a key whose slot moves; nil: never
+}
+
+// NativeDelete is a server's command that compares a value and deletes it in one step.
+type NativeDelete struct {
+	Name        string // delex or delifeq; empty if the server has neither
+	ClosedConns uint32 // at the time of the detection; after one more, another server may answer
+}
+
+// ClosedConns counts the connections to the node that were closed so far.
+func (n *Node) ClosedConns() uint32 {
+	closed := closedConns(n.pipelines.redis)
+	if n.pipelines.dedicated != nil {
+		closed += n.pipelines.dedicated.closedConns()
+	}
+	return closed
+}
+
+// shards has the nodes of a cluster or a Ring.
+type shards struct {
+	mu     sync.RWMutex
+	nodes  map[*goredis.Client]*Node
+	closed bool // no subscriber may start
+}
+
+// maxShards is more than the primaries of any cluster. go-redis does not say when a server has left,
+// so all nodes are made anew when that many have accumulated.
+const maxShards = 2048
+
+// Route returns the node that has a key, as far as the client knows, and never blocks. It returns
+// nil for an Opaque client, for a cluster before its first reply, and for a Ring that is down.
+func (c *Client) Route(key string) *Node {
+	var server *goredis.Client
+	switch {
+	case c.Topology == Cluster && c.accepted.Load(): // until then, go-redis may have to fetch the slots
+		server, _ = c.cluster.MasterForKey(context.Background(), key)
+	case c.Topology == Ring:
+		server, _ = c.ring.GetShardClientForKey(key)
+	}
+	if server == nil {
+		return c.only
+	}
+	c.shards.mu.RLock()
+	n := c.shards.nodes[server]
+	c.shards.mu.RUnlock()
+	if n == nil {
+		return c.addShard(server)
+	}
+	return n
+}
+
+func (c *Client) addShard(server *goredis.Client) *Node {
+	s := &c.shards
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.nodes == nil || len(s.nodes) >= maxShards {
+		s.closeSubscribers()
+		s.nodes = make(map[*goredis.Client]*Node)
+	}
+	if s.nodes[server] == nil {
+		s.nodes[server] = c.newNode(server)
+	}
+	return s.nodes[server]
+}
+
+func (c *Client) newNode(server *goredis.Client) *Node {
+	return &Node{pipelines: &pipeliner{redis: server, execute: c.executeShared, foreign: !c.owned, calls: &c.calls}}
+}
+
+// routeAll returns the one node that has the keys of all cmds, or nil.
+func (c *Client) routeAll(cmds []goredis.Cmder) (n *Node) {
+	if !c.Sharded() {
+		return c.only
+	}
+	for i, cmd := range cmds {
+		next := c.Route(firstKey(cmd.Args()))
+		if i > 0 && next != n {
+			return nil
+		}
+		n = next
+	}
+	return n
+}
+
+// firstKey returns the key by which a command is routed, or nothing.
+func firstKey(args []any) (key string) {
+	at := 1
+	if args[0] == "eval" || args[0] == "evalsha" {
+		at = 3
+	}
+	if at < len(args) {
+		key, _ = args[at].(string)
+	}
+	return key
+}
+
+// Subscriber returns the subscriber at a key's primary, where PUBLISH counts it. That is all, the
+// subscriber of the whole client, or for a shard one with the same settings.
+func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
+	n := c.Route(key)
+	switch {
+	case n == nil && c.Topology == Ring:
+		return nil, errRingDown // its Subscribe would panic
+	case n == c.only:
+		return all, nil
+	}
+	c.shards.mu.Lock()
+	defer c.shards.mu.Unlock()
+	server := n.pipelines.redis
+	if c.shards.closed || c.shards.nodes[server] != n {
+		return nil, goredis.ErrClosed
+	}
+	if n.subscriber == nil {
+		config := all.Config
+		config.Redis = server
+		config.Name = server.Options().Addr
+		config.ClosedConns = n.ClosedConns
+		n.subscriber = wake.New(config)
+	}
+	return n.subscriber, nil
+}
+
+// CloseSubscribers closes the subscribers of all shards for good.
+func (c *Client) CloseSubscribers() {
+	c.shards.mu.Lock()
+	defer c.shards.mu.Unlock()
+	c.shards.closed = true
+	c.shards.closeSubscribers()
+}
+
+// closeSubscribers is called with s.mu held.
+func (s *shards) closeSubscribers() {
+	for _, n := range s.nodes {
+		if n.subscriber != nil {
+			n.subscriber.Close()
+		}
+	}
+}

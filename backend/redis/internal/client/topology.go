@@ -1,0 +1,93 @@
+package client
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// Topology says how a go-redis client finds the server of a key. Exclusion must not depend on it:
+// a single address may lead to a node of a cluster, and a wrapped client to anything.
+type Topology int
+
+const (
+	Opaque    Topology = iota // not known: an AutoPipeliner, or a type of the program
+	Direct                    // it has one address
+	Sentinels                 // it asks sentinels for the primary
+	Cluster                   // by the key's slot
+	Ring                      // by a hash, among independent servers
+)
+
+// failoverAddr is the address that go-redis gives to a client behind sentinels.
+const failoverAddr = "FailoverClient"
+
+// named carries a useful name for such a client from FromURL to New.
+type named struct {
+	*goredis.Client
+	name string
+}
+
+// classify sets what the type of a go-redis client tells.
+func (c *Client) classify(client goredis.UniversalClient) {
+	c.Redis = client
+	switch r := client.(type) {
+	case named:
+		c.classify(r.Client)
+		c.Name = r.name
+		c.Wrapped = true
+	case *goredis.Client:
+		c.one = r
+		c.Name = r.Options().Addr
+		c.Topology = Direct
+		if c.Name == failoverAddr {
+			c.Topology = Sentinels
+		}
+	case *goredis.ClusterClient:
+		c.cluster = r
+		c.Name = strings.Join(r.Options().Addrs, ",")
+		c.Topology = Cluster
+		c.NoteCluster()
+	case *goredis.Ring:
+		c.ring = r
+		c.Name = strings.Join(slices.Sorted(maps.Values(r.Options().Addrs)), ",")
+		c.Topology = Ring
+	default:
+		c.Name = "redis"
+		c.Wrapped = true
+	}
+}
+
+// Single reports whether there is one address, which is the Name.
+func (c *Client) Single() bool { return c.Topology == Direct }
+
+// Sharded reports whether the client is known to spread keys over several primaries.
+func (c *Client) Sharded() bool { return c.Topology == Cluster || c.Topology == Ring }
+
+// NoteCluster records a server's word that it is a node of a cluster.
+func (c *Client) NoteCluster() { c.inCluster.Store(true) }
+
+// InCluster reports whether the servers are known to form a cluster, whatever the Topology. A cluster
+// copies each published message to all of its nodes.
+func (c *Client) InCluster() bool { return c.inCluster.Load() }
+
+// Routing says which keys one command may name.
+type Routing int
+
+const (
+	OneKey  Routing = iota // those of one lock: a Ring sends a command to the server of its first key
+	OneSlot                // those of one slot of a cluster
+	AnyKeys                // all: there is one primary
+)
+
+// Routing returns OneKey for an Opaque client.
+func (c *Client) Routing() Routing {
+	switch c.Topology {
+	case Direct, Sentinels:
+		return AnyKeys
+	case Cluster:
+		return OneSlot
+	}
+	return OneKey
+}
