@@ -73,7 +73,7 @@ var layers = map[string]layer{
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.
-	"backend/redis/internal/client": {ours: []string{"internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/redis/internal/client": {ours: []string{"internal/wake", "internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/redis/internal/guard":  {ours: []string{"backend", "backend/quorum"}, libs: []string{"github.com/redis/go-redis/v9", "golang.org/x/sync"}},
 }
 
