@@ -24,6 +24,10 @@ const (
 	// redirects is how often a call is repeated while a cluster moves the key, within
 	// somewhat less than a second.
 	redirects = 5
+
+	// sentinelSteps is how many time-outs a dial behind sentinels may take. Within it go-redis waits
+	// three times for a silent sentinel, asks another, and connects to the primary.
+	sentinelSteps = 5
 )
 
 // Errors about a URL contain no part of it, since any part may be a password, or a
@@ -176,6 +180,9 @@ func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
+	if o.DialTimeout > 0 {                              // the Dialer keeps the time-out of each connection
+		o.DialTimeout = sentinelSteps * max(o.DialTimeout, o.ReadTimeout)
+	}
 	return named{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
 }
 
