@@ -54,9 +54,12 @@ func lostError(found outcome) error {
 	return backend.ErrLost
 }
 
-// mark is the function mark, and also takes credentials that have lapsed for an outage.
+// isTemporary reports whether a request that has failed with err may succeed later.
+func (s *server) isTemporary(err error) bool { return client.IsTemporary(err) || s.SlotMoves(err) }
+
+// mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage.
 func (b *Backend) mark(err error) error {
-	if b.server.CredentialsLapsed(err) {
+	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
 		return backend.Unavailable(err)
 	}
 	return mark(err)

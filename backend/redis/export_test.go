@@ -96,7 +96,7 @@ func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
 		parkScript, describeScript, inspectScript, revokeScript, transferScript,
-		readScript, leaveScript, reopenScript, renewReaderScript, describeReaderScript,
+		readScript, leaveScript, reopenScript, renewReaderScript, renewApartScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)
 	}

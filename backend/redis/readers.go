@@ -149,8 +149,24 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 }
 
 func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
-	return p.runScript(ctx, renewReaderScript, []string{held.Key, counterKey(held.Key), readersKey(held.Key)}, p.value(held),
+	r, err := p.runScript(ctx, renewReaderScript, []string{held.Key, counterKey(held.Key), readersKey(held.Key)}, p.value(held),
 		held.TTL.Milliseconds(), int64(held.Token), counterLife.Milliseconds())
+	if p.SlotMoves(err) {
+		return p.renewApart(ctx, held, err)
+	}
+	return r, err
+}
+
+// renewApart renews one key at a time. That can't prove a loss, so it returns the cluster's refusal then.
+func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
+	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
+	if r.outcome == succeeded {
+		r, err = p.runScript(ctx, renewApartScript, []string{held.Key}, p.value(held), held.TTL.Milliseconds(), int64(held.Token))
+	}
+	if r.outcome == notOwned {
+		return reply{}, refusal
+	}
+	return r, err
 }
 
 func (p readers) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {

@@ -76,6 +76,9 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	p := b.protocolOf(held)
 	value := p.value(held)
 	r, err := p.release(ctx, held, value, tombstone)
+	if b.server.SlotMoves(err) && b.server.hasScripts && tombstone == 0 && !held.Reader {
+		r, err = b.server.runScript(ctx, releaseScript, []string{held.Key}, value, 0, wakeChannel(held.Key), 0)
+	}
 	switch {
 	case err == nil:
 		owners.drop(held)
@@ -137,7 +140,7 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 		_, err := b.releaseAfter(context.Background(), l, last)
 		close(done) // the owner's further calls don't wait for the repeats
 		giveUp := time.Now().Add(keptFor)
-		for pause := fallbackPoll; client.IsTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
+		for pause := fallbackPoll; b.server.isTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
 			select {
 			case <-b.closed:
 				return

@@ -38,6 +38,9 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	if r.outcome == 0 && err == nil {
 		r, err = run(held.Key, counterKey(held.Key))
 	}
+	if s.SlotMoves(err) {
+		r, err = run(held.Key) // the counter lasts for a day, so a later renewal can see to it
+	}
 	if r.outcome == lockParked {
 		r, err = run(held.Key, counterKey(held.Key), parkKey(held.Key))
 	}

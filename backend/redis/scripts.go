@@ -59,6 +59,7 @@ var (
 	leaveScript          = primaryScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
 	reopenScript         = newScript(admission+lua("reopen"), forms{1: means(succeeded)})
 	renewReaderScript    = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
+	renewApartScript     = newScript(lua("lib/holder", "lib/readers", "renew_reader_apart"), forms{1: means(succeeded), 0: means(notOwned)})
 	describeReaderScript = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
 
 	// Many locks at once: see many.go. The forms are those of one lock's answer.

@@ -2,7 +2,7 @@
 --
 -- KEYS[1]  the lock
 -- KEYS[2]  the tombstones
--- KEYS[3]  the token counter
+-- KEYS[3]  the token counter. While a slot moves these two are left out, and ARGV[2] and ARGV[4] are 0
 -- ARGV[1]  the owner
 -- ARGV[2]  how long a tombstone is kept, in milliseconds; 0: none is needed
 -- ARGV[3]  the channel on which waiters listen

@@ -2,7 +2,7 @@
 -- and lib/park.lua.
 --
 -- KEYS[1]  the lock
--- KEYS[2]  the token counter
+-- KEYS[2]  the token counter; left out while a cluster has it on another node
 -- KEYS[3]  optional: the record of a park
 -- ARGV[1]  the owner
 -- ARGV[2]  the term in milliseconds
@@ -25,6 +25,10 @@ if holder ~= ARGV[1] then
 end
 if not KEYS[3] and redis.call('PTTL', KEYS[1]) >= tonumber(ARGV[2]) and redis.call('GET', KEYS[1]) ~= holder then
   return {2}
+end
+if not KEYS[2] then
+  extend(nil, ARGV[2])
+  return {1}
 end
 local text = redis.call('GET', KEYS[2]) or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)

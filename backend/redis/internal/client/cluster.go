@@ -12,6 +12,11 @@ import (
 // slot moves. go-redis pauses before it follows a redirection in a pipeline, which delays all other keys.
 const aloneAfterRedirect = time.Second
 
+// SlotMoves reports whether a call has failed because its slot is between two nodes. Both refuse a
+// command unless they have all of its keys, but one serves a command with a single key. A client with
+// one address follows no redirection, so for it the key is simply elsewhere.
+func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(err) }
+
 // doInCluster is Do for a node of a cluster. What fails in the shared pipeline is sent again alone,
 // with the retries of go-redis.
 func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
