@@ -64,17 +64,19 @@ func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return p.ifOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
 }
 
-// release leaves no tombstone, and wakes all waiters.
+// release leaves no tombstone, and wakes all waiters. It can't tell whether there are any, so on a
+// cluster, where each message goes to all nodes, it leaves them to their polls.
 func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _ time.Duration) (reply, error) {
-	wake := func() goredis.Cmder { // only a hint, which the user may not be allowed to send
-		return goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), "")
+	var wake []goredis.Cmder // only a hint, which the user may not be allowed to send
+	if !p.InCluster() {
+		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))
 	}
-	if done, err := p.deleteNatively(ctx, held, value, wake()); done || err != nil {
+	if done, err := p.deleteNatively(ctx, held, value, wake...); done || err != nil {
 		return reply{outcome: succeeded}, err
 	}
 	r, err := p.ifOwned(ctx, held, "del", held.Key)
-	if r.outcome == succeeded {
-		_ = p.Do(ctx, wake())
+	if r.outcome == succeeded && len(wake) > 0 {
+		_ = p.Do(ctx, wake...)
 	}
 	return r, err
 }

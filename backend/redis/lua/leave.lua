@@ -46,7 +46,9 @@ if free then
       if head then
         nudge(line, head)
       end
-      redis.pcall('PUBLISH', ARGV[9], '') -- only a hint, which the user may not be allowed to send
+      if not group or closed or group.awaited > 0 or ARGV[3] ~= '' then -- somebody has waited
+        redis.pcall('PUBLISH', ARGV[9], '') -- only a hint, which the user may not be allowed to send
+      end
     end
   end
 end

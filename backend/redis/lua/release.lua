@@ -10,12 +10,14 @@
 --
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
-local holder = whose()
+local holder, awaited = whose()
 local status = 0
 if holder == ARGV[1] then
   redis.call('DEL', KEYS[1])
   shortenCounter(KEYS[3], ARGV[4])
-  redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+  if awaited or ARGV[2] ~= '0' or not KEYS[2] then -- in the last two cases, a queue may be older than the mark
+    redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+  end
   status = 1
 elseif holder and string.find(holder, '\0readers\0', 1, true) then
   status = -3

@@ -20,7 +20,7 @@ if ARGV[4] ~= '' then
   led = redis.call('ZRANGE', KEYS[3], 0, 0)[1] == ARGV[4]
   redis.call('ZREM', KEYS[3], ARGV[4])
 end
-local holder = whose()
+local holder, awaited = whose()
 local free, status = false, 0
 if holder == ARGV[1] then
   redis.call('DEL', KEYS[1])
@@ -37,7 +37,8 @@ if not holder and redis.call('GET', KEYS[4]) == ARGV[4] then
 end
 
 if free then
-  if not offer(KEYS[3], KEYS[4], ARGV[5]) then
+  local turn = offer(KEYS[3], KEYS[4], ARGV[5])
+  if not turn and (awaited or ARGV[4] ~= '') then
     redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
   end
 elseif led then

@@ -5,11 +5,12 @@
 -- ARGV[1] is always the mark and the caller's owner.
 local mark = '\0unawaited\0'
 
--- whose returns the value of the lock: ARGV[1] if it is the caller's, marked or not.
+-- whose returns the value of the lock: ARGV[1] if it is the caller's, marked or not. A second
+-- result is true if the caller's lock has lost its mark.
 local function whose()
   local value = redis.call('GET', KEYS[1])
   if value and mark .. value == ARGV[1] then
-    return ARGV[1]
+    return ARGV[1], true
   end
   return value
 end
