@@ -54,7 +54,7 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 }
 
 // runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the
-// attempt. The entry is the caller's in the queue of a quorum, or empty if the caller is not queued.
+// attempt. The entry is the caller's in the queue, or empty if the caller is not queued.
 //
 // The client proposes the start of the attempt as the token. The script takes it if it is above
 // the key's last token and near the server's clock, so the nodes of a quorum usually grant the
@@ -75,10 +75,15 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		s.clockReach().Microseconds(),
 		(want.TTL + counterLife).Milliseconds(), // when the counter expires
 	}
-	if s.guard != nil {
-		r, err = s.acquireGuarded(ctx, want, value, append(make([]any, 0, 8), args...), entry) // a copy, so that args stays on the stack
-	} else {
-		r, err = s.runScript(ctx, acquireScript, []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key)}, value, args...)
+	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
+	switch {
+	case s.guard != nil:
+		r, err = s.acquireGuarded(ctx, want, value, keys, append(make([]any, 0, 8), args...), entry) // a copy, so that args stays on the stack
+	case s.hinted:
+		queue, turn := s.queueKeys(want.Key)
+		r, err = s.runScript(ctx, acquireInTurnScript, append(keys, queue, turn), value, append(args, entry)...)
+	default:
+		r, err = s.runScript(ctx, acquireScript, keys, value, args...)
 	}
 	return r.withProposal(want), err
 }

@@ -37,6 +37,8 @@ var (
 	WakeChannel = wakeChannel
 	LineKey     = lineKey
 	QueueKey    = queueKey
+	WaitersKey  = waitersKey
+	NextKey     = nextKey
 	TurnKey     = turnKey
 	ParkKey     = parkKey
 	HolderKey   = holderKey
@@ -70,6 +72,9 @@ func (b *Backend) StandInQueues() { b.protocol = queue{scripted{server: b.server
 // TurnLife is how long a turn lasts by default.
 const TurnLife = turnLife
 
+// SetTurnLife sets for how long b reserves a lock for a waiter. Before its first call only.
+func (b *Backend) SetTurnLife(d time.Duration) { b.server.turnLife = d }
+
 // SetTurnLife sets for how long q reserves a lock for a waiter. Before its first call only.
 func (q *Quorum) SetTurnLife(d time.Duration) {
 	for _, b := range q.nodes {
@@ -95,7 +100,7 @@ var Lua = lua
 func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
-		parkScript, describeScript, inspectScript, revokeScript, transferScript,
+		acquireInTurnScript, clockScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
 		readScript, leaveScript, reopenScript, renewReaderScript, renewApartScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)

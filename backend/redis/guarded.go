@@ -23,12 +23,12 @@ type guardedCall struct {
 	keys      []string // of that script
 	args      []any
 	moreKeys  []string // follow the keys on a guarded node
-	moreArgs  []any    // follow the arguments, the marker and the flag
 }
 
-func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, args []any, entry string) (reply, error) {
-	keys := []string{want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key), guard.MarkerKey, queueKey(want.Key), turnKey(want.Key)}
-	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, keys[:4], args, keys[4:], []any{entry}})
+func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, keys []string, args []any, entry string) (reply, error) {
+	all := append(make([]string, 0, 7), keys...)
+	more := []string{queueKey(want.Key), turnKey(want.Key), guard.MarkerKey}
+	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, all, append(args, entry), more})
 }
 
 // runGuarded makes an attempt on a server that may have lost locks. The reply says
@@ -52,7 +52,7 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 			flag = "1"
 		}
 		sent := time.Now()
-		r, err := s.runOn(ctx, p, c.forms, append(c.keys, c.moreKeys...), value, append(append(c.args, p.Marker, flag), c.moreArgs...))
+		r, err := s.runOn(ctx, p, c.forms, append(c.keys, c.moreKeys...), value, append(c.args, p.Marker, flag))
 		switch {
 		case err != nil:
 			s.guard.Failed()

@@ -14,8 +14,7 @@ var (
 )
 
 // Inspect reports who holds a key, in one round trip. It reports the number of waiters where they
-// are queued: on a single server that is not Unordered, and on the nodes of a guarded quorum. A
-// waiter that has died is counted for up to a minute.
+// are queued: see Options.Unordered. A waiter that has died is counted for up to a minute.
 //
 // With Options.Plain it reports only whether the key is held, and until when. If the holder takes
 // no token, like other Redlock clients, Token is at first the key's last token, and zero once the
@@ -86,7 +85,8 @@ func (l *handoff) inspect(ctx context.Context, key string) (backend.Inspection, 
 }
 
 func (q queue) inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	return q.inspectWith(ctx, key, queueKey(key))
+	waiters, _ := q.queueKeys(key)
+	return q.inspectWith(ctx, key, waiters)
 }
 
 func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, error) {

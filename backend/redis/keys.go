@@ -38,6 +38,8 @@ func tombstonesKey(key string) string { return sideKey("dead", key) }
 func lineKey(key string) string       { return sideKey("line", key) }
 func queueKey(key string) string      { return sideKey("queue", key) }
 func turnKey(key string) string       { return sideKey("turn", key) }
+func waitersKey(key string) string    { return sideKey("waiters", key) }
+func nextKey(key string) string       { return sideKey("next", key) }
 func holderKey(key string) string     { return sideKey("holder", key) }
 func parkKey(key string) string       { return sideKey("park", key) }
 func readersKey(key string) string    { return sideKey("holders", key) }

@@ -142,6 +142,9 @@ func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
 	}
 	b := batch{server: s.server, script: &acquireManyScript, ttl: want.TTL}
 	keys := append(make([]string, 0, 4), want.Key, counterKey(want.Key), tombstonesKey(want.Key))
+	if s.hinted {
+		keys = append(keys, nextKey(want.Key))
+	}
 	if s.guard != nil {
 		switch p := s.guard.Known(); {
 		case p == nil:

@@ -49,7 +49,7 @@ var mutantsOfMany = map[string]struct{ file, text, with string }{
 	"tombstones that are ignored":      {"acquire_many", "redis.pcall('ZSCORE', KEYS[2 * n + i], owner)", "false"},
 	"tombstones that are not counted":  {"acquire_many", "or 3 * n)", "or 2 * n)"},
 	"turns that are ignored":           {"acquire_many", "redis.pcall('GET', KEYS[3 * n + i])", "false"},
-	"turns that are not counted":       {"acquire_many", "guarded and 4 * n", "guarded and 3 * n"},
+	"turns that are not counted":       {"acquire_many", "turns and 4 * n", "turns and 3 * n"},
 	"wrong types that are overwritten": {"acquire_many", "if not clear then", "if not values then"},
 	"a marker that is ignored":         {"acquire_many", "if guarded and changed(", "if false and changed("},
 	"a replication ID that is ignored": {"lib/guard", "~= seen or not", "~= seen or false and"},
@@ -186,9 +186,9 @@ func (m *comparison) acquires(data []stored, second string, clock int64, marker 
 		lock := keys[i]
 		own := []string{lock, lock + "-counter", lock + "-dead", lock + "-park"}
 		if marker != "" {
-			own = append(own, "marker", lock+"-queue", lock+"-turn")
+			own = append(own, lock+"-queue", lock+"-turn", "marker")
 		}
-		return evalArgs(m.acquire, own, owners[i], comparedTerm, clocks[i], 0, 100, comparedLife, marker, "0", "")
+		return evalArgs(m.acquire, own, owners[i], comparedTerm, clocks[i], 0, 100, comparedLife, "", marker, "0")
 	})
 }
 

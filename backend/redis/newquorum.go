@@ -100,7 +100,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	}
 	for i, g := range guard.New(servers) {
 		b := nodes[i]
-		base := scripted{b.server, g}
+		base := scripted{server: b.server, guard: g}
 		b.guard, b.protocol = g, base
 		if queues && b.server.Single() {
 			b.protocol = queue{base}

@@ -13,16 +13,18 @@ import (
 //
 //	handoff   one server: a release passes the lock to the first waiter (handoff.go)
 //	queue     a node of a guarded quorum: a release reserves it for the first waiter (queue.go)
+//	hinted    sentinels, a cluster, a Ring: the same queue, with tickets of its own (hinted.go)
 //	scripted  all others: a release wakes all waiters, and the fastest gets the lock
 //	plain     Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
 //
-// Beside each of the first three, the protocol readers serves the leases with Reader (readers.go).
+// Beside each of the first four, the protocol readers serves the leases with Reader (readers.go).
 //
 // They send these scripts of the folder lua, each in one request:
 //
 //	          acquire  renew         wait     release
 //	handoff   acquire  renew         join     pass
 //	queue     acquire  renew         enqueue  reserve
+//	hinted    acquire  renew         enqueue  reserve  (and clock, before the first wait)
 //	scripted  acquire  renew         wait     release
 //	readers   read     renew_reader  read     leave
 //
@@ -62,7 +64,17 @@ type protocol interface {
 // release.go.
 type scripted struct {
 	*server
-	guard *guard.Guard // nil if the server is never quarantined
+	guard  *guard.Guard // nil if the server is never quarantined
+	hinted bool         // it serves the queue of the protocol hinted
+}
+
+// queueKeys returns the keys of a lock's queue and turn. The protocol hinted has its own, since the
+// readers of earlier versions, which don't queue there, would yield to a quorum's for ever.
+func (s scripted) queueKeys(key string) (queue, turn string) {
+	if s.hinted {
+		return waitersKey(key), nextKey(key)
+	}
+	return queueKey(key), turnKey(key)
 }
 
 func (s scripted) value(l backend.Lease) *secret {

@@ -23,7 +23,7 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 	err := b.server.Begin()
 	if err == nil {
 		defer b.server.Done()
-		err = scripted{b.server, b.guard}.quarantined(ctx)
+		err = scripted{server: b.server, guard: b.guard}.quarantined(ctx)
 	}
 	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") { // a user that only inspects may lack the rights
 		return nil
@@ -39,7 +39,7 @@ func (s scripted) quarantined(ctx context.Context) error {
 			return nil
 		}
 		sent := time.Now()
-		keys, args := slices.Repeat([]string{guard.MarkerKey}, 7), []any{0, 0, 0, 0, 0, p.Marker, "1", ""}
+		keys, args := slices.Repeat([]string{guard.MarkerKey}, 7), []any{0, 0, 0, 0, 0, "", p.Marker, "1"}
 		switch r, err := s.runOn(ctx, p, guardedScript.forms, keys, &secret{}, args); {
 		case err != nil:
 			return err

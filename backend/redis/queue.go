@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -10,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// turnLife is the time for which a server of a quorum reserves a lock for the waiter whose turn it is.
+// turnLife is the time for which a server reserves a lock for the waiter whose turn it is.
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
@@ -51,21 +52,39 @@ func (q queue) release(ctx context.Context, held backend.Lease, value *secret, t
 			return reply{outcome: succeeded}, err
 		}
 	}
-	keys := []string{held.Key, tombstonesKey(held.Key), queueKey(held.Key), turnKey(held.Key), counterKey(held.Key)}
+	waiters, turn := q.queueKeys(held.Key)
+	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
 	r, err := q.runScript(ctx, reserveScript, keys, value,
-		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds())
-	if err != nil && client.IsReply(err) { // a user without rights for the queue can still release
+		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo())
+	if client.IsReply(err) && !q.SlotMoves(err) { // a user without rights for the queue can still release
 		value.answered()
 		return q.releaseByScript(ctx, held, value, tombstone)
 	}
 	return r, err
 }
 
+// reservedText is the message by which lua/reserve.lua announces a turn to the waiters outside the queue.
+const reservedText = "reserved"
+
+// announcedPerRound is how many turns are announced while each waiter of the queue has one.
+const announcedPerRound = 4
+
+// announceUpTo draws the greatest length of the queue at which a release announces the turn, or returns
+// -1 for none. Waiters outside the queue need that message, but all in the queue get it too. So with
+// n of them its chance is announcedPerRound/n, and the cost of a release does not grow with n.
+func (q queue) announceUpTo() int64 {
+	if !q.hinted {
+		return -1 // all clients of a quorum respect the turn
+	}
+	const steps = 1 << 20
+	return announcedPerRound * steps / (1 + rand.Int64N(steps))
+}
+
 func (q queue) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if want.Ticket == "" {
 		return q.scripted.wait(ctx, want)
 	}
-	got, err := q.waitForTurn(ctx, want, func() (reply, error) { return q.enqueue(ctx, want) })
+	got, err := q.waitForTurn(ctx, want, func() (reply, error) { return q.poll(ctx, want) })
 	if client.IsReply(err) {
 		return q.scripted.wait(ctx, want) // the server refuses the queue: wait for a hint
 	}
@@ -100,11 +119,12 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 	}
 }
 
-// enqueue asks whether it is the caller's turn, and joins the queue if not.
-func (q queue) enqueue(ctx context.Context, want backend.Lease) (reply, error) {
+// poll asks whether it is the caller's turn, and joins the queue if not.
+func (q queue) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
-		keys := []string{want.Key, queueKey(want.Key), turnKey(want.Key), tombstonesKey(want.Key), counterKey(want.Key)}
+		waiters, turn := q.queueKeys(want.Key)
+		keys := []string{want.Key, waiters, turn, tombstonesKey(want.Key), counterKey(want.Key)}
 		return q.runScript(ctx, enqueueScript, keys, value,
 			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds())
 	})
@@ -118,21 +138,25 @@ func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duratio
 		if err != nil {
 			return false, err
 		}
-		turn, free := false, false
+		var turn, free bool
+		ask := len(told) == 0
 		for _, m := range told {
 			switch {
+			case m.Text == reservedText: // for the waiters outside the queue
 			case !strings.HasPrefix(m.Channel, inboxPrefix):
 				free = true // the lock was released, and no waiter was named
-			case !strings.HasPrefix(m.Text, "?"): // with a question mark, it has only become the first
+			case strings.HasPrefix(m.Text, "?"): // it has only become the first
+				ask = true
+			default:
 				turn = true
 			}
 		}
 		switch {
 		case turn || free && r.position == 0:
 			return true, nil
-		case !free:
+		case ask && !free:
 			return false, nil
-		case r.position == 1:
+		case free && r.position == 1:
 			end = time.Now().Add(min(time.Until(end), firstWaiterLead))
 		}
 	}

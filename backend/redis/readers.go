@@ -25,25 +25,32 @@ const (
 type readers struct {
 	scripted
 	line  *handoff // nil unless waiters are in the line of one server
-	queue *queue   // nil unless they are in the queue of a quorum
+	queue *queue   // nil unless they are in a queue
 }
 
 // protocolOf returns the protocol that serves a lease.
 func (b *Backend) protocolOf(l backend.Lease) protocol {
-	if l.Reader && b.server.hasScripts {
-		return b.readers()
+	if !l.Reader || !b.server.hasScripts {
+		return b.protocol
 	}
-	return b.protocol
+	p := b.readers()
+	if p.hinted {
+		return &hinted{poller: p, outside: readers{scripted: scripted{server: b.server}}, server: b.server}
+	}
+	return p
 }
 
 // readers returns the protocol of readers. The server must run scripts.
 func (b *Backend) readers() readers {
-	p := readers{scripted: scripted{b.server, b.guard}}
+	p := readers{scripted: scripted{server: b.server, guard: b.guard}}
 	switch writers := b.protocol.(type) {
 	case *handoff:
 		p.line = writers
 	case queue:
 		p.queue = &writers
+	case *hinted:
+		p.hinted = true
+		p.queue = &queue{p.scripted}
 	}
 	return p
 }
@@ -58,19 +65,22 @@ func readerID(owner string) string {
 func (p readers) value(l backend.Lease) *secret { return &secret{owner: l.Owner} }
 
 // admissionKeys are the KEYS of lua/lib/admission.lua.
-func admissionKeys(key string) []string {
-	return append(lineKeys(key), readersKey(key), gapKey(key), queueKey(key), turnKey(key))
+func (p readers) admissionKeys(key string) []string {
+	queue, turn := p.queueKeys(key)
+	return append(lineKeys(key), readersKey(key), gapKey(key), queue, turn)
 }
 
 // admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, and then those of one script.
 func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []any {
 	var inQueue, unordered string
-	switch {
-	case p.queue != nil:
+	if p.queue != nil {
 		inQueue = p.queue.entry(l)
-	case p.line == nil && p.gaps:
+	}
+	switch {
+	case p.line != nil, p.queue != nil && !p.hinted: // no writer is expected outside
+	case p.gaps:
 		unordered = "gaps"
-	case p.line == nil:
+	default:
 		unordered = wakeChannel(l.Key)
 	}
 	return append([]any{
@@ -104,25 +114,29 @@ func cameAt(ticket string) int64 {
 }
 
 func (p readers) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
-	keys, args := admissionKeys(want.Key), p.readArgs("acquire", want, "", cameAt(want.Ticket))
+	keys, args := p.admissionKeys(want.Key), p.readArgs("acquire", want, "", cameAt(want.Ticket))
 	if p.guard != nil {
-		return p.runGuarded(ctx, want, value, guardedCall{readScript.forms, readScript, keys, args, []string{guard.MarkerKey}, nil})
+		return p.runGuarded(ctx, want, value, guardedCall{readScript.forms, readScript, keys, args, []string{guard.MarkerKey}})
 	}
 	return p.runScript(ctx, readScript, keys, value, args...)
 }
 
-// poll runs lua/read.lua for a waiter.
-func (p readers) poll(ctx context.Context, verb string, want backend.Lease, inLine string, came int64) (reply, error) {
+func (p readers) poll(ctx context.Context, want backend.Lease) (reply, error) {
+	return p.ask(ctx, "wait", want, "", cameAt(want.Ticket))
+}
+
+// ask runs lua/read.lua for a waiter.
+func (p readers) ask(ctx context.Context, verb string, want backend.Lease, inLine string, came int64) (reply, error) {
 	value := p.value(want)
 	return p.owners.doGrant(ctx, want, value, func() (reply, error) {
-		return p.runScript(ctx, readScript, admissionKeys(want.Key), value, p.readArgs(verb, want, inLine, came)...)
+		return p.runScript(ctx, readScript, p.admissionKeys(want.Key), value, p.readArgs(verb, want, inLine, came)...)
 	})
 }
 
 func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if p.line != nil {
 		return p.line.waitInLine(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
-			r, err := p.poll(ctx, "acquire", want, entry, joinedAt)
+			r, err := p.ask(ctx, "acquire", want, entry, joinedAt)
 			if entry == "" {
 				r.position = -1 // it is not in the line, and polls often
 			}
@@ -131,7 +145,7 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	}
 	came := cameAt(want.Ticket)
 	look := func() (reply, error) {
-		r, err := p.poll(ctx, "wait", want, "", came)
+		r, err := p.ask(ctx, "wait", want, "", came)
 		if r.outcome == ownerReleased {
 			r.outcome = succeeded // its Acquire is refused at once
 		}
@@ -171,7 +185,7 @@ func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal err
 
 func (p readers) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
 	leave := func(inLine string) (reply, error) {
-		return p.runScript(ctx, leaveScript, admissionKeys(held.Key), value,
+		return p.runScript(ctx, leaveScript, p.admissionKeys(held.Key), value,
 			p.admissionArgs(held, inLine, wakeChannel(held.Key), tombstone.Milliseconds(), p.keepCounter.Milliseconds())...)
 	}
 	if p.line == nil {
@@ -185,7 +199,7 @@ func (p readers) release(ctx context.Context, held backend.Lease, value *secret,
 // reopen tells the readers of a key that a writer has stopped waiting. If that fails, they notice
 // after some seconds that its polls have ended.
 func (p readers) reopen(ctx context.Context, key string) {
-	_, _ = p.runScript(ctx, reopenScript, admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
+	_, _ = p.runScript(ctx, reopenScript, p.admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
 }
 
 // describe stores a description of one reader.

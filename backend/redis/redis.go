@@ -68,12 +68,13 @@ type Options struct {
 
 	// Unordered wakes all waiters when a lock is released, and the fastest gets the lock. This
 	// needs fewer rights on the server, but causes much more work if there are many waiters.
-	// Clusters, Rings, primaries behind sentinels, Unguarded quorums and Plain are always
-	// unordered.
+	// Plain and wrapped clients, such as an AutoPipeliner, are always unordered. So is a quorum that
+	// is Unguarded, or whose nodes are not single servers.
 	Unordered bool
 
-	// Gaps lets in writers that only poll, such as other Redlock clients, where waiters have no
-	// order. A key that is read without a break then refuses new readers for up to 2.5 s in
+	// Gaps lets in writers that only poll, such as other Redlock clients, with Unordered and on
+	// sentinels, clusters and Rings.
+	// A key that is read without a break then refuses new readers for up to 2.5 s in
 	// every 20 s, whether or not there is a writer.
 	Gaps bool
 
@@ -191,8 +192,10 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	switch {
 	case opts.Plain:
 		b.protocol = plain{b.server}
-	case opts.Unordered || !b.server.Single():
+	case opts.Unordered || b.server.Topology == client.Opaque: // it can't subscribe at a key's primary
 		b.protocol = base
+	case !b.server.Single():
+		b.protocol = newHinted(b.server)
 	default:
 		l := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
 		b.server.subscribers.all.Undelivered = l.releaseUnclaimed

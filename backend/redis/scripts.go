@@ -46,6 +46,10 @@ var (
 		-4: means(lockTaken, leftField, positionField).byForeigner(),
 	})
 
+	// The same queue without a guard: see hinted.go.
+	acquireInTurnScript = primaryScript(lua("lib/turn", "lib/park", "acquire"), acquireScript.forms)
+	clockScript         = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
+
 	// Readers: see readers.go.
 	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
 	readScript = primaryScript(admission+lua("read"), forms{

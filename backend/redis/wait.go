@@ -14,12 +14,11 @@ import (
 // waiter in the same step. Waiters rarely poll, unless the server's notifications don't arrive,
 // or the holder uses another library, which sends none.
 //
-// With Options.Unordered, on a node of a quorum, and if the client reaches several servers, Wait
-// returns a hint instead: when the key is free or was released, when its holder's term has ended,
-// or after two seconds at the latest. In the queue of a quorum, the hint means that want.Ticket has
-// its turn.
+// Behind sentinels, on a cluster, on a Ring and on a node of a quorum, Wait returns a hint instead,
+// when its Ticket has its turn. With Options.Unordered the hint comes when the key is free or was
+// released, when its holder's term has ended, or after two seconds at the latest.
 //
-// Wait runs on the caller's goroutine. All waiters of a Backend share one connection.
+// Wait runs on the caller's goroutine. The waiters of a Backend share one connection to each primary.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
@@ -36,9 +35,16 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 }
 
 func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return s.waitForHint(ctx, want, func() (reply, error) {
-		return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), counterLife.Milliseconds())
-	})
+	return s.waitForHint(ctx, want, func() (reply, error) { return s.look(ctx, want) })
+}
+
+func (s scripted) poll(ctx context.Context, want backend.Lease) (reply, error) {
+	return s.owners.do(ctx, want, func() (reply, error) { return s.look(ctx, want) })
+}
+
+// look tells the holder that there is a waiter, and asks how long its term lasts.
+func (s scripted) look(ctx context.Context, want backend.Lease) (reply, error) {
+	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), counterLife.Milliseconds())
 }
 
 // Waiters also poll, since no notification is sent when a term ends or a plain client deletes the

@@ -1,22 +1,22 @@
--- One attempt to hold a key. It is appended to lib/park.lua, and on a guarded node to
--- lib/guard.lua and lib/turn.lua.
+-- One attempt to hold a key. It is appended to lib/park.lua, with a queue to lib/turn.lua, and
+-- on a guarded node to lib/guard.lua.
 --
 -- KEYS[1]  the lock: a string with ARGV[1]; it excludes any Redlock client
 -- KEYS[2]  the token counter: the last token owned, in decimal
 -- KEYS[3]  the tombstones: a sorted set of owners that were released already
 -- KEYS[4]  the record of a park
--- KEYS[5]  guarded: the marker, which is gone or another if the node has lost data
--- KEYS[6]  guarded: the queue
--- KEYS[7]  guarded: the turn, which is the ticket for which the lock is reserved
+-- KEYS[5]  optional: the queue
+-- KEYS[6]  with a queue: the turn, which is the ticket for which the lock is reserved
+-- KEYS[7]  guarded: the marker, which is gone or another if the node has lost data
 -- ARGV[1]  the owner, after the mark '\0unawaited\0' (see lib/holder.lua)
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the client's clock at the start of the attempt, in microseconds
 -- ARGV[4]  the floor that the caller insists on: a token, 0 for none
 -- ARGV[5]  how far from this server's clock ARGV[3] may lie, in microseconds
 -- ARGV[6]  how long the counter outlives this call, in milliseconds
--- ARGV[7]  guarded: what the marker was when the client last looked
--- ARGV[8]  guarded: 1 to compare it only and grant nothing
--- ARGV[9]  guarded: the caller's ticket in the queue; empty: it has none
+-- ARGV[7]  with a queue: the caller's ticket; empty: it has none
+-- ARGV[8]  guarded: what the marker was when the client last looked
+-- ARGV[9]  guarded: 1 to compare it only and grant nothing
 --
 -- Returns  {2, time}                      granted, with ARGV[3] for the token, as it is
 --                                         most of the time
@@ -38,12 +38,12 @@
 -- twice), and does without the functions of lib/holder.lua, which every call would make anew.
 local KEYS, ARGV = KEYS, ARGV
 
-if KEYS[5] and changed(KEYS[5], ARGV[7]) then
+if KEYS[7] and changed(KEYS[7], ARGV[8]) then
   return {-2}
 end
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
-if KEYS[5] and ARGV[8] == '1' then
+if KEYS[7] and ARGV[9] == '1' then
   return {-1, '0', now}
 end
 
@@ -63,19 +63,19 @@ if redis.call('ZSCORE', KEYS[3], ARGV[1]) then
   return {-1, text, now}
 end
 -- A caller with a floor and without a ticket holds the lock on other nodes already.
-if KEYS[7] and not holder and (ARGV[4] == '0' or ARGV[9] ~= '') then
-  local turn = redis.call('GET', KEYS[7])
+if KEYS[6] and not holder and (ARGV[4] == '0' or ARGV[7] ~= '') then
+  local turn = redis.call('GET', KEYS[6])
   -- If no turn is set, as after the release of a holder that never waited, the first of
   -- the queue is next.
-  local next = turn or ARGV[9] ~= '' and redis.pcall('ZRANGE', KEYS[6], 0, 0)[1]
-  if next and before(next, ARGV[9]) then
-    return {0, text, math.max(redis.call('PTTL', KEYS[7]), 0), now}
+  local next = turn or ARGV[7] ~= '' and redis.pcall('ZRANGE', KEYS[5], 0, 0)[1]
+  if next and before(next, ARGV[7]) then
+    return {0, text, math.max(redis.call('PTTL', KEYS[6]), 0), now}
   end
   if turn then
-    redis.call('DEL', KEYS[7])
+    redis.call('DEL', KEYS[6])
   end
-  if ARGV[9] ~= '' then
-    redis.pcall('ZREM', KEYS[6], ARGV[9]) -- which a user may be forbidden
+  if ARGV[7] ~= '' then
+    redis.pcall('ZREM', KEYS[5], ARGV[7]) -- which a user may be forbidden
   end
 end
 

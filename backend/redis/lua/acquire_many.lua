@@ -1,7 +1,7 @@
 -- One attempt at each of n locks, without a floor or a ticket. It is appended to lib/many.lua, and
 -- on a guarded node to lib/guard.lua. The keys, arguments and replies are those of acquire.lua.
 --
--- KEYS     n locks, n token counters, n sets of tombstones; guarded also n turns, and the marker
+-- KEYS     n locks, n token counters, n sets of tombstones; with a queue n turns; guarded the marker
 -- ARGV[1]  the term in milliseconds
 -- ARGV[2]  how far from this server's clock a client's may lie, in microseconds
 -- ARGV[3]  how long a counter outlives this call, in milliseconds
@@ -14,6 +14,7 @@
 
 local n = (#ARGV - 4) / 2
 local term, reach, life, guarded = ARGV[1], ARGV[2] + 0, ARGV[3], ARGV[4] ~= ''
+local turns = #KEYS >= 4 * n
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]
 local answers = {{2, now}}
@@ -32,7 +33,7 @@ for i = 1, values and 2 * n or 0 do
     strings = strings + 1
   end
 end
-local clear = values and optional('EXISTS', guarded and 4 * n or 3 * n) == strings
+local clear = values and optional('EXISTS', turns and 4 * n or 3 * n) == strings
 if not clear then
   values = getEach(2 * n)
 end
@@ -48,7 +49,7 @@ for i = 1, n do
     if type(holder) == 'string' and holder ~= owner and '\0unawaited\0' .. holder ~= owner then
       answers[i + 1] = {string.find(holder, '\0readers\0', 1, true) and -3 or 0, text, call('PTTL', lock), now}
     end
-  elseif clear or not (redis.pcall('ZSCORE', KEYS[2 * n + i], owner) or guarded and redis.pcall('GET', KEYS[3 * n + i])) then
+  elseif clear or not (redis.pcall('ZSCORE', KEYS[2 * n + i], owner) or turns and redis.pcall('GET', KEYS[3 * n + i])) then
     local clock, token, answer = proposal + 0, proposal, 1
     if clock <= last or clock < now - reach or clock > now + reach then
       local number = math.max(last + 1, math.min(math.max(clock, now - reach), now + reach))

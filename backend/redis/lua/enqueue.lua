@@ -1,4 +1,4 @@
--- Joins the queue for a lock of a quorum, unless it is the caller's turn. It is appended to
+-- Joins the queue for a lock, unless it is the caller's turn. It is appended to
 -- lib/holder.lua, lib/turn.lua and lib/foreign.lua.
 --
 -- KEYS[1]  the lock

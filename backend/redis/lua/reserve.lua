@@ -1,4 +1,4 @@
--- Releases a lease of a quorum, removes its owner from the queue, and notifies the next waiter. It
+-- Releases a lease, removes its owner from the queue, and notifies the next waiter. It
 -- is appended to lib/holder.lua, lib/counter.lua, lib/tombstone.lua and lib/turn.lua.
 --
 -- KEYS[1]  the lock
@@ -12,6 +12,7 @@
 -- ARGV[4]  the owner's entry in the queue; empty: it has not waited
 -- ARGV[5]  how long a turn lasts, in milliseconds
 -- ARGV[6]  how long the counter is kept, as in lib/counter.lua
+-- ARGV[7]  a turn is announced on ARGV[3] if at most so many stay in the queue; -1: never
 --
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
@@ -40,6 +41,8 @@ if free then
   local turn = offer(KEYS[3], KEYS[4], ARGV[5])
   if not turn and (awaited or ARGV[4] ~= '') then
     redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+  elseif turn and ARGV[7] ~= '-1' and not redis.pcall('ZRANGE', KEYS[3], ARGV[7], ARGV[7])[1] then
+    redis.pcall('PUBLISH', ARGV[3], 'reserved')
   end
 elseif led then
   local first = redis.call('ZRANGE', KEYS[3], 0, 0)[1]

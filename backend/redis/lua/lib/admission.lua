@@ -14,7 +14,7 @@
 -- ARGV[1]  the reader's owner, without the mark
 -- ARGV[2]  the caller's entry in the line; empty: none
 -- ARGV[3]  its entry in the queue; empty: none
--- ARGV[4]  empty if the caller's protocol keeps an order; otherwise the channel of the waiters, or
+-- ARGV[4]  empty on one server or a quorum that keeps an order; otherwise the channel of the waiters, or
 --          'gaps' for Options.Gaps
 -- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
 -- ARGV[6]  how long a turn lasts, in milliseconds

@@ -1,4 +1,4 @@
--- Shared by the scripts of the queue. Each node of a quorum has a queue of the waiters:
+-- Shared by the scripts of the queue. A primary, or each node of a quorum, keeps the waiters in
 -- a sorted set of tickets, each with the channel on which its process is notified. A
 -- ticket begins with the time at which its waiter came, in microseconds, and is unique,
 -- so all nodes agree on the order. The queue grants nothing: the first waiter is

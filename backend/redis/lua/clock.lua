@@ -1,0 +1,8 @@
+-- Reads the clock by which the waiters of a lock are ordered.
+--
+-- KEYS[1]  the lock, which only leads the script to its server
+--
+-- Returns  {0, time}  in microseconds
+
+local time = redis.call('TIME')
+return {0, time[1] * 1000000 + time[2]}
