@@ -83,7 +83,7 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		args = append(args, key)
 	}
 	cmd := redactedMGet{goredis.NewSliceCmd(ctx, args...)}
-	if err := s.Do(ctx, cmd); err != nil {
+	if err := s.read(ctx, keys[0], cmd); err != nil {
 		return nil, err
 	}
 	values, err := cmd.Result()

@@ -91,7 +91,7 @@ func (q queue) inspect(ctx context.Context, key string) (backend.Inspection, err
 
 func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	query := queryLock(ctx, key)
-	if err := p.Do(ctx, query.pttl, query.get); err != nil {
+	if err := p.read(ctx, key, query.pttl, query.get); err != nil {
 		return backend.Inspection{}, err
 	}
 	holder, left, err := query.result()

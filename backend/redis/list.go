@@ -65,21 +65,39 @@ func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, e
 	var mu sync.Mutex
 	found := make(map[string]struct{}) // SCAN may return a key twice
 	err := b.server.EachPrimary(ctx, func(ctx context.Context, server goredis.Cmdable) error {
-		names := server.Scan(ctx, 0, strings.TrimSuffix(sidePrefix("holder"), "\x00")+"*", scanCount).Iterator()
-		for names.Next(ctx) {
-			key, ok := lockOf("holder", names.Val())
-			if !ok {
-				key, ok = lockOf("holders", names.Val())
+		for cursor := uint64(0); ; {
+			names, next, err := b.scan(ctx, server, prefix, cursor)
+			for _, name := range names {
+				key, ok := lockOf("holder", name)
+				if !ok {
+					key, ok = lockOf("holders", name)
+				}
+				if ok && strings.HasPrefix(key, prefix) {
+					mu.Lock()
+					found[key] = struct{}{}
+					mu.Unlock()
+				}
 			}
-			if ok && strings.HasPrefix(key, prefix) {
-				mu.Lock()
-				found[key] = struct{}{}
-				mu.Unlock()
+			if err != nil || next == 0 {
+				return err
 			}
+			cursor = next
 		}
-		return names.Err()
 	})
 	return slices.Sorted(maps.Keys(found)), err
+}
+
+// scan returns one page of the names of descriptions and sets of readers.
+func (b *Backend) scan(ctx context.Context, server goredis.Cmdable, prefix string, cursor uint64) (names []string, next uint64, err error) {
+	pattern := strings.TrimSuffix(sidePrefix("holder"), "\x00") + "*"
+	if b.server.Sharded() {
+		return server.Scan(ctx, cursor, pattern, scanCount).Result()
+	}
+	page := goredis.NewScanCmd(ctx, nil, "scan", cursor, "match", pattern, "count", scanCount)
+	if err := b.server.read(ctx, prefix, page); err != nil {
+		return nil, 0, err
+	}
+	return page.Result()
 }
 
 // inspectAll inspects keys concurrently, so that the requests share pipelines. It stops at the

@@ -189,6 +189,25 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			}
 			return err
 		}
+		plainlyHeld := func(key string) backend.Lease {
+			l := lease(key, 20*time.Second)
+			next.Look().Set(ctx, key, l.Owner, time.Hour)
+			return l
+		}
+		stale := func(is bool, err error) error {
+			if err == nil && is {
+				return errors.New("the answer is the replica's")
+			}
+			return err
+		}
+		inspect := func(b *redis.Backend, key string) error {
+			seen, err := b.Inspect(ctx, held(key, false).Key)
+			return stale(!seen.Held, err)
+		}
+		acquire := func(b *redis.Backend, key string) error {
+			_, err := b.Acquire(ctx, lease(key, 20*time.Second))
+			return err
+		}
 		calls := map[string]func(b *redis.Backend, key string) error{
 			"Renew":            func(b *redis.Backend, key string) error { return b.Renew(ctx, held(key, false)) },
 			"reader's Renew":   func(b *redis.Backend, key string) error { return b.Renew(ctx, held(key, true)) },
@@ -203,20 +222,35 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 				_, err := b.Wait(ctx, lease("awaited", 20*time.Second))
 				return err
 			},
-			"Acquire": func(b *redis.Backend, _ string) error {
-				_, err := b.Acquire(ctx, lease("released", 20*time.Second))
-				return err
+			"Inspect":        inspect,
+			"plain Inspect":  inspect,
+			"plain Renew":    func(b *redis.Backend, key string) error { return b.Renew(ctx, plainlyHeld(key)) },
+			"plain Release":  func(b *redis.Backend, key string) error { return release(b, plainlyHeld(key)) },
+			"plain Acquire":  acquire,
+			"shared Acquire": acquire,
+			"Probe": func(b *redis.Backend, key string) error {
+				stamps, err := b.Probe(ctx, []string{key})
+				return stale(err == nil && stamps[0] != 0, err)
 			},
+			"List": func(b *redis.Backend, key string) error {
+				all, err := b.List(ctx, held(key, true).Key)
+				return stale(len(all) != 1, err)
+			},
+			"Acquire": acquire,
 		}
 
 		name := redistest.NewProxy(t, old.Addr)
 		connected := make(map[string]*redis.Backend)
 		for verb := range calls {
-			connected[verb] = newBackend(t, worst(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
-			warm(t, connected[verb])
+			c := worst(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
+			c.Ping(ctx) // the pool of transactions gets an old connection too
+			warm(t, newBackend(t, c))
+			connected[verb] = silent(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
 		}
-		old.Client().Set(ctx, "released", "another", time.Hour)
-		old.Client().Set(ctx, "awaited", "another", time.Hour)
+		connected["shared Acquire"].AlwaysShare()
+		for _, key := range []string{"Acquire", "plain Acquire", "shared Acquire", "Probe", "awaited"} {
+			old.Look().Set(ctx, key, "another", time.Hour)
+		}
 		next.Client().ACLSetUser(ctx, "default", "-subscribe") // so a waiter only polls, and writes nothing
 		demote(t, old.Client())
 		name.Lead(next.Addr)

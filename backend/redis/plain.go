@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,10 +28,12 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	}
 	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", want.TTL.Milliseconds())
 	query := queryLock(ctx, want.Key)
-	if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
-		return reply{}, err
-	}
-	err := wasSet(set)
+	err := p.onPrimary(func() error {
+		if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
+			return err
+		}
+		return wasSet(set)
+	})
 	switch {
 	case err == nil:
 		return reply{outcome: succeeded}, nil
@@ -84,7 +87,7 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	hint, err := p.waitForHint(ctx, want, func() (reply, error) {
 		query := queryLock(ctx, want.Key)
-		if err := p.Do(ctx, query.pttl, query.get); err != nil {
+		if err := p.read(ctx, want.Key, query.pttl, query.get); err != nil {
 			return reply{}, err
 		}
 		holder, left, err := query.result()
@@ -130,11 +133,18 @@ var errKeyChanged = errors.New("the key changed during each of several attempts"
 // server that was read.
 func (p plain) ifOwned(ctx context.Context, held backend.Lease, command ...any) (reply, error) {
 	return client.Await(ctx, p.Client, func(ctx context.Context) (r reply, err error) {
+		transaction := func(tx *goredis.Tx) (err error) {
+			r, err = inTransaction(ctx, tx, held, command)
+			lost := err == nil && r.outcome != succeeded
+			if lost || client.IsReadOnly(err) { // go-redis keeps the connection of a refused transaction
+				write := emptyWrite(ctx, held.Key)
+				_ = tx.Process(ctx, write)
+				return cmp.Or(err, replicaError(write))
+			}
+			return err
+		}
 		for range 4 {
-			err = p.Watch(ctx, func(tx *goredis.Tx) (err error) {
-				r, err = inTransaction(ctx, tx, held, command)
-				return err
-			}, held.Key)
+			err = p.onPrimary(func() error { return p.Watch(ctx, transaction, held.Key) })
 			if !errors.Is(err, goredis.TxFailedErr) {
 				return r, err
 			}

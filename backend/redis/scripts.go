@@ -18,7 +18,7 @@ var (
 	})
 	renewScript   = primaryScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
 	releaseScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
-	waitScript    = newScript(lua("lib/holder", "lib/foreign", "wait"), forms{
+	waitScript    = primaryScript(lua("lib/holder", "lib/foreign", "wait"), forms{
 		1:  means(succeeded),
 		0:  means(lockTaken, leftField),
 		-4: means(lockTaken, leftField).byForeigner(),
@@ -36,11 +36,11 @@ var (
 	// A node of a guarded quorum, and its queue. Each server process gets an acquire script with
 	// a hash of its own: see guardedTexts.
 	// That script is also the readers', who send one more key.
-	guardedScript = newScript(lua("lib/guard", "lib/turn")+
+	guardedScript = primaryScript(lua("lib/guard", "lib/turn")+
 		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/line", "lib/admission", "read")+"end\n"+
 		lua("lib/park", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
 	reserveScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
-	enqueueScript = newScript(lua("lib/holder", "lib/turn", "lib/foreign", "enqueue"), forms{
+	enqueueScript = primaryScript(lua("lib/holder", "lib/turn", "lib/foreign", "enqueue"), forms{
 		1:  means(succeeded),
 		0:  means(lockTaken, leftField, positionField),
 		-4: means(lockTaken, leftField, positionField).byForeigner(),
@@ -67,15 +67,15 @@ var (
 	describeReaderScript = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
 
 	// Many locks at once: see many.go. The forms are those of one lock's answer.
-	acquireManyScript = newScript(lua("lib/many", "acquire_many"), acquireScript.forms)
-	guardedManyText   = lua("lib/many", "lib/guard", "acquire_many")
+	acquireManyScript = primaryScript(lua("lib/many", "acquire_many"), acquireScript.forms)
+	guardedManyText   = primaryScript(lua("lib/many", "lib/guard", "acquire_many"), nil).text
 	renewManyScript   = newScript(lua("lib/many", "renew_many"), renewScript.forms)
 	releaseManyScript = newScript(lua("lib/many", "lib/counter", "release_many"), forms{1: means(succeeded)})
 
 	// The optional verbs.
 	parkScript     = primaryScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
 	describeScript = primaryScript(lua("lib/holder", "describe"), doneIfOwned)
-	inspectScript  = newScript(lua("lib/holder", "lib/readers", "lib/description", "lib/park", "inspect"), forms{
+	inspectScript  = primaryScript(lua("lib/holder", "lib/readers", "lib/description", "lib/park", "inspect"), forms{
 		0:  means(lockFree, positionField),
 		-1: means(lockTaken, positionField, tokenField, leftField, textField),
 		-2: means(lockRevoked, positionField, tokenField, leftField, textField, readersField),

@@ -62,10 +62,6 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
 // sendScript sends a script: by EVALSHA its hash, by EVAL its text.
-//
-// After a planned failover the old primary is a replica, and keeps its connections, while its
-// name leads to the new primary. go-redis closes the connection on which a server refuses a
-// write as a replica. So the call is repeated until all old connections are closed.
 func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, by, script, len(keys))
@@ -73,17 +69,17 @@ func (s *server) sendScript(ctx context.Context, by, script any, keys []string, 
 		all = append(all, k)
 	}
 	all = append(append(all, owner), args...)
-	for old := -1; ; old-- {
+	var values []any
+	err := s.onPrimary(func() (err error) {
 		cmd := goredis.NewCmd(ctx, all...)
 		if err := s.doAndDetect(ctx, keys[0], redactedCmd{cmd}); err != nil {
-			return nil, err
+			return err
 		}
-		switch {
-		case old == 0 || !client.IsReadOnly(cmd.Err()):
-			return cmd.Slice()
-		case old < 0:
-			old = s.OpenConns() + 1 // the last attempt needs a new one
+		values, err = cmd.Slice()
+		if client.IsReadOnly(err) {
+			owner.answered()
 		}
-		owner.answered()
-	}
+		return err
+	})
+	return values, err
 }

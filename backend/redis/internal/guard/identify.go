@@ -108,6 +108,10 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 		return snapshot{}, err
 	}
 	text := Info(info.Val())
+	if errors.Is(text.Unfit(), ErrReplica) {
+		// go-redis closes a connection on which a write is refused, and the next may lead to the new primary.
+		conn.Del(ctx, MarkerKey+"none")
+	}
 	if err := errors.Join(info.Err(), clock.Err(), text.Unfit(), text.keepsScripts()); err != nil {
 		return snapshot{}, err
 	}
