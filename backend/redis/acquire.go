@@ -107,6 +107,7 @@ func (b *Backend) undoStrayAcquire(want backend.Lease) {
 		return
 	}
 	want.Token, want.Ticket = 0, "" // without a ticket, its entry in the queue stays
+	b.server.owners.update(want, func(s *ownerState) { s.ticket = "" })
 	b.releaseInBackground(want)
 }
 

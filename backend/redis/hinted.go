@@ -40,14 +40,16 @@ func newHinted(s *server) *hinted {
 }
 
 func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
-	if strings.HasSuffix(want.Ticket, unqueued) {
+	var outside bool
+	want.Ticket, outside = h.ticketOf(want)
+	if outside {
 		return h.outside.acquire(ctx, want, value)
 	}
 	return h.poller.acquire(ctx, want, value)
 }
 
 func (h *hinted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
-	held.Ticket = cmp.Or(h.server.owners.state(held).ticket, strings.TrimSuffix(held.Ticket, unqueued))
+	held.Ticket, _ = h.ticketOf(held)
 	return h.poller.release(ctx, held, value, tombstone)
 }
 
@@ -58,21 +60,26 @@ func (h *hinted) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	}
 	want.Ticket = ticket
 	got, err := h.waitWithTicket(ctx, want)
+	h.server.owners.update(want, func(s *ownerState) { s.ticket = got.Ticket })
 	if err == nil || ctx.Err() == nil && h.server.isTemporary(err) {
 		// The Acquire reports an outage. After an error the caller would draw another ticket, and
 		// this one would stay in the queue.
 		return got, nil
 	}
-	h.server.owners.update(want, func(s *ownerState) { s.ticket = ticket })
 	got.Ticket = backend.RankTicket(cameAt(ticket))
 	return got, err
+}
+
+// ticketOf returns the ticket with which a lease may be in the queue, and whether it has waited outside.
+func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
+	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueued)
 }
 
 // ticketFor returns the caller's ticket, or makes one. Reading the clock takes a request of its own:
 // if the script that joins made the ticket, nobody could remove the entry after a lost reply.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
-	if cameAt(want.Ticket) > 0 {
-		return strings.TrimSuffix(want.Ticket, unqueued), nil
+	if ticket, _ := h.ticketOf(want); cameAt(ticket) > 0 {
+		return ticket, nil
 	}
 	rank := backend.RankOf(want.Ticket)
 	if rank == 0 {
@@ -151,10 +158,6 @@ func awaitOutside(ctx context.Context, w *wake.Waiter, r reply, wasLive bool) (b
 	if !wasLive {
 		r.position = -1 // without notifications, it polls often
 	}
-	for end := time.Now().Add(r.pollDelay()); time.Now().Before(end); {
-		if _, err := w.Wait(ctx, time.Until(end)); err != nil || w.Live() {
-			return wasLive, err
-		}
-	}
-	return true, nil
+	_, err := w.Wait(ctx, r.pollDelay())
+	return wasLive || !w.Live(), err
 }

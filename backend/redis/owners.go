@@ -28,7 +28,7 @@ type ownerState struct {
 	abandoned    <-chan struct{} // closed when the last abandoned request has ended
 	strayAcquire bool            // an acquire
 	strayRelease bool            // a release without a reply
-	ticket       string          // with which a Wait has failed, whose caller may not know it
+	ticket       string          // of its last hinted Wait, for a caller that got an error or doesn't pass tickets on
 	expiry       *time.Timer
 }
 

@@ -73,9 +73,8 @@ type Options struct {
 	Unordered bool
 
 	// Gaps lets in writers that only poll, such as other Redlock clients, with Unordered and on
-	// sentinels, clusters and Rings.
-	// A key that is read without a break then refuses new readers for up to 2.5 s in
-	// every 20 s, whether or not there is a writer.
+	// sentinels, clusters and Rings. A key that is read without a break then refuses new readers
+	// for up to 2.5 s in every 20 s, whether or not there is a writer.
 	Gaps bool
 
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy
