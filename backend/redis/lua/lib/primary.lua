@@ -3,8 +3,8 @@
 -- After a failover, a connection may still lead to the old primary, which is now a replica and may
 -- lag. It refuses only scripts that write. So before an answer of 0 or below, such as "the lock is
 -- gone", a write that changes nothing shows whether this server is a primary. The reply for many
--- locks, which begins with a table, may have such an answer too.
-if type(reply[1]) == 'table' or reply[1] and reply[1] <= 0 then
+-- locks, which begins with a table, needs that too, unless its first lock was granted.
+if type(reply[1]) == 'table' and reply[2] ~= 1 or type(reply[1]) == 'number' and reply[1] <= 0 then
   local write = {'SET', KEYS[1], '', 'NX', 'PX', 1}
   if redis.pcall('PTTL', KEYS[1]) == -2 then
     write = {'DEL', KEYS[1]}
