@@ -41,6 +41,9 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		if err != nil || s.unguardable != "" {
 			return err
 		}
+		if err := conn.DBSize(ctx).Err(); err != nil { // within the script, a missing right has no error code
+			return err
+		}
 		m := s.newGeneration(time.Time{}, time.Time{})
 		m.maxTTL = g.MaxTTL
 		written, err := wasWritten(conn.Eval(ctx, markerLua, []string{MarkerKey}, "", m.String(), "1"))
