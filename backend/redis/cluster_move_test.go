@@ -97,19 +97,11 @@ func movesASlotAtonce(t *testing.T, c *redistest.Cluster) {
 
 // queue waits for a lock until it has it.
 func queue(t *testing.T, b *redis.Backend, key string) backend.Lease {
-	for t.Context().Err() == nil {
-		want := lease(key, 20*time.Second)
-		_, err := b.Wait(t.Context(), want)
-		if err == nil {
-			if want, err = b.Acquire(t.Context(), want); err == nil {
-				return want
-			}
-		}
-		if err != nil && !errors.Is(err, backend.ErrHeld) {
-			t.Errorf("wait: %v", err)
-		}
+	got, err := waitAndAcquire(t.Context(), b, lease(key, 20*time.Second))
+	if err != nil {
+		t.Errorf("wait: %v", err)
 	}
-	return backend.Lease{}
+	return got
 }
 
 // load is what goes on with the locks of one slot.
@@ -197,7 +189,7 @@ func (l *load) expect(t *testing.T, what string, got, want error, count *atomic.
 func passing(err error) bool {
 	for _, p := range []string{"TRYAGAIN", "ASK", "MOVED", "CLUSTERDOWN"} {
 		if goredis.HasErrorPrefix(err, p) {
-			return true
+			return errors.Is(err, backend.ErrUnavailable)
 		}
 	}
 	return false

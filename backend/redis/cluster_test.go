@@ -73,6 +73,17 @@ func TestClusterAsOneNode(t *testing.T) {
 		t.Run("HashTags", func(t *testing.T) { hashTags(t, overCluster(t, c)) })
 		t.Run("Wakes", func(t *testing.T) { wakesOnAllNodes(t, c) })
 		t.Run("Open", func(t *testing.T) { opensCluster(t, c) })
+		t.Run("Queue", queuedOnCluster(c).run)
+		t.Run("WaiterFollowsItsSlot", func(t *testing.T) { waiterFollowsItsSlot(t, c) })
+		t.Run("NoUncountedGrant", func(t *testing.T) { sendsNoUncountedGrant(t, c) })
+		t.Run("ChecksAGrant", func(t *testing.T) { checksAGrantOnACluster(t, c) })
+		t.Run("FreeCycles", func(t *testing.T) { freeCyclesPublishNothing(t, c) })
+		t.Run("Pipelines", func(t *testing.T) { sharesPipelinesByShard(t, c) })
+		t.Run("WrappedInAQuorum", func(t *testing.T) {
+			runsUnguarded(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), "several servers")
+			runsUnguarded(t, worst(t, c.Owner("unguarded").Addr), "")
+		})
+		t.Run("OpenSlot", func(t *testing.T) { holdsOutlastAnOpenSlot(t, c) })
 		t.Run("MovesASlot", func(t *testing.T) { movesASlot(t, c) })
 		t.Run("MovesASlotAtonce", func(t *testing.T) { movesASlotAtonce(t, c) })
 	})
@@ -95,8 +106,7 @@ func hashTags(t *testing.T, b *redis.Backend) {
 	}
 }
 
-// Releases wake waiters wherever the key is: servers of a cluster pass messages
-// on, so that one connection hears all.
+// Releases wake waiters wherever the key is.
 func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	b, other := overCluster(t, c), overCluster(t, c)
 	for _, master := range c.Masters {
@@ -106,6 +116,21 @@ func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
+// passingWaiter is like waiting, and gives up the turn that it gets.
+func passingWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
+	done := make(chan error, 1)
+	go func() {
+		want := lease(key, 10*time.Second)
+		got, err := b.Wait(t.Context(), want)
+		if got.TTL != 0 {
+			err = errors.New("got a grant, want a hint")
+		}
+		want.Ticket = got.Ticket
+		done <- errors.Join(err, b.Release(t.Context(), want))
+	}()
+	return done
+}
+
 // wakes checks that a release ends a Wait: of some tries, one at least, however busy
 // the machine is.
 func wakes(t *testing.T, b, other *redis.Backend, key string) {
@@ -113,7 +138,7 @@ func wakes(t *testing.T, b, other *redis.Backend, key string) {
 	var took time.Duration
 	for range 20 {
 		held := mustAcquire(t, b, lease(key, 20*time.Second))
-		done := waiting(t, other, t.Context(), key)
+		done := passingWaiter(t, other, key)
 		eventually(t, "the waiter listens", func() bool { return other.Listening(key) })
 		began := time.Now()
 		mustRelease(t, b, held)

@@ -67,6 +67,11 @@ func TestLineThatIsPutBackEnds(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
+		inbox := c.Subscribe(ctx, "distmutex:1:wake:dead") // it dies only afterwards, or its entry would be dropped
+		defer inbox.Close()
+		if _, err := inbox.Receive(ctx); err != nil {
+			t.Fatal(err)
+		}
 		for verb, pass := range map[string]func(held backend.Lease){
 			"release": func(held backend.Lease) { mustRelease(t, b, held) },
 			"wait": func(backend.Lease) { // the lock is free, and not for whoever comes last

@@ -245,7 +245,7 @@ func TestSilentServerIsSaidToBeSilent(t *testing.T) {
 	})
 }
 
-// A primary behind sentinels is unordered, whoever made its client.
+// In a quorum, a primary behind sentinels is unordered, whoever made its client.
 func TestOnlySingleServersQueue(t *testing.T) {
 	t.Parallel()
 	single := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})

@@ -37,6 +37,7 @@ func TestPrimaryBehindSentinelsAsOneNode(t *testing.T) {
 		conformOf(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return behind(t, s) })
 		t.Run("Open", func(t *testing.T) { opensSentinels(t, s) })
 		t.Run("Wakes", func(t *testing.T) { hasNoLine(t, s.Primary, behind(t, s)) })
+		t.Run("Queue", queuedBehind(s).run)
 		t.Run("IsDemoted", func(t *testing.T) { isDemoted(t, s) })
 	})
 }

@@ -39,10 +39,19 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 					// Not in parallel: all modes at once keep the tests of other packages from the CPU for seconds.
 					servers := start(t, f, nodes)
 					countTokens(t, servers)
-					contend(t, programs, mode, servers)
+					contend(t, programs, mode, urls(servers)...)
 				})
 			}
 		}
+
+		// Only today's clients queue here.
+		const patient = "?dial_timeout=1m&read_timeout=1m"
+		t.Run("sentinels", func(t *testing.T) {
+			contend(t, programs, "default", redistest.StartSentinels(t, f, 0, 1).URL()+patient)
+		})
+		t.Run("cluster", func(t *testing.T) {
+			contend(t, programs, "default", redistest.StartCluster(t, f, 2, 0).URL()+patient)
+		})
 	})
 }
 
@@ -124,19 +133,19 @@ func countTokens(t *testing.T, servers []*redistest.Server) {
 
 // contend has two processes of each side lock and unlock until each side has had
 // its turns.
-func contend(t *testing.T, programs map[string]string, mode string, servers []*redistest.Server) {
+func contend(t *testing.T, programs map[string]string, mode string, urls ...string) {
 	answers := make(chan answer)
 	var all []*worker
 	for side, program := range programs {
 		for range 2 {
-			all = append(all, launch(t, answers, side, program, mode, servers)...)
+			all = append(all, launchAt(t, answers, side, program, mode, urls)...)
 		}
 	}
 	for _, w := range all {
 		w.tell("lock")
 	}
-	patience := 1000 // the fastest gets the lock
-	if mode == "default" {
+	patience := 1000                                                 // the fastest gets the lock
+	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
 		patience = 200 // a process has it for 20 ms when its turn comes
 	}
 	r := newReferee(mode != "plain", patience, slices.Collect(maps.Keys(programs))...)

@@ -36,7 +36,12 @@ func urls(servers []*redistest.Server) (all []string) {
 
 // launch starts a client, which ends with the test, and returns its workers.
 func launch(t *testing.T, answers chan<- answer, side, program, mode string, servers []*redistest.Server) []*worker {
-	cmd := exec.Command(program, append([]string{mode, name}, urls(servers)...)...)
+	return launchAt(t, answers, side, program, mode, urls(servers))
+}
+
+// launchAt is launch for any URLs.
+func launchAt(t *testing.T, answers chan<- answer, side, program, mode string, urls []string) []*worker {
+	cmd := exec.Command(program, append([]string{mode, name}, urls...)...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -1,0 +1,224 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// queued tests the queue of the protocol hinted. Its keys have the hash tag of "{q}".
+type queued struct {
+	servers []*redistest.Server
+	primary func() *redistest.Server
+	client  func(user, password string) goredis.UniversalClient
+}
+
+func queuedOnCluster(c *redistest.Cluster) queued {
+	return queued{c.Masters, func() *redistest.Server { return c.Owner("{q}") }, func(user, password string) goredis.UniversalClient {
+		o := patientCluster(redistest.Addrs(c.Masters)...)
+		o.Username, o.Password = user, password
+		o.DisableRoutingPolicies = true
+		return goredis.NewClusterClient(o)
+	}}
+}
+
+func queuedBehind(s *redistest.Sentinels) queued {
+	return queued{[]*redistest.Server{s.Primary}, func() *redistest.Server { return s.Primary }, func(user, password string) goredis.UniversalClient {
+		return goredis.NewFailoverClient(&goredis.FailoverOptions{
+			MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience, Username: user, Password: password,
+		})
+	}}
+}
+
+func (q queued) run(t *testing.T) {
+	t.Run("in order", q.servesInOrder)
+	t.Run("rank", q.keepsARank)
+	t.Run("turn", q.reservesTheLock)
+	t.Run("no ticket", q.servesACallerThatDropsItsTicket)
+	t.Run("few rights", q.letsOutsidersPass)
+}
+
+// process returns a backend whose turns outlast the test.
+func (q queued) process(t *testing.T) *redis.Backend {
+	b := over(t, q.client("", ""))
+	b.SetTurnLife(time.Hour)
+	return b
+}
+
+func (q queued) awaitLength(t *testing.T, key string, n int) {
+	t.Helper()
+	c := q.primary().Look()
+	eventually(t, "the queue has its length", func() bool { return c.ZCard(t.Context(), redis.WaitersKey(key)).Val() == int64(n) })
+}
+
+// enter lets a new process wait as one of n. When it has the lock, it reports its owner and releases.
+func (q queued) enter(t *testing.T, want backend.Lease, n int, served chan<- string) {
+	t.Helper()
+	b, owner := q.process(t), want.Owner
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		want := want
+		err := insist(t, func() (err error) {
+			want, err = waitAndAcquire(t.Context(), b, want)
+			return err
+		})
+		served <- owner
+		if err := errors.Join(err, b.Release(context.Background(), want)); err != nil {
+			t.Error(err)
+		}
+	})
+	q.awaitLength(t, want.Key, n)
+}
+
+func wantServed(t *testing.T, served <-chan string, want ...backend.Lease) {
+	t.Helper()
+	eventually(t, "all have had the lock", func() bool { return len(served) == len(want) })
+	for i := range want {
+		owner := <-served
+		if got := slices.IndexFunc(want, func(l backend.Lease) bool { return l.Owner == owner }); got != i {
+			t.Errorf("turn %d went to waiter %d", i, got)
+		}
+	}
+}
+
+func (q queued) servesInOrder(t *testing.T) {
+	b, served := q.process(t), make(chan string, 6)
+	held := mustAcquire(t, b, lease("{q}order", 30*time.Second))
+	var all []backend.Lease
+	for i := range cap(served) {
+		want := lease(held.Key, 30*time.Second)
+		want.Reader = i == 2
+		all = append(all, want)
+		q.enter(t, want, len(all), served)
+	}
+	if seen, err := b.Inspect(t.Context(), held.Key); err != nil || seen.Waiting != len(all) {
+		t.Errorf("Inspect: got %+v, %v; want %d waiters", seen, err, len(all))
+	}
+	mustRelease(t, b, held)
+	wantServed(t, served, all...)
+}
+
+// waitInQueue calls Wait until it fails, or the lock is reserved.
+func (q queued) waitInQueue(ctx context.Context, b *redis.Backend, want backend.Lease) <-chan backend.Lease {
+	result, c := make(chan backend.Lease, 1), q.primary().Look()
+	go func() {
+		for {
+			got, err := b.Wait(ctx, want)
+			if err != nil || c.Exists(ctx, redis.NextKey(want.Key)).Val() == 1 {
+				result <- got
+				return
+			}
+			want.Ticket = got.Ticket
+		}
+	}()
+	return result
+}
+
+func (q queued) keepsARank(t *testing.T) {
+	b, served := q.process(t), make(chan string, 2)
+	held := mustAcquire(t, b, lease("{q}rank", 30*time.Second))
+	first, later, back := lease(held.Key, held.TTL), lease(held.Key, held.TTL), lease(held.Key, held.TTL)
+	ctx, giveUp := context.WithCancel(t.Context())
+	result := q.waitInQueue(ctx, b, first)
+	q.awaitLength(t, held.Key, 1)
+	q.enter(t, later, 2, served)
+	giveUp()
+	back.Ticket = (<-result).Ticket
+	mustRelease(t, b, first) // without a ticket
+	q.awaitLength(t, held.Key, 1)
+	q.enter(t, back, 2, served)
+	mustRelease(t, b, held)
+	wantServed(t, served, back, later)
+}
+
+// reserve leaves a key free, and reserved for a waiter that never asks.
+func (q queued) reserve(t *testing.T, key string) {
+	b := q.process(t)
+	held := mustAcquire(t, b, lease(key, 30*time.Second))
+	result := q.waitInQueue(t.Context(), b, lease(key, held.TTL))
+	q.awaitLength(t, key, 1)
+	mustRelease(t, b, held)
+	<-result
+}
+
+// A turn stops newcomers. Clients without the queue hear of it, and may take the lock.
+func (q queued) reservesTheLock(t *testing.T) {
+	const key = "{q}turn"
+	ctx := t.Context()
+	outsider := q.primary().Client().Subscribe(ctx, redis.WakeChannel(key))
+	defer outsider.Close()
+	if _, err := outsider.Receive(ctx); err != nil {
+		t.Fatal(err)
+	}
+	q.reserve(t, key)
+	if _, err := outsider.ReceiveTimeout(ctx, redistest.Patience); err != nil {
+		t.Errorf("the release was not announced: %v", err)
+	}
+	newcomer := overWith(t, q.client("", ""), &redis.Options{Unsharded: true})
+	without := overWith(t, q.client("", ""), &redis.Options{Unordered: true})
+	results, err := newcomer.AcquireBatch(ctx, []backend.Lease{lease(key, time.Second), lease("{q}other", time.Second)})
+	if err != nil || !errors.Is(results[0].Err, backend.ErrHeld) {
+		t.Errorf("a batch: got %v, %v; want ErrHeld", results, err)
+	}
+	for _, want := range []backend.Lease{lease(key, 30*time.Second), readerFor(key, 30*time.Second)} {
+		if _, err := newcomer.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("a newcomer (reader: %v): got %v, want ErrHeld", want.Reader, err)
+		}
+		mustRelease(t, without, mustAcquire(t, without, want))
+	}
+}
+
+func (q queued) servesACallerThatDropsItsTicket(t *testing.T) {
+	b := q.process(t)
+	held := mustAcquire(t, b, lease("{q}dropped", 30*time.Second))
+	want := lease(held.Key, held.TTL)
+	result := q.waitInQueue(t.Context(), b, want)
+	q.awaitLength(t, held.Key, 1)
+	mustRelease(t, b, held)
+	<-result
+	mustRelease(t, b, mustAcquire(t, b, want))
+}
+
+func (q queued) letsOutsidersPass(t *testing.T) {
+	for name, rights := range map[string][]string{"locks alone": nil, "no queue": wakeRights, "no wake-ups": lineRights} {
+		user(t, q.servers, slices.Concat(scriptRights, rights, []string{"~*", "&*", "+cluster|slots"})...)
+		b, key := over(t, q.client("app", "p@ss")), "{q}"+name
+		q.reserve(t, key)
+		ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+		defer cancel()
+		got, err := waitAndAcquire(ctx, b, lease(key, 30*time.Second))
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		mustRelease(t, b, got)
+	}
+}
+
+// A waiter subscribes at the new primary of its key, where a release counts it.
+func waiterFollowsItsSlot(t *testing.T, c *redistest.Cluster) {
+	q, served := queuedOnCluster(c), make(chan string, 1)
+	b := q.process(t)
+	held := mustAcquire(t, b, lease("{q}moved", 30*time.Second))
+	want := lease(held.Key, held.TTL)
+	q.enter(t, want, 1, served)
+	m := c.Migrate(held.Key)
+	m.Keys(nil)
+	m.End()
+	channel := redis.WakeChannel(held.Key)
+	eventually(t, "it subscribes at the new primary", func() bool {
+		m.To.Look().Publish(t.Context(), channel, "") // instead of waiting for its poll
+		return m.To.Look().PubSubNumSub(t.Context(), channel).Val()[channel] == 1
+	})
+	mustRelease(t, b, held)
+	wantServed(t, served, want)
+}

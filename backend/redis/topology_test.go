@@ -1,0 +1,275 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// wrapped is a program's own type of client.
+type wrapped struct{ goredis.UniversalClient }
+
+// quorumOver returns a quorum of one node, and its log.
+func quorumOver(t *testing.T, c goredis.UniversalClient) (*redis.Quorum, *logs) {
+	t.Helper()
+	log := new(logs)
+	o := &redis.Options{Logger: slog.New(slog.NewTextHandler(log, nil)), MaxTTL: time.Hour}
+	o.Quorum.NodeTimeout = longTimeout
+	q, err := redis.NewQuorum([]goredis.UniversalClient{c}, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		closeWithin(t, q)
+		c.Close()
+	})
+	return q, log
+}
+
+func TestQuarantineWhateverTheClient(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.StartSentinels(t, f, 0, 1)
+		auto, err := worst(t, s.Primary.Addr).AutoPipeline()
+		if err != nil {
+			t.Fatal(err)
+		}
+		opened, err := redis.OpenQuorum(t.Context(), &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}}, s.URL()+"?read_timeout=1m")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer closeWithin(t, opened)
+		all := map[string]*redis.Quorum{"a sentinel URL": opened}
+		all["AutoPipeline"], _ = quorumOver(t, auto)
+		all["a wrapper"], _ = quorumOver(t, wrapped{worst(t, s.Primary.Addr)})
+		declare(t, opened)
+		for name, q := range all {
+			mustAcquire(t, q, lease(name, 30*time.Second))
+		}
+		s.Primary.Kill()
+		s.Primary.Restart()
+		for name, q := range all {
+			eventually(t, name+" quarantines the server", func() bool {
+				_, err := q.Acquire(t.Context(), lease(name, 30*time.Second))
+				if err == nil {
+					t.Fatalf("%s: a second holder", name)
+				}
+				_, quarantined := errors.AsType[*quorum.UncountedError](err)
+				return quarantined
+			})
+		}
+	})
+}
+
+func runsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
+	t.Helper()
+	q, log := quorumOver(t, wrapped{c})
+	declare(t, q)
+	mustRelease(t, q, mustAcquire(t, q, lease("unguarded", 30*time.Second)))
+	if text := log.String(); !strings.Contains(text, "can't be guarded") || !strings.Contains(text, reason) {
+		t.Errorf("got the log %q, want a warning with %q", text, reason)
+	}
+}
+
+func TestWrappedClientRunsWhereNoGuardIsAllowed(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		servers := []*redistest.Server{s}
+		runsUnguarded(t, ringOf(servers, time.Minute), "several servers")
+		for _, rights := range [][]string{{"~*"}, {"~*", "+info"}, {"~*unguarded*", "+info", "+script"}} {
+			as := user(t, servers, slices.Concat(scriptRights, rights)...)
+			runsUnguarded(t, worst(t, s.Addr, as), "NOPERM")
+		}
+	})
+}
+
+// A client with one address releases a lock whose waiters are subscribed at another node.
+func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
+	primary, ctx := c.Masters[0], t.Context()
+	b := newBackend(t, worst(t, primary.Addr))
+	held := mustAcquire(t, b, lease("{"+keyOn(t, c, primary)+"}line", 30*time.Second))
+	elsewhere := c.Masters[1].Client().Subscribe(ctx, "inbox")
+	defer elsewhere.Close()
+	if _, err := elsewhere.Receive(ctx); err != nil {
+		t.Fatal(err)
+	}
+	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // without the mark
+	for i := range 3 {
+		primary.Look().ZAdd(ctx, redis.LineKey(held.Key), goredis.Z{Member: fmt.Sprintf("%d inbox 30000 0 waiter%[1]d", i)})
+	}
+	mustRelease(t, b, held)
+	primary.Look().Publish(ctx, "inbox", "end")
+	for m := range elsewhere.Channel() {
+		if m.Payload == "end" {
+			break
+		}
+		if m.Payload != "" {
+			t.Errorf("got the grant %q, while the holder is %q", m.Payload, ownerOf(primary.Look(), held.Key))
+		}
+	}
+}
+
+// An earlier version sends grants that it takes back.
+func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
+	primary, ctx := c.Masters[0].Look(), t.Context()
+	b := byURL(t, c.Masters[0].Addr)
+	held := mustAcquire(t, b, lease("{"+keyOn(t, c, c.Masters[0])+"}checked", 30*time.Second))
+	want := lease(held.Key, held.TTL)
+	got := standing(t, b, primary, want)
+	entry := strings.Fields(primary.ZRange(ctx, redis.LineKey(held.Key), 0, 0).Val()[0])
+	primary.Del(ctx, redis.LineKey(held.Key))
+	primary.Publish(ctx, entry[1], fmt.Sprint(entry[0], " 1 2000 ", primary.Time(ctx).Val().UnixMicro()))
+	eventually(t, "the waiter reacts", func() bool { return len(got) > 0 || primary.Exists(ctx, redis.LineKey(held.Key)).Val() == 1 })
+	if len(got) > 0 {
+		t.Fatal("a second holder")
+	}
+	mustRelease(t, b, held)
+	mustRelease(t, b, (<-got).of(t, want))
+}
+
+func freeCyclesPublishNothing(t *testing.T, c *redistest.Cluster) {
+	primary := c.Owner("free").Look()
+	for name, o := range map[string]redis.Options{
+		"default": {}, "by scripts": {CounterLife: time.Hour}, "unordered": {Unordered: true, CounterLife: time.Hour}, "plain": {Plain: true},
+	} {
+		b := overWith(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), &o)
+		before := stats(t, primary)["publish"]
+		for i := range 4 {
+			want := lease("free", 30*time.Second)
+			want.Reader = i == 0
+			held, err := b.Acquire(t.Context(), want)
+			if err != nil {
+				t.Fatal(err)
+			}
+			mustRelease(t, b, held)
+		}
+		if n := stats(t, primary)["publish"] - before; n > 0 {
+			t.Errorf("%s: %d messages", name, n)
+		}
+	}
+}
+
+// sharedPipelines is a hook that notes a pipeline with several scripts.
+type sharedPipelines struct{ seen atomic.Bool }
+
+func (*sharedPipelines) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
+func (*sharedPipelines) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+func (h *sharedPipelines) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		if len(cmds) > 1 && cmds[0].Name() == "evalsha" && cmds[1].Name() == "evalsha" {
+			h.seen.Store(true)
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// Goroutines share pipelines, which pass the program's hooks, and don't wait for another shard.
+func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
+	client, hook := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), new(sharedPipelines)
+	client.AddHook(hook)
+	b := over(t, client)
+	well, silent := keyOn(t, c, c.Masters[0]), keyOn(t, c, c.Masters[1])
+	inspect := func(key string) *sync.WaitGroup {
+		all := new(sync.WaitGroup)
+		for range 32 {
+			all.Go(func() {
+				if _, err := b.Inspect(t.Context(), key); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		return all
+	}
+	inspect(well).Wait()
+	c.Masters[1].Freeze()
+	defer inspect(silent).Wait()
+	defer c.Masters[1].Thaw()
+	eventually(t, "a pipeline is shared", func() bool {
+		inspect(well).Wait()
+		return hook.seen.Load()
+	})
+}
+
+// Locks have moved, and their other keys have not.
+func holdsOutlastAnOpenSlot(t *testing.T, c *redistest.Cluster) {
+	o, ctx := patientCluster(c.Masters[0].Addr), t.Context()
+	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
+	b := overWith(t, goredis.NewClusterClient(o), &redis.Options{MaxTTL: time.Hour})
+	writer := mustAcquire(t, b, lease("{open}written", time.Minute))
+	reader := mustAcquire(t, b, readerFor("{open}read", time.Minute))
+	revoked := mustAcquire(t, b, readerFor("{open}revoked", time.Minute))
+	if _, err := b.Revoke(ctx, revoked.Key, revoked.Token); err != nil {
+		t.Fatal(err)
+	}
+	released := mustAcquire(t, b, lease("{open}released", time.Minute))
+	m := c.Migrate("{open}")
+	m.From.Look().Set(ctx, released.Key, released.Owner, released.TTL) // without the mark, it takes a script
+	m.Keys(func(key string) bool { return strings.HasPrefix(key, "{open}") })
+
+	if _, err := b.Acquire(ctx, lease("{open}new", time.Minute)); !errors.Is(err, backend.ErrUnavailable) {
+		t.Errorf("Acquire: got %v, want ErrUnavailable", err)
+	}
+	for _, held := range []backend.Lease{writer, reader} {
+		held.TTL = time.Hour
+		if err := b.Renew(ctx, held); err != nil {
+			t.Errorf("Renew: %v", err)
+		}
+		held.Owner = "another"
+		if b.Renew(ctx, held) == nil {
+			t.Errorf("another owner has renewed %s", held.Key)
+		}
+	}
+	if b.Renew(ctx, revoked) == nil {
+		t.Error("a revoked reader has renewed")
+	}
+	mustRelease(t, b, released)
+	m.Keys(nil)
+	m.End()
+
+	mustRelease(t, b, mustAcquire(t, b, readerFor(reader.Key, time.Minute))) // which sets the expiry from the set
+	for _, key := range []string{writer.Key, reader.Key} {
+		if left := m.To.Look().PTTL(ctx, key).Val(); left <= time.Minute {
+			t.Errorf("%s lasts for %v, want about an hour", key, left)
+		}
+	}
+	mustAcquire(t, b, lease(released.Key, time.Minute))
+}
+
+func TestReconnectsBesideASilentSentinel(t *testing.T) {
+	effort.Full(t, "a sentinel that is silent for several time-outs")
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.StartSentinels(t, f, 0, 2)
+		s.Sentinels[1].Freeze() // so the client chooses the other
+		b, err := open(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		held := mustInsist(t, b, lease("k", time.Hour))
+		s.Sentinels[1].Thaw()
+		s.Sentinels[0].Freeze()
+		defer s.Sentinels[0].Thaw()
+		s.Primary.Look().ClientKillByFilter(t.Context(), "type", "normal")
+		if b.Renew(t.Context(), held) == nil { // else it may have met the closed connection
+			return
+		}
+		if err := b.Renew(t.Context(), held); err != nil {
+			t.Error(err)
+		}
+	})
+}
