@@ -56,7 +56,7 @@ type Locker[L Lock] struct {
 //
 // One request may take any time, so MaxHold is unlimited unless the session or With sets it.
 //
-// The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as on a Redis cluster,
+// The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as Unordered Redis,
 // a holder releases the lock only for requests to its own server.
 func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locker[L] {
 	if _, ok := any((*upload)(nil)).(L); !ok {
