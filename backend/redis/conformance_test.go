@@ -1,7 +1,9 @@
 package redis_test
 
 import (
+	"context"
 	"log/slog"
+	"net"
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -59,6 +61,36 @@ func TestConformanceOfAnOpenedBackend(t *testing.T) {
 		return b
 	})
 	conformance.Run(t, h)
+}
+
+// The faults hit the way to the primary. TestClusterAsOneNode runs the suite on several.
+func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
+	effort.Long(t, "the suite with every option and client")
+	t.Parallel()
+	f := redistest.Flavours()[0]
+	run := func(t *testing.T, primary *redistest.Server, o goredis.UniversalOptions) {
+		h := underFaults(t, []*redistest.Server{primary}, func(t testing.TB, faulty []string) backend.Backend {
+			o := o
+			o.DialTimeout, o.ReadTimeout = redistest.Patience, redistest.Patience
+			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if o.IsClusterMode || addr == primary.Addr {
+					addr = faulty[0]
+				}
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			}
+			return over(t, goredis.NewUniversalClient(&o))
+		})
+		h.Faults.Crash = nil // the primary keeps nothing on disk
+		conformance.Run(t, h)
+	}
+	t.Run("sentinels", func(t *testing.T) {
+		s := redistest.StartSentinels(t, f, 0, 1)
+		run(t, s.Primary, goredis.UniversalOptions{MasterName: redistest.Watched, Addrs: redistest.Addrs(s.Sentinels)})
+	})
+	t.Run("cluster", func(t *testing.T) {
+		c := redistest.StartCluster(t, f, 1, 0)
+		run(t, c.Masters[0], goredis.UniversalOptions{IsClusterMode: true, Addrs: redistest.Addrs(c.Masters)})
+	})
 }
 
 func durableUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
