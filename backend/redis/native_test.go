@@ -77,7 +77,7 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 			mustRelease(t, b, held)
 		}
 		wantStats(t, admin, map[redistest.Flavour]map[string]int{
-			redistest.Redis7:  {"evalsha": 3 * n, "eval": 0, "del": n, "publish": n, "set": 2 * n},
+			redistest.Redis7:  {"evalsha": 3 * n, "eval": 0, "del": n, "publish": 0, "set": 2 * n},
 			redistest.Redis8:  {"evalsha": 2 * n, "eval": 0, "del": 0, "publish": 0, "set": 2 * n, "delex": n},
 			redistest.Valkey9: {"evalsha": 2 * n, "eval": 0, "del": 0, "publish": 0, "set": 2 * n, "delifeq": n},
 		}[s.Flavour])
