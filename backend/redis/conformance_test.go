@@ -80,7 +80,8 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 			}
 			return over(t, goredis.NewUniversalClient(&o))
 		})
-		h.Faults.Crash = nil // the primary keeps nothing on disk
+		h.Faults.Crash = nil     // the primary keeps nothing on disk
+		h.Faults.MoveClock = nil // nor was it started with a clock of its own
 		conformance.Run(t, h)
 	}
 	t.Run("sentinels", func(t *testing.T) {
