@@ -82,7 +82,7 @@ func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, err
 		return ticket, nil
 	}
 	rank := backend.RankOf(want.Ticket)
-	if rank == 0 {
+	if rank == 0 || h.server.Route(want.Key) == nil { // after a first reply, the client knows where to subscribe
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
 			return h.server.runScript(ctx, clockScript, []string{want.Key}, &secret{})
 		})
@@ -92,7 +92,7 @@ func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, err
 		case r.outcome == ownerReleased:
 			return "", backend.ErrHeld
 		}
-		rank = r.time.UnixMicro()
+		rank = cmp.Or(rank, r.time.UnixMicro())
 	}
 	return strconv.FormatInt(rank, 10) + "-" + newWaiterID(), nil
 }
