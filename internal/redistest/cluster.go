@@ -122,7 +122,7 @@ func (c *Cluster) FailOver(i int) {
 	})
 	c.Masters[i], c.Replicas[i] = next, old
 	awaitLink(c.tb, old)
-	follows := "slave " + c.id(next)
+	follows := " " + c.id(next) + " " // in the line of its replica, after the flags
 	c.await("all masters know of the failover", c.Masters, func(s *Server) bool {
 		return strings.Contains(admin(c.tb, s, "cluster", "nodes"), follows)
 	})
