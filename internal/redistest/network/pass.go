@@ -118,6 +118,9 @@ func (l *link) readReplies(in *bufio.Reader) (pc parcel, err error) {
 			}
 			continue
 		}
+		if rewrite := l.p.rewrite.Load(); rewrite != nil {
+			r.raw = []byte(rewrite.Replace(string(r.raw)))
+		}
 		if r.push && l.hears.Load() {
 			if !l.passPush(r.raw) {
 				continue

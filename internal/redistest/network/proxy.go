@@ -6,7 +6,9 @@ package network
 import (
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,6 +27,8 @@ type Proxy struct {
 	counts *Counts
 	wg     sync.WaitGroup
 	closed chan struct{}
+
+	rewrite atomic.Pointer[strings.Replacer]
 
 	mu      sync.Mutex
 	target  string
@@ -134,6 +138,10 @@ func (p *Proxy) Lead(target string) {
 	defer p.mu.Unlock()
 	p.target = target
 }
+
+// Rewrite replaces text in each reply and push, such as the addresses of other servers. A replacement
+// must be as long as the original.
+func (p *Proxy) Rewrite(r *strings.Replacer) { p.rewrite.Store(r) }
 
 // listen opens the port. p.mu is held, or nobody else has p yet.
 func (p *Proxy) listen() error {
