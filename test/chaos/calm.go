@@ -15,7 +15,7 @@ import (
 const enough = 3
 
 // waitForAll checks that every key is acquired again soon after the faults and the quarantines have
-// ended. On one node, which has a queue, it also checks that every waiter gets its turns.
+// ended. Except on a quorum, it also checks that every waiter gets its turns.
 func (w *world) waitForAll(calm int64) (problems []string) {
 	before := w.resource.turnsOf()
 	if w.hasQueue() {
@@ -41,7 +41,7 @@ func (w *world) waitForAll(calm int64) (problems []string) {
 }
 
 // hasQueue reports whether waiters are served from a queue.
-func (c config) hasQueue() bool { return c.Nodes == 1 && c.own() }
+func (c config) hasQueue() bool { return !c.isQuorum() && c.own() }
 
 func (w *world) ungot(since int64) (waiting []string) {
 	entered := w.resource.entered()
@@ -83,7 +83,7 @@ func (w *world) residue(calm int64) (problems []string) {
 	// releases.
 	faulty := time.Duration(calm-w.clock.Now()) + network.Latest + w.TTL
 	time.Sleep(max(w.TTL/4, faulty) + longer)
-	for i := range w.Nodes {
+	for _, i := range w.nodesIn(primary) {
 		left, err := ask(w.host(i), leftover)
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("node %d at the end: %v", i, err))

@@ -38,11 +38,14 @@ func small(t *testing.T, f redistest.Flavour) config {
 func TestLawsHoldUnderFaults(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		for _, nodes := range []int{5, 1} {
-			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
+		for _, nodes := range []string{"5", "1", "sentinels", "cluster"} {
+			t.Run(nodes, func(t *testing.T) {
 				t.Parallel()
 				c := small(t, f)
-				if c.Nodes = nodes; nodes == 1 {
+				if err := c.setServers(nodes); err != nil {
+					t.Fatal(err)
+				}
+				if !c.isQuorum() {
 					c.Workers, c.Long = 4, 2 // a longer queue
 				}
 				holdLaws(t, c)

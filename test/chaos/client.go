@@ -25,7 +25,8 @@ const clientEnv = "DISTMUTEX_CHAOS_CLIENT"
 type clientConfig struct {
 	ID       string // unique to the process
 	Make     string
-	Nodes    []string // its proxies
+	Topology topology
+	Nodes    []string // its proxies to the primaries, or to the sentinels
 	Resource string
 	Log      string // the file it appends to
 	Keys     int

@@ -22,16 +22,19 @@ type command struct {
 // stop is the value with which FailNow panics.
 type stop struct{}
 
+// recoverStop is deferred by each goroutine that may call FailNow.
+func recoverStop() {
+	if p := recover(); p != nil && p != (stop{}) {
+		panic(p)
+	}
+}
+
 // sub runs f with cleanups of its own.
 func (c *command) sub(f func(*command)) {
 	s := &command{}
 	func() {
 		defer s.cleanup()
-		defer func() {
-			if p := recover(); p != nil && p != (stop{}) {
-				panic(p)
-			}
-		}()
+		defer recoverStop()
 		f(s)
 	}()
 	c.results = append(c.results, s.results...)

@@ -136,7 +136,8 @@ func pauseClient(n *nemesis, s *strike) {
 // is none.
 func (n *nemesis) trap(s *strike, act func()) {
 	hit := make(chan struct{})
-	p := n.client(s).proxies[s.dice.IntN(n.Nodes)]
+	primaries := n.nodesIn(primary)
+	p := n.client(s).proxies[primaries[s.dice.IntN(len(primaries))]]
 	at := network.Moment(s.dice.IntN(network.Moments))
 	p.Trap(at, 1+s.dice.IntN(10), func() {
 		act()

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-redsync/redsync/v4"
@@ -15,6 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/retry"
 )
@@ -53,13 +56,13 @@ func newLocker(c clientConfig) (locker, error) {
 	case ours, unguarded, eager:
 		return newOurs(c)
 	case redlock:
-		nodes := clientsOf(c.Nodes, func(o *goredis.Options) {
+		nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
 			o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.MaxRetries = c.TTL/20, c.TTL/20, c.TTL/20, -1
 		})
 		return &plain{nodes, c.TTL}, nil
 	case redSync:
 		var pools []rsredis.Pool
-		for _, n := range clientsOf(c.Nodes, nil) {
+		for _, n := range clientsOf(c, nil) {
 			pools = append(pools, rsgoredis.NewPool(n))
 		}
 		return &redSyncer{redsync.New(pools...), c.TTL}, nil
@@ -67,16 +70,39 @@ func newLocker(c clientConfig) (locker, error) {
 	return nil, fmt.Errorf("no make of lock is called %q", c.Make)
 }
 
-func clientsOf(addrs []string, set func(*goredis.Options)) []goredis.UniversalClient {
+// clientsOf returns a client for each independent server, or one for sentinels or a cluster.
+func clientsOf(c clientConfig, set func(*goredis.UniversalOptions)) []goredis.UniversalClient {
+	o := &goredis.UniversalOptions{Addrs: slices.Clone(c.Nodes)}
+	if set != nil {
+		set(o)
+	}
+	switch c.Topology {
+	case sentinels:
+		o.MasterName = redistest.Watched
+		return []goredis.UniversalClient{goredis.NewFailoverClient(o.Failover())}
+	case cluster:
+		return []goredis.UniversalClient{goredis.NewClusterClient(o.Cluster())}
+	}
 	var all []goredis.UniversalClient
-	for _, addr := range addrs {
-		o := &goredis.Options{Addr: addr}
-		if set != nil {
-			set(o)
-		}
-		all = append(all, goredis.NewClient(o))
+	for _, addr := range c.Nodes {
+		o.Addrs = []string{addr}
+		all = append(all, goredis.NewClient(o.Simple()))
 	}
 	return all
+}
+
+// urlsOf is clientsOf for redis.Open.
+func urlsOf(c clientConfig, query string) (urls []string) {
+	switch c.Topology {
+	case sentinels:
+		return []string{"redis+sentinel://" + strings.Join(c.Nodes, ",") + "/" + redistest.Watched + query}
+	case cluster:
+		return []string{"redis+cluster://" + strings.Join(c.Nodes, ",") + query}
+	}
+	for _, addr := range c.Nodes {
+		urls = append(urls, "redis://"+addr+query)
+	}
+	return urls
 }
 
 // server is a distmutex backend on one server or several.
@@ -96,7 +122,8 @@ func serverOptions(ttl time.Duration) *redis.Options {
 }
 
 // newOurs creates a session. Half of the processes use package retry, half use RESP2, and half let
-// leases linger. Client 5 of a quorum does not use the queue, like a client of an earlier release.
+// leases linger. Except on one server, client 5 does not use the queue, like a client of an earlier
+// release.
 func newOurs(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
 	o.Unguarded, o.Unordered = c.Make == unguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
@@ -124,15 +151,16 @@ func newOurs(c clientConfig) (locker, error) {
 func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, server, error) {
 	version := 2 + int(c.Seed/100%2)
 	if c.Seed/100%3 > 0 {
-		var urls []string
-		for _, addr := range c.Nodes {
-			urls = append(urls, fmt.Sprintf("redis://%s?protocol=%d&dial_timeout=%[3]v&read_timeout=%[3]v&write_timeout=%[3]v", addr, version, c.TTL/2))
+		query := fmt.Sprintf("?protocol=%d&dial_timeout=%[2]v&read_timeout=%[2]v&write_timeout=%[2]v", version, c.TTL/2)
+		s, err := redis.Open(context.Background(), o, urlsOf(c, query)...)
+		if _, invalid := errors.AsType[*backend.InvalidError](err); invalid {
+			return nil, nil, err
 		}
-		if s, err := redis.Open(context.Background(), o, urls...); err == nil {
+		if err == nil {
 			return nil, s, nil
 		}
 	}
-	nodes := clientsOf(c.Nodes, func(o *goredis.Options) {
+	nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
 		o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.Protocol = c.TTL/2, c.TTL/2, c.TTL/2, version
 	})
 	if len(nodes) == 1 {

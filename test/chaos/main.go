@@ -4,8 +4,11 @@
 // whether two clients ever held one lock, whether tokens rose, and whether the
 // fenced resource accepted a stale write.
 //
+// Behind sentinels and on a cluster it causes only faults that lose no data, among
+// them planned failovers and moving slots.
+//
 //	go run ./test/chaos -flavour redis8 -seed 1 -acquisitions 20000
-//	go run ./test/chaos -nodes 1
+//	go run ./test/chaos -nodes 1,sentinels,cluster
 //	go run ./test/chaos -client redlock,redsync -mode beyond
 //	go run ./test/chaos -load 10000 -for 10m
 //
@@ -54,7 +57,7 @@ func flags() *request {
 	r := new(request)
 	c := &r.config
 	flag.StringVar(&r.flavours, "flavour", "all", "redis7, redis8, valkey9, several with commas, or all")
-	flag.StringVar(&r.nodes, "nodes", "5", "servers: 5 or 3, a quorum; 1, with a queue of waiters; or several with commas")
+	flag.StringVar(&r.nodes, "nodes", "5", "servers: 5 or 3, a quorum; 1, with a queue of waiters; sentinels; cluster; or several with commas")
 	flag.StringVar(&r.makes, "client", ours, "ours, unguarded, eager, redlock, redsync, or several with commas")
 	flag.StringVar(&r.modes, "mode", minority, "minority: faults under which exclusion is promised; beyond: more; or both with a comma")
 	flag.StringVar(&r.only, "only", "", "names of `faults`, with commas; empty: all")
@@ -85,8 +88,8 @@ func (r *request) run(all *command) {
 	}
 	for _, r.Flavour = range flavours {
 		for nodes := range strings.SplitSeq(r.nodes, ",") {
-			if r.Nodes = map[string]int{"1": 1, "3": 3, "5": 5}[nodes]; r.Nodes == 0 {
-				all.Errorf("%q is not a number of servers that there are faults for", nodes)
+			if err := r.setServers(nodes); err != nil {
+				all.Error(err)
 				return
 			}
 			r.each(all)
@@ -99,6 +102,10 @@ func (r *request) run(all *command) {
 
 // each runs all implementations and modes on one flavour, or the load test.
 func (r *request) each(all *command) {
+	if r.load > 0 && r.Topology != independent {
+		all.Errorf("-load needs a number of servers, not %s", r.Topology)
+		return
+	}
 	if r.load > 0 {
 		c := r.config
 		c.TTL *= 10 // as by default
@@ -106,6 +113,10 @@ func (r *request) each(all *command) {
 		return
 	}
 	for mode := range strings.SplitSeq(r.modes, ",") {
+		if mode == beyond && r.Topology != independent {
+			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, beyond)
+			continue
+		}
 		for client := range strings.SplitSeq(r.makes, ",") {
 			c := r.config
 			c.Make, c.Mode = client, mode

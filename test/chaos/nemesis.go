@@ -18,8 +18,9 @@ const (
 type fault struct {
 	name   string // with its number in the catalogue of faults
 	weight int
-	nodes  int // how many nodes it affects at once
-	least  int // how many there have to be
+	nodes  int  // how many nodes it affects at once
+	role   role // that they have
+	least  int  // how many independent nodes there have to be
 
 	bad     bool // they count towards the limit of unhealthy nodes
 	forgets bool // they may have forgotten locks, so they are unhealthy until those have ended
@@ -76,7 +77,7 @@ type nemesis struct {
 
 func newNemesis(w *world) *nemesis {
 	n := &nemesis{world: w, taken: make([]bool, w.Nodes), dice: rand.New(rand.NewPCG(w.Seed, 2))}
-	for _, f := range catalogue(w.Nodes) {
+	for _, f := range w.catalogue() {
 		only := len(w.Only) == 0 && f.weight > 0 || slices.Contains(w.Only, f.name)
 		if only && w.can(f) && n.fits(f) {
 			n.faults = append(n.faults, f)
@@ -86,6 +87,16 @@ func newNemesis(w *world) *nemesis {
 		w.tb.Fatalf("no fault of mode %s is named in %q", w.Mode, w.Only)
 	}
 	return n
+}
+
+// catalogue lists the faults of the world's topology. Sentinels and clusters promise nothing once
+// data is lost, so of the common faults they get those that lose none and need no quorum.
+func (w *world) catalogue() []fault {
+	common := catalogue(w.Nodes)
+	if w.Topology != independent {
+		common = slices.DeleteFunc(common, func(f fault) bool { return f.forgets || f.beyond || f.least > 0 })
+	}
+	return append(common, w.special...)
 }
 
 // can reports whether the world has what a fault needs.
@@ -159,8 +170,9 @@ func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *strike {
 	n.lock.Lock()
 	defer n.lock.Unlock()
 	s := &strike{Fault: f.name, Client: -1, kind: f, dice: rand.New(rand.NewPCG(seed, 3)), ctx: ctx}
+	suitable := n.nodesIn(f.role)
 	for _, node := range s.dice.Perm(n.Nodes) {
-		if len(s.Nodes) < f.nodes && !n.taken[node] {
+		if len(s.Nodes) < f.nodes && !n.taken[node] && slices.Contains(suitable, node) {
 			s.Nodes = append(s.Nodes, node)
 		}
 	}
@@ -196,6 +208,7 @@ func (n *nemesis) reserve(f fault, s *strike, by int) {
 }
 
 func (n *nemesis) strike(s *strike) {
+	defer recoverStop()
 	f := s.kind
 	if f.clients {
 		s.Client = s.dice.IntN(len(n.world.clients))
@@ -220,6 +233,20 @@ func (n *nemesis) strike(s *strike) {
 func (s *strike) failed(err error) bool {
 	s.void = s.void || err != nil
 	return err != nil
+}
+
+// missing returns the names of the topology's own faults that were asked for, and have not happened yet.
+func (n *nemesis) missing() (names []string) {
+	n.lock.Lock()
+	defer n.lock.Unlock()
+	for _, f := range n.special {
+		wanted := slices.ContainsFunc(n.faults, func(g fault) bool { return g.name == f.name })
+		happened := slices.ContainsFunc(n.past, func(s *strike) bool { return s.Fault == f.name && s.To != 0 && !s.void })
+		if wanted && !happened {
+			names = append(names, f.name)
+		}
+	}
+	return names
 }
 
 // strikes lists what happened.

@@ -158,6 +158,7 @@ func (r *result) failures() (all []string) {
 // summary is what is kept of a result.
 type summary struct {
 	Flavour, Make, Mode           string
+	Topology                      topology `json:",omitempty"`
 	Nodes                         int
 	Seed                          uint64
 	Seconds                       float64
@@ -175,7 +176,7 @@ type summary struct {
 
 func (r *result) summary() summary {
 	s := summary{
-		Flavour: string(r.Flavour), Make: r.Make, Mode: r.Mode, Nodes: r.Nodes, Seed: r.Seed, Seconds: r.took.Seconds(),
+		Flavour: string(r.Flavour), Make: r.Make, Mode: r.Mode, Topology: r.Topology, Nodes: r.Nodes, Seed: r.Seed, Seconds: r.took.Seconds(),
 		Attempts: r.attempts, Granted: r.granted, Holds: r.seen.Holds,
 		Writes: r.seen.Writes, Refused: r.seen.Stale, Lost: r.seen.Lost, Mixed: r.seen.Mixed,
 		TwoIn: len(r.twoIn), TwoInUnpromised: len(r.undue), Problems: r.problems,

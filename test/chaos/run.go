@@ -29,6 +29,12 @@ func (w *world) run() result {
 	begun := time.Now()
 	n := newNemesis(w)
 	w.unleash(n)
+	if tb.Failed() {
+		tb.FailNow() // the servers may be left in any state
+	}
+	if missing := n.missing(); len(missing) > 0 {
+		tb.Errorf("the run has ended without the faults %q", missing)
+	}
 	r := result{config: c, took: time.Since(begun)}
 	time.Sleep(network.Latest) // what was held back has arrived, or is lost
 	r.calm = w.clock.Now()
@@ -51,8 +57,7 @@ func (w *world) run() result {
 	return r
 }
 
-// unleash lets the nemesis work until there are enough acquisitions, or the time
-// is up.
+// unleash lets the nemesis work until there are enough acquisitions and faults, or the time is up.
 func (w *world) unleash(n *nemesis) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.Limit)
 	defer cancel()
@@ -62,7 +67,10 @@ func (w *world) unleash(n *nemesis) {
 		n.run(ctx)
 	}()
 	begun := time.Now()
-	for ctx.Err() == nil && (time.Since(begun) < w.Least || w.resource.count().Holds < w.Acquisitions) {
+	finished := func() bool {
+		return time.Since(begun) >= w.Least && w.resource.count().Holds >= w.Acquisitions && len(n.missing()) == 0
+	}
+	for ctx.Err() == nil && !w.tb.Failed() && !finished() {
 		select {
 		case <-ctx.Done():
 		case <-time.After(50 * time.Millisecond):
@@ -103,7 +111,11 @@ func (w *world) stop() (problems []string) {
 func (c config) own() bool { return isOurs(c.Make) }
 
 func (c config) name() string {
-	return strings.Join([]string{fmt.Sprintf("%sx%d", c.Flavour, c.Nodes), c.Make, c.Mode, fmt.Sprint(c.Seed)}, "-")
+	servers := fmt.Sprintf("%sx%d", c.Flavour, c.Nodes)
+	if c.Topology != independent {
+		servers = fmt.Sprintf("%s-%s", c.Flavour, c.Topology)
+	}
+	return strings.Join([]string{servers, c.Make, c.Mode, fmt.Sprint(c.Seed)}, "-")
 }
 
 func (c config) file(ext string) string { return filepath.Join(c.Dir, c.name()+ext) }

@@ -18,7 +18,8 @@ import (
 // host is a server and its folder.
 type host struct {
 	*redistest.Server
-	dir string
+	dir  string // only of an independent server
+	role role   // under world.mu
 }
 
 // newHost starts a server with an append-only file, so that it keeps its data when it is killed. It

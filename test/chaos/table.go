@@ -22,8 +22,12 @@ func printTable(out io.Writer, all []summary) {
 		if isOurs(s.Make) {
 			refused = fmt.Sprint(s.Refused)
 		}
-		fmt.Fprintf(out, "| %s | %s | %d × %s | %d | %d | %s | %s | %s | %d |\n",
-			s.Make, s.Mode, s.Nodes, s.Flavour, s.Granted, sum(s.Faults), two, lost, refused, len(s.Laws)+len(s.Problems))
+		servers := fmt.Sprintf("%d × %s", s.Nodes, s.Flavour)
+		if s.Topology != independent {
+			servers = fmt.Sprintf("%s, %s", s.Topology, s.Flavour)
+		}
+		fmt.Fprintf(out, "| %s | %s | %s | %d | %d | %s | %s | %s | %d |\n",
+			s.Make, s.Mode, servers, s.Granted, sum(s.Faults), two, lost, refused, len(s.Laws)+len(s.Problems))
 	}
 	fmt.Fprintln(out, "\n| fault | times |\n|---|--:|")
 	counts := make(map[string]int)

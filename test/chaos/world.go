@@ -2,10 +2,8 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -22,7 +20,8 @@ import (
 // config is one run.
 type config struct {
 	Flavour      redistest.Flavour
-	Nodes        int // servers: a quorum of five or three, or one with a queue
+	Topology     topology
+	Nodes        int // servers: a quorum of five or three, or one; other topologies set it themselves
 	Make         string
 	Mode         string
 	Seed         uint64
@@ -46,7 +45,8 @@ type world struct {
 	counts   network.Counts
 	resource *resource
 	clients  []*slot
-	moves    bool // the servers' clocks can be set
+	moves    bool    // the servers' clocks can be set
+	special  []fault // of the topology; a run goes on until each has happened
 
 	mu    sync.Mutex
 	hosts []*host
@@ -71,22 +71,7 @@ func newWorld(tb testing.TB, c config) *world {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(w.resource.close)
-	servers := tb.TempDir()
-	for i := range c.Nodes {
-		w.hosts = append(w.hosts, newHost(tb, c.Flavour, filepath.Join(servers, fmt.Sprint(i))))
-	}
-	w.spare = newHost(tb, c.Flavour, filepath.Join(servers, "spare"))
-	w.moves = true
-	for _, h := range append(slices.Clone(w.hosts), w.spare) {
-		if err := h.FixedClock(); err != nil {
-			tb.Logf("not checked: what comes of clocks that are moved: %v", err)
-			w.moves = false
-			break
-		}
-	}
-	if err := w.declare(); err != nil {
-		tb.Fatal(err)
-	}
+	w.startServers()
 	for i := range c.Clients {
 		w.clients = append(w.clients, w.newSlot(i))
 	}
@@ -116,7 +101,7 @@ func (w *world) declare() error {
 func (w *world) newSlot(number int) *slot {
 	s := &slot{number: number, clock: w.clock, deaths: make(map[string]int64)}
 	s.config = clientConfig{
-		Make: w.Make, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
+		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
 		Sleeps: sleeps(number), Seed: w.Seed*1000 + uint64(number)*100,
 	}
 	for i, h := range w.hosts {
@@ -126,7 +111,12 @@ func (w *world) newSlot(number int) *slot {
 		}
 		w.tb.Cleanup(p.Close)
 		s.proxies = append(s.proxies, p)
-		s.config.Nodes = append(s.config.Nodes, p.Addr)
+	}
+	for _, node := range w.entrances() {
+		s.config.Nodes = append(s.config.Nodes, s.proxies[node].Addr)
+	}
+	if w.Topology != independent {
+		w.hideServers(s)
 	}
 	w.tb.Cleanup(s.kill) // before its networks and the resource close
 	return s

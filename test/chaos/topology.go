@@ -1,0 +1,191 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// topology says how the servers of a run belong together.
+type topology string
+
+const (
+	independent topology = ""          // one server, or a quorum
+	sentinels   topology = "sentinels" // a primary, two replicas and three sentinels
+	cluster     topology = "cluster"   // three primaries with a replica each
+)
+
+// role is what a node does. A node keeps its number and its networks when its role changes.
+type role int
+
+const (
+	primary role = iota // also each independent server
+	replica
+	sentinel
+	anyRole // for a fault that does not choose
+)
+
+// setServers takes one value of the flag -nodes.
+func (c *config) setServers(name string) error {
+	c.Topology = independent
+	c.Nodes = map[string]int{"1": 1, "3": 3, "5": 5}[name]
+	switch t := topology(name); {
+	case t == sentinels, t == cluster:
+		c.Topology = t
+	case c.Nodes == 0:
+		return fmt.Errorf("-nodes has %q, want 1, 3, 5, %s or %s", name, sentinels, cluster)
+	}
+	return nil
+}
+
+func (c config) isQuorum() bool { return c.Topology == independent && c.Nodes > 1 }
+
+// startServers starts the nodes, and adds the faults that only their topology has.
+func (w *world) startServers() {
+	w.tb.Helper()
+	switch w.Topology {
+	case independent:
+		w.startIndependent()
+	case sentinels:
+		w.startSentinels()
+	case cluster:
+		w.startCluster()
+	}
+	w.Nodes = len(w.hosts)
+}
+
+func (w *world) startIndependent() {
+	w.tb.Helper()
+	dir := w.tb.TempDir()
+	for i := range w.Nodes {
+		w.hosts = append(w.hosts, newHost(w.tb, w.Flavour, filepath.Join(dir, fmt.Sprint(i))))
+	}
+	w.spare = newHost(w.tb, w.Flavour, filepath.Join(dir, "spare"))
+	w.moves = true
+	for _, h := range append(slices.Clone(w.hosts), w.spare) {
+		if err := h.FixedClock(); err != nil {
+			w.tb.Logf("not checked: what comes of clocks that are moved: %v", err)
+			w.moves = false
+			break
+		}
+	}
+	if err := w.declare(); err != nil {
+		w.tb.Fatal(err)
+	}
+}
+
+// add makes nodes of running servers.
+func (w *world) add(r role, servers ...*redistest.Server) {
+	for _, s := range servers {
+		w.hosts = append(w.hosts, &host{Server: s, role: r})
+	}
+}
+
+// nodesIn returns the nodes that have a role now.
+func (w *world) nodesIn(r role) (nodes []int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for node, h := range w.hosts {
+		if r == anyRole || h.role == r {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// hostsIn returns the servers of nodesIn.
+func (w *world) hostsIn(r role) (hosts []*host) {
+	for _, node := range w.nodesIn(r) {
+		hosts = append(hosts, w.host(node))
+	}
+	return hosts
+}
+
+// failedOver records that two servers have changed roles.
+func (w *world) failedOver(old, next *redistest.Server) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, h := range w.hosts {
+		switch h.Server {
+		case old:
+			h.role = replica
+		case next:
+			h.role = primary
+		}
+	}
+}
+
+// entrances returns the nodes whose addresses a client is configured with.
+func (w *world) entrances() []int {
+	if w.Topology == sentinels {
+		return w.nodesIn(sentinel)
+	}
+	return w.nodesIn(primary)
+}
+
+// beforePort has the texts that precede a server's port in a reply.
+var beforePort = []string{
+	"127.0.0.1:",          // MOVED and ASK
+	"127.0.0.1\r\n:",      // CLUSTER SLOTS
+	"127.0.0.1 ",          // +switch-master
+	"127.0.0.1\r\n$5\r\n", // SENTINEL GET-MASTER-ADDR-BY-NAME
+	"port\r\n$5\r\n",      // SENTINEL SENTINELS and REPLICAS
+}
+
+// hideServers makes a client learn the addresses of its own proxies in place of the servers'.
+// Otherwise it would get around the faulty networks. All reserved ports have five digits.
+func (w *world) hideServers(s *slot) {
+	var pairs []string
+	for node, h := range w.hosts {
+		_, direct, _ := strings.Cut(h.Addr, ":")
+		_, proxied, _ := strings.Cut(s.proxies[node].Addr, ":")
+		for _, before := range beforePort {
+			pairs = append(pairs, before+direct, before+proxied)
+		}
+	}
+	addresses := strings.NewReplacer(pairs...)
+	for _, p := range s.proxies {
+		p.Rewrite(addresses)
+	}
+}
+
+// await waits for a step of a change of the topology. If it does not come, the run fails: nobody
+// knows any more what is promised.
+func (w *world) await(what string, done func() bool) {
+	const limit = time.Minute // the machine may be busy
+	for deadline := time.Now().Add(limit); !done(); time.Sleep(20 * ms) {
+		if time.Now().After(deadline) {
+			w.tb.Fatalf("not within %v: %s", limit, what)
+		}
+	}
+}
+
+// awaitEach is await for each server in a role.
+func (w *world) awaitEach(r role, what string, done func(*host) bool) {
+	for _, h := range w.hostsIn(r) {
+		w.await(what, func() bool { return done(h) })
+	}
+}
+
+// field returns one value from the reply to a command such as INFO, or "" if there is none.
+func (h *host) field(name string, command ...any) string {
+	text, _ := ask(h, func(ctx context.Context, c *goredis.Client) (string, error) { return c.Do(ctx, command...).Text() })
+	for line := range strings.Lines(text) {
+		if value, found := strings.CutPrefix(line, name+":"); found {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
+
+func (h *host) replication(name string) string { return h.field(name, "info", "replication") }
+
+// linked reports whether a replica is connected to its primary.
+func (h *host) linked() bool { return h.replication("master_link_status") == "up" }

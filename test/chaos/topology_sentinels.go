@@ -1,0 +1,60 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// startSentinels starts sentinels that fail over only on request.
+func (w *world) startSentinels() {
+	w.tb.Helper()
+	s := redistest.StartSentinels(w.tb, w.Flavour, 2, 3)
+	w.add(primary, s.Primary)
+	w.add(replica, s.Replicas...)
+	w.add(sentinel, s.Sentinels...)
+	w.special = []fault{
+		{name: "planned failover", weight: 4, nodes: len(w.hosts), role: anyRole, do: failOverPaused},
+		{name: "sentinel frozen", weight: 4, nodes: 1, role: sentinel, bad: true, do: freeze},
+		{name: "sentinel cut off", weight: 4, nodes: 1, role: sentinel, bad: true, do: cutNode},
+	}
+}
+
+// failOverPaused loses no data: the primary takes no write from before the promotion until it is a
+// replica. SENTINEL FAILOVER alone would leave two primaries for some seconds.
+func failOverPaused(n *nemesis, _ *strike) {
+	old := n.hostsIn(primary)[0]
+	n.awaitEach(replica, "a replica is linked", (*host).linked)
+	old.insist("client", "pause", time.Hour.Milliseconds(), "write")
+	n.awaitEach(replica, "a replica has all writes", func(h *host) bool {
+		offset := old.replication("master_repl_offset")
+		return offset != "" && h.replication("slave_repl_offset") == offset
+	})
+	next := n.promoteReplica()
+
+	// The sentinels can't demote it: the pause blocks their connections at the next PUBLISH.
+	ip, port, _ := strings.Cut(next.Addr, ":")
+	old.insist("replicaof", ip, port)
+	old.insist("client", "unpause")
+	n.failedOver(old.Server, next.Server)
+	n.awaitEach(sentinel, "a sentinel has finished the failover", func(h *host) bool {
+		return strings.Contains(h.field("master0", "info", "sentinel"), "address="+next.Addr)
+	})
+}
+
+// promoteReplica asks a sentinel for a failover, and returns the new primary.
+func (w *world) promoteReplica() *host {
+	leader := w.hostsIn(sentinel)[0]
+	w.await("a sentinel begins the failover", func() bool {
+		return leader.do("sentinel", "failover", redistest.Watched) == nil
+	})
+	replicas := w.hostsIn(replica)
+	var promoted int
+	w.await("a replica is promoted", func() bool {
+		promoted = slices.IndexFunc(replicas, func(h *host) bool { return h.replication("role") == "master" })
+		return promoted >= 0
+	})
+	return replicas[promoted]
+}
