@@ -9,7 +9,7 @@
 # make micro   the benchmarks of single packages
 # make fuzz    each fuzz test for FUZZTIME
 # make soak    simulated schedules on all cores for SOAKTIME, without the race detector
-# make chaos   processes on real servers under faults, five or one, each flavour
+# make chaos   processes on real servers under faults: five, one, sentinels and a cluster, of each flavour
 # make servers only fetches the servers
 
 SHELL    := /usr/bin/env bash -o pipefail
@@ -89,7 +89,7 @@ CHAOSFLAGS ?=
 
 chaos:
 	@mkdir -p .cache && go build -o .cache/chaos-run ./test/chaos
-	@.cache/chaos-run -nodes 5,1 -client ours,redlock,redsync -mode minority,beyond -out .cache/chaos $(CHAOSFLAGS)
+	@.cache/chaos-run -nodes 5,1,sentinels,cluster -client ours,redlock,redsync -mode minority,beyond -out .cache/chaos $(CHAOSFLAGS)
 
 servers:
 	@scripts/servers.sh && scripts/servers-heavy.sh
