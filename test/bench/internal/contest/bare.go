@@ -14,7 +14,7 @@ var deleteIfOwned = goredis.NewScript(`if redis.call("GET", KEYS[1]) == ARGV[1] 
 
 // bareClient sends the two commands of a lock on one server.
 type bareClient struct {
-	conns *goredis.Client
+	conns goredis.UniversalClient
 	c     goredis.Cmdable
 	ttl   time.Duration
 }
@@ -70,7 +70,7 @@ func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) erro
 // has answered: the lower bound for a quorum. Each server gets its commands in order, so that no
 // late SET outlives its own release.
 type bareNodes struct {
-	all    []*goredis.Client
+	all    []goredis.UniversalClient
 	queues []chan func()
 	ttl    time.Duration
 }
@@ -113,7 +113,7 @@ type bareNodesLock struct {
 func (l *bareNodesLock) Lock(context.Context) error {
 	owner := rand.Text()
 	l.owner = owner
-	err := l.b.most(func(c *goredis.Client) error {
+	err := l.b.most(func(c goredis.UniversalClient) error {
 		ok, err := setNX(context.Background(), c, l.key, owner, l.b.ttl)
 		if err == nil && !ok {
 			err = errors.New("held")
@@ -128,7 +128,7 @@ func (l *bareNodesLock) Lock(context.Context) error {
 
 func (l *bareNodesLock) Unlock() error {
 	owner := l.owner
-	return l.b.most(func(c *goredis.Client) error { return deleteOwned(context.Background(), c, l.key, owner) })
+	return l.b.most(func(c goredis.UniversalClient) error { return deleteOwned(context.Background(), c, l.key, owner) })
 }
 
 func (l *bareNodesLock) Token() int64 { return 0 }
@@ -136,7 +136,7 @@ func (l *bareNodesLock) Token() int64 { return 0 }
 var errBehind = errors.New("too much is left behind on this server")
 
 // most calls f for all servers at once, and returns when a majority has succeeded or no longer can.
-func (b *bareNodes) most(f func(*goredis.Client) error) error {
+func (b *bareNodes) most(f func(goredis.UniversalClient) error) error {
 	n := len(b.all)
 	answers := make(chan error, n)
 	for i, c := range b.all {

@@ -38,6 +38,9 @@ func TestRun(t *testing.T) {
 		small(t, "one", 1, 1),
 		small(t, "distinct-0.2ms", 1, 1),
 		small(t, "processes", 3, 1),
+		small(t, "sentinels-free", 1, 2),
+		small(t, "cluster-free", 1, 2),
+		small(t, "quorum-one-1ms", 1, 1),
 		small(t, "waiters", 1, 20),
 		small(t, "handover", 2, 1),
 		small(t, "dead1", 1, 1),
@@ -173,11 +176,11 @@ func TestOverviewIsAboutTheFastestLibrary(t *testing.T) {
 		"processes-0.2ms": {ours: of(30), redsyncPeer: of(40), listPeer: of(50)},
 		"nodes":           {ours: of(10), redsyncPeer: of(40)},
 	}
-	got := overviewTable(a)
+	got := overview.tables(a)
 	for _, want := range []string{
-		"| **64 goroutines, free keys** | 40 / 90 | – | 10 / 20 | – | – | 30 | 1.50 |",
-		"| – `Unsharded` |  |  |  |  |  | 60 | 3.00 |",
-		"| – × list | – | 1.00 | 0.80 | – | – | 0.60 |  |",
+		"| **64 goroutines, free keys** | 40 / 90 | – | 10 / 20 | – | – | 30 | 1.5 |",
+		"| – `Unsharded` |  |  |  |  |  | 60 | 3.0 |",
+		"| over 0.2 ms | – | 50 | 40 | – | – | 30 | 0.75 |",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the table lacks %q:\n%s", want, got)
@@ -231,8 +234,8 @@ func TestOverviewHasRoundedFigures(t *testing.T) {
 		}
 	}
 	a := results{"processes": {ours: {{Round: 1, Values: map[string]float64{"rate": 171, "longest": 428_800}}}}}
-	want := "| – longest wait, ms | – | – | – | – | – | 429 |  |\n"
-	if got := overviewTable(a); !strings.Contains(got, want) {
+	want := "| **longest wait**, 8 processes | – | – | – | – | – | 429 |\n"
+	if got := overview.tables(a); !strings.Contains(got, want) {
 		t.Errorf("the overview lacks %q:\n%s", want, got)
 	}
 }

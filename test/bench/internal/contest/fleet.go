@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 )
 
 // fleet is the processes of one peer in one scenario.
@@ -198,7 +200,8 @@ func (f *fleet) tidy(ctx context.Context) error {
 	}
 	key, _ := (&spec{Peer: f.peer}).key(0)
 	for _, c := range f.servers.clients {
-		if err := c.Del(ctx, key).Err(); err != nil {
+		err := c.Del(ctx, key).Err()
+		if _, elsewhere := goredis.IsMovedError(err); err != nil && !elsewhere {
 			return err
 		}
 	}

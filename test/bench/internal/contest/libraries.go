@@ -13,11 +13,13 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
+
+	"github.com/distmutex/distmutex/internal/redistest"
 )
 
 type redsyncClient struct {
 	rs   *redsync.Redsync
-	all  []*goredis.Client
+	all  []goredis.UniversalClient
 	spec *spec
 }
 
@@ -58,7 +60,7 @@ func (l *redsyncLock) Unlock() error {
 }
 
 type redislockClient struct {
-	c    *goredis.Client
+	c    goredis.UniversalClient
 	l    *redislock.Client
 	spec *spec
 }
@@ -97,8 +99,12 @@ func (l *redislockLock) Token() int64  { return 0 }
 type rueidisClient struct{ l rueidislock.Locker }
 
 func newRueidis(s *spec) (*rueidisClient, error) {
+	client := rueidis.ClientOption{InitAddress: s.Addrs} // it detects a cluster
+	if s.Topology == sentinels {
+		client.Sentinel.MasterSet = redistest.Watched
+	}
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
-		ClientOption:   rueidis.ClientOption{InitAddress: s.Addrs},
+		ClientOption:   client,
 		KeyMajority:    1,
 		NoLoopTracking: true,
 		KeyValidity:    s.ttl(),

@@ -58,18 +58,14 @@ func newOurs(s *spec) (*session, error) {
 func newOursOnRedis(s *spec) (*session, error) {
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Unsharded: s.Peer == oursUnsharded}
 	if s.Peer == oursNew {
-		c := dial(s.Addrs[0])
+		c := dialAll(s)[0]
 		b, err := redis.New(c, o)
 		if err != nil {
 			return nil, err
 		}
 		return newSession(s, b, func() { b.Close(cancelled()); c.Close() })
 	}
-	var urls []string
-	for _, addr := range s.Addrs {
-		urls = append(urls, "redis://"+addr)
-	}
-	b, err := redis.Open(context.Background(), o, urls...)
+	b, err := redis.Open(context.Background(), o, s.Topology.urls(s.Addrs)...)
 	if err != nil {
 		return nil, err
 	}

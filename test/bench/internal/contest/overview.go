@@ -11,68 +11,108 @@ import (
 	"time"
 )
 
-// line is a line of the page's table of locks on Redis.
+// line is a line of a table of the page.
 type line struct {
 	what, scenario string
 	column         column
 	variant        string // of distmutex, which has the line to itself; empty: all locks
-	over           string // figures are multiples of this peer's; empty: they are absolute
 }
 
-var overview = []line{
-	{what: "**1 goroutine, free key**", scenario: "one", column: rate},
-	{what: "– `redis.New`", scenario: "one", column: rate, variant: oursNew},
-	{what: "– allocations a cycle", scenario: "one", column: allocs},
-	{what: "– allocations, `redis.New`", scenario: "one", column: allocs, variant: oursNew},
-	{what: "over 0.2 ms", scenario: "one-0.2ms", column: rate},
-	{what: "– × redislock", scenario: "one-0.2ms", column: rate, over: redislockPeer},
-	{what: "– `redis.New`", scenario: "one-0.2ms", column: rate, variant: oursNew},
-	{what: "over 1 ms", scenario: "one-1ms", column: rate},
-	{what: "**1 goroutine, distinct keys**, over 0.2 ms", scenario: "distinct-0.2ms", column: rate},
-	{what: "– `AsyncUnlock`", scenario: "distinct-0.2ms", column: rate, variant: oursAsync},
-	{what: "– `AsyncUnlock`, × redislock's default", scenario: "distinct-0.2ms", column: rate, variant: oursAsync, over: redislockPeer},
-	{what: "over 1 ms", scenario: "distinct-1ms", column: rate},
-	{what: "– `AsyncUnlock`", scenario: "distinct-1ms", column: rate, variant: oursAsync},
-	{what: "**64 goroutines, free keys**", scenario: "free", column: rate},
-	{what: "– `redis.New`", scenario: "free", column: rate, variant: oursNew},
-	{what: "– `Unsharded`", scenario: "free", column: rate, variant: oursUnsharded},
-	{what: "**32 goroutines, one key**", scenario: "local", column: rate},
-	{what: "**8 processes, one key**", scenario: "processes", column: rate},
-	{what: "– longest wait, ms", scenario: "processes", column: longest},
-	{what: "over 0.2 ms", scenario: "processes-0.2ms", column: rate},
-	{what: "– × list", scenario: "processes-0.2ms", column: rate, over: listPeer},
-	{what: "– longest wait, ms", scenario: "processes-0.2ms", column: longest},
-	{what: "over 1 ms", scenario: "processes-1ms", column: rate},
-	{what: "**5 nodes**, 1 goroutine", scenario: "nodes", column: rate},
-	{what: "one node dead: a cycle, µs", scenario: "dead1", column: median},
-	{what: "16 processes, one key", scenario: "nodes-processes", column: rate},
-	{what: "– longest wait, ms", scenario: "nodes-processes", column: longest},
+// comparison is a section of the page with locks on Redis. It has a table for each unit.
+type comparison struct {
+	peers []string // a library's column has its defaults, and then its best settings
+	rates []line   // cycles/s
+	times []line   // ms
 }
 
-// inOverview are the columns. A library's has its defaults, and then its best settings.
-var inOverview = []string{bare, listPeer, redsyncPeer, redislockPeer, rueidisPeer, ours}
+var overview = comparison{
+	peers: []string{bare, listPeer, redsyncPeer, redislockPeer, rueidisPeer, ours},
+	rates: []line{
+		{what: "**1 goroutine, free key**", scenario: "one", column: rate},
+		{what: "– `redis.New`", scenario: "one", column: rate, variant: oursNew},
+		{what: "over 0.2 ms", scenario: "one-0.2ms", column: rate},
+		{what: "over 1 ms", scenario: "one-1ms", column: rate},
+		{what: "**1 goroutine, distinct keys**, over 0.2 ms", scenario: "distinct-0.2ms", column: rate},
+		{what: "– `AsyncUnlock`", scenario: "distinct-0.2ms", column: rate, variant: oursAsync},
+		{what: "**64 goroutines, free keys**", scenario: "free", column: rate},
+		{what: "– `redis.New`", scenario: "free", column: rate, variant: oursNew},
+		{what: "– `Unsharded`", scenario: "free", column: rate, variant: oursUnsharded},
+		{what: "**32 goroutines, one key**", scenario: "local", column: rate},
+		{what: "**8 processes, one key**", scenario: "processes", column: rate},
+		{what: "over 0.2 ms", scenario: "processes-0.2ms", column: rate},
+		{what: "**5 nodes**, 1 goroutine", scenario: "nodes", column: rate},
+		{what: "16 processes, one key", scenario: "nodes-processes", column: rate},
+	},
+	times: []line{
+		{what: "**longest wait**, 8 processes", scenario: "processes", column: longest},
+		{what: "over 0.2 ms", scenario: "processes-0.2ms", column: longest},
+		{what: "5 nodes, 16 processes", scenario: "nodes-processes", column: longest},
+		{what: "**a cycle**, one of 5 nodes dead", scenario: "dead1", column: medianMillis},
+	},
+}
 
-// overviewTable has the medians over the rounds, and how they were measured. It is empty if none was.
-func overviewTable(a results) string {
+var deployments = comparison{
+	peers: []string{redsyncPeer, redislockPeer, rueidisPeer, ours},
+	rates: []line{
+		{what: "**sentinels**, 64 goroutines, free keys", scenario: "sentinels-free", column: rate},
+		{what: "– `redis.New`", scenario: "sentinels-free", column: rate, variant: oursNew},
+		{what: "8 processes, one key", scenario: "sentinels-processes", column: rate},
+		{what: "**cluster**, 64 goroutines, free keys", scenario: "cluster-free", column: rate},
+		{what: "– `redis.New`", scenario: "cluster-free", column: rate, variant: oursNew},
+		{what: "8 processes, one key", scenario: "cluster-processes", column: rate},
+		{what: "**quorum**, 1 goroutine, free key", scenario: "quorum-one-1ms", column: rate},
+		{what: "8 processes, one key", scenario: "quorum-processes-1ms", column: rate},
+	},
+	times: []line{
+		{what: "**longest wait**, sentinels", scenario: "sentinels-processes", column: longest},
+		{what: "cluster", scenario: "cluster-processes", column: longest},
+		{what: "quorum", scenario: "quorum-processes-1ms", column: longest},
+	},
+}
+
+// scenariosOf returns each scenario of the tables once.
+func scenariosOf(tables ...[]line) (names []string) {
+	for _, l := range slices.Concat(tables...) {
+		if !slices.Contains(names, l.scenario) {
+			names = append(names, l.scenario)
+		}
+	}
+	return names
+}
+
+func (c comparison) scenarios() []string { return scenariosOf(c.rates, c.times) }
+
+// tables has the medians over the rounds, and how they were measured. It is empty if none was.
+func (c comparison) tables(a results) string {
+	figures := func(l line) (cells []string) {
+		for _, peer := range c.peers {
+			cells = append(cells, l.cell(a, peer))
+		}
+		return cells
+	}
+	withMultiple := func(l line) []string {
+		return append(figures(l), multiple(besideFastest(a, l.scenario, cmp.Or(l.variant, ours))))
+	}
+	text := a.table("cycles/s", append(slices.Clone(c.peers), "× fastest library"), c.rates, withMultiple)
+	text += a.table("ms", c.peers, c.times, figures)
+	if text == "" {
+		return ""
+	}
+	return text + a.setup(c.scenarios())
+}
+
+// table has the lines that were measured, and ends with a blank line. It is empty if none was.
+func (a results) table(unit string, heads []string, lines []line, cells func(line) []string) string {
 	var rows strings.Builder
-	for _, l := range overview {
-		if len(a[l.scenario]) == 0 {
-			continue
+	for _, l := range lines {
+		if a.has(l.scenario) {
+			writeRow(&rows, append([]string{l.what}, cells(l)...))
 		}
-		row := []string{l.what}
-		for _, peer := range inOverview {
-			row = append(row, l.cell(a, peer))
-		}
-		times := ""
-		if m := besideFastest(a, l.scenario, cmp.Or(l.variant, ours)); l.column == rate && l.over == "" && !math.IsNaN(m) {
-			times = multiple(m)
-		}
-		writeRow(&rows, append(row, times))
 	}
 	if rows.Len() == 0 {
 		return ""
 	}
-	return header("cycles/s, unless stated", append(slices.Clone(inOverview), "× fastest library")) + rows.String() + "\n" + a.setup()
+	return header(unit, heads) + rows.String() + "\n"
 }
 
 func header(corner string, peers []string) string {
@@ -98,8 +138,6 @@ func (l line) cell(a results, peer string) string {
 		case a.failed(l.scenario, p):
 			figures = append(figures, failedCell)
 		case len(values) == 0:
-		case l.over != "":
-			figures = append(figures, multiple(quantile(a.ratios(l.scenario, p, l.over, l.column.key), 0.5)))
 		default:
 			figures = append(figures, rounded(quantile(values, 0.5)/l.column.unit))
 		}
@@ -125,13 +163,13 @@ func besideFastest(a results, scenario, peer string) float64 {
 	return least
 }
 
-// setup says on what the overview was measured, and how exact its links were.
-func (a results) setup() string {
+// setup says on what the scenarios were measured, and how exact their links were.
+func (a results) setup(names []string) string {
 	var machine string
 	var rounds int
 	added := map[time.Duration][]float64{}
-	for _, l := range overview {
-		sc, _ := find(l.scenario)
+	for _, name := range names {
+		sc, _ := find(name)
 		for _, r := range a.rounds(sc) {
 			machine = r.Server + ", " + r.Machine
 			rounds = max(rounds, r.Round)
@@ -172,12 +210,17 @@ func (a results) figure(scenario, peer string, c column) string {
 	return rounded(a.median(scenario, peer, c))
 }
 
-// multiple shows a ratio; "–" if there is none.
+// multiple shows two digits of a ratio, but at most two decimals; "–" if there is none.
 func multiple(v float64) string {
-	if math.IsNaN(v) || math.IsInf(v, 0) {
+	switch {
+	case math.IsNaN(v) || math.IsInf(v, 0):
 		return "–"
+	case v < 0.995:
+		return fmt.Sprintf("%.2f", v)
+	case v < 9.95:
+		return fmt.Sprintf("%.1f", v)
 	}
-	return fmt.Sprintf("%.2f", v)
+	return rounded(number(fmt.Sprintf("%.2g", v)))
 }
 
 // rounded shows at most three digits of a figure, and commas between thousands; "–"

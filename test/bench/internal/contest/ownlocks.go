@@ -43,61 +43,44 @@ func (sc scenario) reading(goroutines int) scenario {
 	return sc
 }
 
-// ownLockLine is a line of the page's table of PostgreSQL and etcd.
-type ownLockLine struct {
-	what, scenario string
-	column         column
-	over           string // figures are multiples of those in this scenario; empty: they are absolute
-}
-
-var ownLockLines = []ownLockLine{
-	{what: "**PostgreSQL**, free key", scenario: "postgres-1", column: rate},
-	{what: "8 processes, one key", scenario: "postgres-8", column: rate},
-	{what: "– longest wait, ms", scenario: "postgres-8", column: longest},
-	{what: "readers alone: 8 processes of 1 goroutine", scenario: "postgres-8-readers-1", column: rate},
-	{what: "– 32 processes, × 8 processes", scenario: "postgres-32-readers-1", column: rate, over: "postgres-8-readers-1"},
-	{what: "readers alone: 8 processes of 4 goroutines", scenario: "postgres-8-readers-4", column: rate},
-	{what: "– 32 processes, × 8 processes", scenario: "postgres-32-readers-4", column: rate, over: "postgres-8-readers-4"},
-	{what: "**etcd**, free key", scenario: "etcd-1", column: rate},
-	{what: "8 processes, one key", scenario: "etcd-8", column: rate},
-	{what: "32 processes, one key", scenario: "etcd-32", column: rate},
-	{what: "– a hand-over, in round trips", scenario: "etcd-32", column: inReads},
-	{what: "– longest wait, ms", scenario: "etcd-32", column: longest},
-}
-
-// ownLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
-func ownLockTable(a results) string {
-	var rows strings.Builder
-	for _, l := range ownLockLines {
-		if len(a[l.scenario]) > 0 {
-			writeRow(&rows, l.cells(a))
-		}
+// The page's tables of PostgreSQL and etcd.
+var (
+	ownLockRates = []line{
+		{what: "**PostgreSQL**, free key", scenario: "postgres-1", column: rate},
+		{what: "8 processes, one key", scenario: "postgres-8", column: rate},
+		{what: "readers alone: 8 processes", scenario: "postgres-8-readers-1", column: rate},
+		{what: "– 32 processes", scenario: "postgres-32-readers-1", column: rate},
+		{what: "– 8 processes of 4 goroutines", scenario: "postgres-8-readers-4", column: rate},
+		{what: "**etcd**, free key", scenario: "etcd-1", column: rate},
+		{what: "32 processes, one key", scenario: "etcd-32", column: rate},
 	}
-	if rows.Len() == 0 {
-		return ""
+	ownLockWaits = []line{
+		{what: "PostgreSQL, 8 processes", scenario: "postgres-8", column: longest},
+		{what: "etcd, 32 processes", scenario: "etcd-32", column: longest},
 	}
-	head := header("cycles/s, unless stated", []string{"the store's own lock", ours, "× own lock"})
-	return head + rows.String() + "\n" + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
+)
+
+// ownLockTables has the medians over the rounds, and how they were measured. It is empty if none was.
+func ownLockTables(a results) string {
+	const own = "the store's own lock"
+	text := a.table("cycles/s", []string{own, ours, "× own lock"}, ownLockRates, a.ownLockCells)
+	text += a.table("longest wait, ms", []string{own, ours}, ownLockWaits, a.ownLockCells)
+	return text + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
 }
 
-func (l ownLockLine) cells(a results) []string {
+func (a results) ownLockCells(l line) []string {
 	sc, _ := find(l.scenario)
 	own := sc.peers[0]
 	var figures, multiples []string
 	for _, peer := range sc.peers[1:] {
-		figures = append(figures, l.figure(a, peer))
-		if l.column == rate && l.over == "" {
-			multiples = append(multiples, multiple(quantile(a.ratios(l.scenario, peer, own, rate.key), 0.5)))
-		}
+		figures = append(figures, a.figure(l.scenario, peer, l.column))
+		multiples = append(multiples, multiple(quantile(a.ratios(l.scenario, peer, own, rate.key), 0.5)))
 	}
-	return []string{l.what, l.figure(a, own), strings.Join(figures, " / "), strings.Join(multiples, " / ")}
-}
-
-func (l ownLockLine) figure(a results, peer string) string {
-	if l.over == "" || a.failed(l.scenario, peer) {
-		return a.figure(l.scenario, peer, l.column)
+	cells := []string{a.figure(l.scenario, own, l.column), strings.Join(figures, " / ")}
+	if l.column == rate {
+		cells = append(cells, strings.Join(multiples, " / "))
 	}
-	return multiple(a.median(l.scenario, peer, l.column) / a.median(l.over, peer, l.column))
+	return cells
 }
 
 // delaysOf says how long the cheapest requests to a store took. It is empty if none was measured.

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// section is a table of doc/performance.md, between two comments with its name.
+// section is the tables of doc/performance.md between two comments with its name.
 type section struct {
 	name      string
 	scenarios []string // that it shows
@@ -15,16 +15,10 @@ type section struct {
 }
 
 func sections() []section {
-	var ofRedis, ofOwnLocks []string
-	for _, l := range overview {
-		ofRedis = append(ofRedis, l.scenario)
-	}
-	for _, l := range ownLockLines {
-		ofOwnLocks = append(ofOwnLocks, l.scenario)
-	}
 	return []section{
-		{"times", ofRedis, overviewTable},
-		{"own locks", ofOwnLocks, ownLockTable},
+		{"times", overview.scenarios(), overview.tables},
+		{"deployments", deployments.scenarios(), deployments.tables},
+		{"own locks", scenariosOf(ownLockRates, ownLockWaits), ownLockTables},
 		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
 		{"instructions", []string{instructions}, func(a results) string { return a.byPeer(instructions, "a free cycle") }},
 	}
@@ -33,7 +27,7 @@ func sections() []section {
 // pageScenarios returns the scenarios that the page shows, section by section.
 func pageScenarios() (all []scenario) {
 	for _, s := range sections() {
-		for _, name := range slices.Compact(s.scenarios) {
+		for _, name := range s.scenarios {
 			sc, _ := find(name)
 			all = append(all, sc)
 		}
@@ -46,7 +40,7 @@ func (a results) has(scenarios ...string) bool {
 	return !slices.ContainsFunc(scenarios, func(name string) bool { return len(a[name]) == 0 })
 }
 
-// paste puts the tables into a page, and the plot beside it. One that would lack a row stays as it is.
+// paste puts the tables into a page, and the plot beside it. A section that would lack a row stays as it is.
 func paste(a results, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {

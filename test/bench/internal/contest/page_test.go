@@ -67,10 +67,34 @@ func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 	wantParts(t, contents(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
 }
 
+func TestDeploymentsCanBeMeasuredAlone(t *testing.T) {
+	path := copyOfPage(t)
+	before, _, _ := strings.Cut(contents(t, path), "<!-- deployments -->")
+	_, after, _ := strings.Cut(contents(t, path), "<!-- end of deployments -->")
+	a := results{}
+	for _, name := range deployments.scenarios() {
+		a[name] = uniform(7)[name]
+	}
+	if err := paste(a, path); err != nil {
+		t.Fatal(err)
+	}
+	wantParts(t, contents(t, path), before, after,
+		"| **cluster**, 64 goroutines, free keys | 7 / 7 | 7 / 7 | 7 | 7 | 1.0 |",
+		"| quorum | 7 / 7 | – | – | 7 |\n")
+}
+
+func TestMultiplesHaveTwoDigits(t *testing.T) {
+	for v, want := range map[float64]string{0.062: "0.06", 0.946: "0.95", 0.999: "1.0", 1.39: "1.4", 9.97: "10", 133.69: "130"} {
+		if got := multiple(v); got != want {
+			t.Errorf("%v is shown as %q, want %q", v, got, want)
+		}
+	}
+}
+
 func TestTableOfOwnLocks(t *testing.T) {
 	of := func(cycles int) []record {
 		var r record
-		round := report{Workers: []worker{{Cycles: cycles}}, Sums: map[string]float64{"seconds": 1}}
+		round := report{Workers: []worker{{Cycles: cycles, Longest: 1e6 / float64(cycles)}}, Sums: map[string]float64{"seconds": 1}}
 		r.fill(round, info{}, delays{read: 2000, write: 4000})
 		return []record{r}
 	}
@@ -79,17 +103,17 @@ func TestTableOfOwnLocks(t *testing.T) {
 		"postgres-32-readers-1": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
 		"etcd-32":               {concurrencyPeer: of(100), ours: of(200)},
 	}
-	wantParts(t, ownLockTable(a),
-		"| readers alone: 8 processes of 1 goroutine | 100 | 20 / 50 | 0.20 / 0.50 |",
-		"| – 32 processes, × 8 processes | 4.00 | 0.50 / failed |  |",
-		"| – a hand-over, in round trips | 5 | 2.5 |  |",
+	wantParts(t, ownLockTables(a),
+		"| readers alone: 8 processes | 100 | 20 / 50 | 0.20 / 0.50 |",
+		"| – 32 processes | 400 | 10 / failed | 0.03 / – |",
+		"| etcd, 32 processes | 10 | 5 |\n",
 		"a round trip took 2.0 to 2.0 ms, and with a write 4.0 to 4.0 ms")
 }
 
 func TestFailedTuningDoesNotFlatterUs(t *testing.T) {
 	a := uniform(7)
 	a["free"][redislockPeer+duplex] = []record{{Err: "it hung"}}
-	wantParts(t, overviewTable(a), "| **64 goroutines, free keys** | 7 / 7 | – | 7 / 7 | 7 / failed | 7 | 7 |  |")
+	wantParts(t, overview.tables(a), "| **64 goroutines, free keys** | 7 / 7 | – | 7 / 7 | 7 / failed | 7 | 7 | – |")
 }
 
 func TestPeerThatFailsLeavesTheOthers(t *testing.T) {

@@ -88,7 +88,7 @@ func openPeer(s *spec) (Client, error) {
 
 func dial(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }
 
-func closeAll(clients []*goredis.Client) {
+func closeAll(clients []goredis.UniversalClient) {
 	for _, c := range clients {
 		c.Close()
 	}

@@ -29,18 +29,18 @@ var panels = []panel{
 	{"local", rate},
 }
 
-// worstRow returns the rate of the overview in which distmutex is farthest behind the fastest
+// worstRow returns the rate on Redis in which distmutex is farthest behind the fastest
 // library, both with their best settings.
 func worstRow(a results) (worst panel) {
 	least := math.Inf(1)
-	for _, l := range overview {
+	for _, l := range slices.Concat(overview.rates, deployments.rates) {
 		var multiples []float64
 		for peer := range a[l.scenario] {
 			if isOurs(peer) {
 				multiples = append(multiples, besideFastest(a, l.scenario, peer))
 			}
 		}
-		if l.column == rate && len(multiples) > 0 && slices.Max(multiples) < least {
+		if len(multiples) > 0 && slices.Max(multiples) < least {
 			worst, least = panel{l.scenario, rate}, slices.Max(multiples)
 		}
 	}

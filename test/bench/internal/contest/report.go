@@ -33,6 +33,7 @@ var (
 	inWrites = column{head: "in writes", key: "in writes", unit: 1, digits: 1}
 
 	median        = column{head: "median, µs", key: "cycle median", unit: 1}
+	medianMillis  = column{head: "median, ms", key: "cycle median", unit: 1000, digits: 1}
 	tail          = column{head: "99 %, µs", key: "cycle p99", unit: 1}
 	inHealthy     = column{head: "× healthy", key: "cycle median in healthy", unit: 1, digits: 2}
 	tailInHealthy = column{head: "99 % × healthy", key: "cycle p99 in healthy", unit: 1, digits: 2}

@@ -51,15 +51,39 @@ var (
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true, Patient: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
 	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(concurrent, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true, Patient: true}, columns: cycleColumns}
+	freeKeys = scenario{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat(allTunings(bare), concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true, Patient: true}, columns: cycleColumns}
 	eightProcesses = scenario{name: "processes", what: "8 processes, one key", peers: contending, servers: 1, processes: 8, length: contendedRound,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
 )
 
-// over returns the scenario with a link in front of its server.
+// over returns the scenario with a link in front of each server.
 func (sc scenario) over(link time.Duration) scenario {
 	ms := micros(link) / 1000
 	sc.name, sc.what, sc.link = fmt.Sprintf("%s-%gms", sc.name, ms), fmt.Sprintf("%s, over %g ms", sc.what, ms), link
 	return sc
+}
+
+// on returns a scenario of one server for sentinels or a cluster. It leaves out the bounds and
+// Unsharded, which one server shows.
+func (sc scenario) on(t topology) scenario {
+	sc.name = fmt.Sprintf("%s-%s", t, sc.name)
+	sc.what = fmt.Sprintf("%s, %s", t, sc.what)
+	sc.job.Topology = t
+	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool {
+		return untuned(peer) == bare || peer == listPeer || peer == oursUnsharded
+	})
+	return sc
+}
+
+// onQuorum returns a scenario of one server for three, in different zones.
+func (sc scenario) onQuorum() scenario {
+	sc.name = "quorum-" + sc.name
+	sc.what = "3 nodes, " + sc.what
+	sc.servers = 3
+	sc.peers = []string{redsyncPeer, redsyncPeer + tuned, ours}
+	sc.length *= 2 // a hand-over takes several round trips
+	return sc.over(farLink)
 }
 
 // find returns the scenario with a name.
@@ -74,8 +98,7 @@ func find(name string) (sc scenario, found bool) {
 var scenarios = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
 	distinctKeys, distinctKeys.over(nearLink), distinctKeys.over(farLink),
-	{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat(allTunings(bare), concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true, Patient: true}, columns: cycleColumns},
+	freeKeys,
 	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrent), ours), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
 	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
@@ -89,6 +112,10 @@ var scenarios = []scenario{
 		job: spec{Job: "cycles", Clients: 8, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
 	{name: "handover", what: "hand-over between two processes: from before Unlock to after the other's Lock", peers: contending, servers: 1, processes: 2, length: time.Second,
 		job: spec{Job: "handover", Clients: 1, Goroutines: 1}, columns: []column{handover, handoverTail, ping, inPings, rested, inRested}},
+
+	freeKeys.on(sentinels), eightProcesses.on(sentinels),
+	freeKeys.on(cluster), eightProcesses.on(cluster),
+	oneGoroutine.onQuorum(), eightProcesses.onQuorum(),
 
 	nodeScenario("nodes", "5 nodes, 1 goroutine, free key"),
 	sickScenario("dead1", "5 nodes, one dead", func(s *servers) { s.all[0].Kill() }),

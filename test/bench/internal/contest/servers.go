@@ -66,22 +66,21 @@ func (h *host) end(err *error) {
 
 // servers are those of all peers, or of one.
 type servers struct {
-	all     []*redistest.Server
+	all     []*redistest.Server // without replicas and sentinels
 	addrs   []string
 	clients []*goredis.Client
-	delays  delays // zero without a link
+	delays  delays // of the last link; zero without one
 	version string
 	healthy *servers // as many servers without faults; nil if these have none either
 }
 
-func (h *host) start(f redistest.Flavour, n int) *servers {
+func (h *host) start(f redistest.Flavour, sc scenario) *servers {
 	s := &servers{}
-	if n == 0 {
+	if sc.servers == 0 {
 		return s
 	}
 	redistest.NeedsControl(h, f)
-	s.all = redistest.Start(h, f, n)
-	s.addrs = redistest.Addrs(s.all)
+	s.all, s.addrs = sc.job.Topology.start(h, f, sc.servers)
 	for _, one := range s.all {
 		s.clients = append(s.clients, one.Client())
 	}

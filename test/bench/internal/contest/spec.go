@@ -10,6 +10,7 @@ type spec struct {
 	Job        string
 	Peer       string
 	Store      store
+	Topology   topology
 	Addrs      []string
 	Processes  int // of this peer
 	Clients    int // independent ones in this process, each with connections of its own

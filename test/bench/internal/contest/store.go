@@ -38,13 +38,13 @@ func (r request) median(ctx context.Context) (float64, error) {
 	return quantile(took, 0.5), nil
 }
 
-// serve starts the servers of a scenario, behind its link. They end with the host.
+// serve starts the servers of a scenario, each behind a link if it has one. They end with the host.
 func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*servers, error) {
 	var s *servers
 	var connect func(addr string) requests
 	switch sc.job.Store {
 	case onRedis:
-		s = h.start(f, sc.servers)
+		s = h.start(f, sc)
 		connect = h.redisRequests
 	case onPostgres:
 		s = h.startPostgres()
@@ -54,16 +54,20 @@ func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*se
 		connect = h.etcdRequests
 	}
 	if sc.fault != nil {
-		s.healthy = h.start(f, sc.servers)
+		s.healthy = h.start(f, sc)
 	}
 	if sc.link == 0 {
 		return s, nil
 	}
-	l := h.link(s.addrs[0], sc.link)
-	s.addrs = []string{l.addr}
-	var err error
-	s.delays, err = l.calibrate(ctx, connect(l.server), connect(l.addr))
-	return s, err
+	for i, addr := range s.addrs {
+		l := h.link(addr, sc.link)
+		s.addrs[i] = l.addr
+		var err error
+		if s.delays, err = l.calibrate(ctx, connect(l.server), connect(l.addr)); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
 }
 
 func (h *host) redisRequests(addr string) requests {

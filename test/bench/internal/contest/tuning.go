@@ -59,21 +59,17 @@ func (a results) bestTuned(scenario, library string) string {
 	return best
 }
 
-// dialAll returns a client of each server.
-func dialAll(s *spec) []*goredis.Client {
-	var all []*goredis.Client
-	for _, a := range s.Addrs {
-		o := &goredis.Options{Addr: a}
-		if s.tuned() {
-			o.PoolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
-		}
-		all = append(all, goredis.NewClient(o))
+// dialAll returns the clients of a peer: several for a quorum, and else one.
+func dialAll(s *spec) []goredis.UniversalClient {
+	poolSize := 0
+	if s.tuned() {
+		poolSize = max(s.Goroutines, 10*runtime.GOMAXPROCS(0)) // at least the default
 	}
-	return all
+	return s.Topology.clients(s.Addrs, poolSize)
 }
 
 // autoPipeline returns c behind the AutoPipeline of the peer's tuning, if that has one. It ends with c.
-func autoPipeline(s *spec, c *goredis.Client) (goredis.UniversalClient, error) {
+func autoPipeline(s *spec, c goredis.UniversalClient) (goredis.UniversalClient, error) {
 	o := goredis.DefaultBlockingAutoPipelineOptions()
 	switch strings.TrimPrefix(s.Peer, untuned(s.Peer)) {
 	case pipelined:
