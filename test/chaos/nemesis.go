@@ -151,7 +151,11 @@ func (n *nemesis) run(ctx context.Context) {
 	n.background(0)
 }
 
+// draw chooses a fault by weight. It prefers a missing one, so that a short run does not depend on luck.
 func (n *nemesis) draw() fault {
+	if missing := n.missing(); len(missing) > 0 && n.dice.IntN(4) == 0 {
+		return missing[n.dice.IntN(len(missing))]
+	}
 	sum := 0
 	for _, f := range n.faults {
 		sum += max(1, f.weight)
@@ -235,18 +239,18 @@ func (s *strike) failed(err error) bool {
 	return err != nil
 }
 
-// missing returns the names of the topology's own faults that were asked for, and have not happened yet.
-func (n *nemesis) missing() (names []string) {
+// missing returns the topology's own faults that were asked for, and have not happened yet.
+func (n *nemesis) missing() (faults []fault) {
 	n.lock.Lock()
 	defer n.lock.Unlock()
 	for _, f := range n.special {
 		wanted := slices.ContainsFunc(n.faults, func(g fault) bool { return g.name == f.name })
 		happened := slices.ContainsFunc(n.past, func(s *strike) bool { return s.Fault == f.name && s.To != 0 && !s.void })
 		if wanted && !happened {
-			names = append(names, f.name)
+			faults = append(faults, f)
 		}
 	}
-	return names
+	return faults
 }
 
 // strikes lists what happened.

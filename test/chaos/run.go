@@ -32,8 +32,8 @@ func (w *world) run() result {
 	if tb.Failed() {
 		tb.FailNow() // the servers may be left in any state
 	}
-	if missing := n.missing(); len(missing) > 0 {
-		tb.Errorf("the run has ended without the faults %q", missing)
+	for _, f := range n.missing() {
+		tb.Errorf("the run has ended without the fault %q", f.name)
 	}
 	r := result{config: c, took: time.Since(begun)}
 	time.Sleep(network.Latest) // what was held back has arrived, or is lost
