@@ -11,8 +11,8 @@ import (
 var queues = queueTable{byKey: make(map[string][]*queue)}
 
 // queueTable decides which waiter makes an early try. Only one can win, and the tries of all others would
-// delay the holder's requests in the client's pool. So each hint goes to one waiter, and a key has one
-// early try at a time.
+// delay the holder's requests in the client's pool. So a key has one early try at a time, and that try
+// stands for all waiters that need at least the same keys.
 type queueTable struct {
 	mu    sync.Mutex          // also guards all queues and members
 	byKey map[string][]*queue // a queue for each list of clients
@@ -34,7 +34,8 @@ type queue struct {
 	watch   *watch
 
 	members []*member // in the order of arrival
-	hint    hint      // no try has followed it yet
+	hinted  []*member // those for which no try has followed the hint yet
+	hint    hint      // noHint if hinted is empty
 	trying  *member   // whose turn it is, or nil
 }
 
@@ -52,6 +53,9 @@ func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *mem
 	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
 		q := t.queueOf(clients, key)
 		q.members = append(q.members, m)
+		if q.hint != noHint { // it may have come after the try of m
+			q.hinted = append(q.hinted, m)
+		}
 		m.queues = append(m.queues, q)
 	}
 	return m
@@ -73,7 +77,7 @@ func (t *queueTable) queueOf(clients []goredis.UniversalClient, key string) *que
 func (t *queueTable) notify(q *queue, h hint) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	q.hint = max(q.hint, h)
+	q.hintAll(h)
 	q.offerTurn()
 }
 
@@ -85,12 +89,12 @@ func (t *queueTable) wait(m *member, ready bool) {
 	m.endTurn()
 }
 
-// dropHints ends the pause of m, which has the lock or is about to try anyway. That settles all hints so far.
-func (t *queueTable) dropHints(m *member) {
+// endPause ends the pause of m, which has won the lock or is about to try anyway.
+func (t *queueTable) endPause(m *member, won bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
-		q.hint = noHint
+		q.dropHint(func(other *member) bool { return won || m.triesFor(other) })
 		q.watch.released.reset()
 	}
 	m.ready = false
@@ -103,8 +107,9 @@ func (t *queueTable) leave(m *member) {
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
 		if q.trying == m {
-			q.hint = released
+			q.hintAll(released)
 		}
+		q.dropHint(func(other *member) bool { return other == m })
 		q.members = without(q.members, m)
 		if len(q.members) == 0 {
 			t.remove(q)
@@ -122,12 +127,25 @@ func (t *queueTable) remove(q *queue) {
 	}
 }
 
+func (q *queue) hintAll(h hint) {
+	q.hint = max(q.hint, h)
+	q.hinted = append(q.hinted[:0], q.members...)
+}
+
+// dropHint takes the hint from the members for which it is settled.
+func (q *queue) dropHint(settled func(*member) bool) {
+	q.hinted = slices.DeleteFunc(q.hinted, settled)
+	if len(q.hinted) == 0 {
+		q.hint = noHint
+	}
+}
+
 // offerTurn gives a pending hint to the first member that can try now.
 func (q *queue) offerTurn() {
-	if q.hint == noHint || q.busy() {
+	if q.busy() {
 		return
 	}
-	for _, m := range q.members {
+	for _, m := range q.hinted {
 		if m.ready && !slices.ContainsFunc(m.queues, (*queue).busy) {
 			m.startTurn()
 			return
@@ -137,11 +155,21 @@ func (q *queue) offerTurn() {
 
 func (q *queue) busy() bool { return q.trying != nil }
 
+// triesFor reports whether other needs all keys of m, so that it would be refused if m is.
+func (m *member) triesFor(other *member) bool {
+	for _, q := range m.queues {
+		if !slices.Contains(other.queues, q) {
+			return false
+		}
+	}
+	return true
+}
+
 func (m *member) startTurn() {
 	reason := noHint
 	for _, q := range m.queues {
 		reason = max(reason, q.hint)
-		q.hint = noHint
+		q.dropHint(m.triesFor)
 		q.trying = m
 	}
 	m.ready = false

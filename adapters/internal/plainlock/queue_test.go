@@ -92,14 +92,41 @@ func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
 		c.release("b")
 		c.release("c")
 		c.wantTries("unrelated")
-		time.Sleep(10 * tryTime)
-		c.wantTries("second") // for the releases during the first try
-
-		c.release("k")
+		time.Sleep(tryTime)
+		c.wantTries("second")
+		time.Sleep(tryTime)
 		c.wantTries("third")
 		c.release("k")
 		time.Sleep(10 * tryTime)
 		c.wantTries() // each has had its try of this pause
+	})
+}
+
+func TestRefusalStandsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.add("pair", "a", "k")
+		c.add("same pair", "k", "a")
+		c.add("single", "k")
+		c.add("second single", "k")
+		c.add("other pair", "b", "k")
+		c.release("k")
+		time.Sleep(10 * tryTime)
+		c.wantTries("pair", "single")
+	})
+}
+
+func TestReleaseDuringATryLeadsToAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.add("first", "k")
+		c.add("second", "k")
+		c.add("third", "k")
+		c.release("k")
+		c.wantTries("first")
+		c.release("k")
+		time.Sleep(10 * tryTime)
+		c.wantTries("second")
 	})
 }
 

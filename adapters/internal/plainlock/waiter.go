@@ -27,7 +27,7 @@ type Waiter struct {
 // Pause waits for d or the end of ctx. It returns true as soon as a call of early has won the lock.
 // After false, the caller either tries or calls Close.
 //
-// Among the waiters for a key that use the same clients, one calls early when the subscription begins, and
+// Among the waiters with the same keys and clients, one calls early when the subscription begins, and
 // one for each release. A waiter does that for one release of each pause, so a busy lock at most doubles its tries.
 func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) (won bool) {
 	if ctx.Err() != nil {
@@ -49,11 +49,11 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) 
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
-			queues.dropHints(w.member)
+			queues.endPause(w.member, false)
 			return false
 		case reason := <-w.member.turn:
 			if early() {
-				queues.dropHints(w.member)
+				queues.endPause(w.member, true)
 				return true
 			}
 			ready = reason != released
