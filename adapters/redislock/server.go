@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -13,12 +14,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
+var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
+
 // server is the store of New.
 type server struct{ client RedisClient }
 
 func (s server) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
-	if _, queues := s.client.(goredis.Pipeliner); queues { // its empty reply would count as a success
-		return nil, &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
+	if _, queues := s.client.(goredis.Pipeliner); queues { // its Exec would take a lock that nobody holds
+		return nil, errPipeline
 	}
 	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
 	h.announces = plainlock.Announces(s.client, keys[0])
@@ -88,9 +91,17 @@ func (h *serverHold) context(ctx context.Context) (context.Context, context.Canc
 // run returns refusal if the script refuses. It does not wrap errors, since programs compare them with ==.
 // Mocks answer as the original's scripts do: Nil for a refusal, and anything for a success.
 func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {
-	reply, err := script.Run(ctx, h.client, h.keys, args...).Result()
-	if errors.Is(err, goredis.Nil) || err == nil && reply == int64(0) {
+	cmd := script.Run(ctx, h.client, h.keys, args...)
+	reply, err := cmd.Result()
+	switch {
+	case errors.Is(err, goredis.Nil):
 		return refusal
+	case err != nil:
+		return err
+	case reply == int64(0):
+		return refusal
+	case reply == nil && strings.HasPrefix(cmd.Name(), "eval"): // not sent yet; a mock's empty result names no command
+		return errPipeline
 	}
-	return err
+	return nil
 }

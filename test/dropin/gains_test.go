@@ -191,3 +191,12 @@ func TestPipelineObtainsNoLock(t *testing.T) {
 		t.Errorf("got %v and %d commands, want an *InvalidError and none", err, pipeline.Len())
 	}
 }
+
+func TestWrappedPipelineObtainsNoLock(t *testing.T) {
+	type wrapper struct{ goredis.Scripter }
+	pipeline := redistest.NewClient(t, redistest.Unused(t)).Pipeline()
+	_, err := redislock.Obtain(t.Context(), wrapper{pipeline}, "k", time.Hour, nil)
+	if _, ok := errors.AsType[*backend.InvalidError](err); !ok {
+		t.Errorf("got %v, want an *InvalidError", err)
+	}
+}
