@@ -123,3 +123,11 @@ func ExampleSession_TTL() {
 	fmt.Println("a term is", usual, "and can be set to", longest)
 	// Output: a term is 10s and can be set to 24h0m0s
 }
+
+func ExampleSession_MaxHold() {
+	locks, _ := mutex.NewSession(memory.New(nil), nil)
+	defer locks.Close(context.Background())
+
+	fmt.Println("a holder that hangs loses its lock after", locks.MaxHold())
+	// Output: a holder that hangs loses its lock after 1h0m0s
+}
