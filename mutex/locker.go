@@ -88,12 +88,12 @@ func (e *waitingError) summary() string {
 	return server + " can't be used, and Lock keeps waiting for it"
 }
 
-// logMessage returns the message with which slog gets a reported error.
-func logMessage(err error) string {
+// logEntry returns the message and the error with which slog gets a reported error.
+func logEntry(err error) (message string, cause error) {
 	if waiting, ok := errors.AsType[*waitingError](err); ok {
-		return "distmutex: " + waiting.summary()
+		return "distmutex: " + waiting.summary(), waiting.cause
 	}
-	return unreturnable
+	return unreturnable, err
 }
 
 // server returns the name of the backend, if it has one.
@@ -168,7 +168,8 @@ func (l *locker) report(err error) {
 	if m, ok := l.m.(*Leased); ok {
 		m.s.opts.Report(m.key, err)
 	} else {
-		slog.Error(logMessage(err), "error", err)
+		message, cause := logEntry(err)
+		slog.Error(message, "error", cause)
 	}
 }
 

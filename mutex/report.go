@@ -45,5 +45,6 @@ func logReport(key string, err error) {
 		slog.Info("distmutex: a fault is over", "key", key, "detail", err)
 		return
 	}
-	slog.Error(logMessage(err), "key", key, "error", err)
+	message, cause := logEntry(err)
+	slog.Error(message, "key", key, "error", cause)
 }

@@ -52,6 +52,9 @@ func TestFirstProgramOnRedis(t *testing.T) {
 		for lines := bufio.NewScanner(stderr); lines.Scan(); {
 			t.Log(lines.Text())
 			if strings.Contains(lines.Text(), want) {
+				if strings.Count(lines.Text(), "keeps waiting") > 1 {
+					t.Error("the line repeats itself")
+				}
 				return
 			}
 		}
