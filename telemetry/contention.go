@@ -13,6 +13,7 @@ import (
 // holder identifies a hold that is in somebody's way. It never changes.
 type holder struct {
 	token backend.Token     // zero for readers, and if the store does not tell it
+	lease backend.Token     // the token that the store has for it; see mutex.Event.LeaseToken
 	span  trace.SpanContext // of its Lock; valid only if that was traced in this process
 }
 
@@ -29,7 +30,13 @@ type lockID struct {
 type contention struct {
 	mu    sync.Mutex
 	locks map[lockID]*lockState
+
+	// A lost hold blocks its session until Unlock, which is no event. The next call for the lock shows it.
+	lost map[lockID]*holder
 }
+
+// maxLost bounds the lost holds that a layer remembers.
+const maxLost = 1024
 
 // lockState exists while a lock is held or asked for.
 type lockState struct {
@@ -104,6 +111,7 @@ func (c *contention) leave(id lockID) (unanswered bool) {
 func (c *contention) ask(id lockID, v *verb) {
 	c.update(id, func(s *lockState) {
 		s.asking++
+		delete(c.lost, id)
 		if v != wait {
 			s.unanswered = true
 		}
@@ -132,8 +140,27 @@ func (c *contention) addHold(id lockID, h localHold) (e *list.Element) {
 	return e
 }
 
-func (c *contention) removeHold(id lockID, e *list.Element) {
-	c.update(id, func(s *lockState) { s.holds.Remove(e) })
+func (c *contention) removeHold(id lockID, e *list.Element, lost bool) {
+	c.update(id, func(s *lockState) {
+		h := s.holds.Remove(e).(localHold)
+		if !lost {
+			return
+		}
+		for old := range c.lost {
+			if len(c.lost) < maxLost {
+				break
+			}
+			delete(c.lost, old)
+		}
+		c.lost[id] = h.holder
+	})
+}
+
+// lostHolder returns the hold that was lost since the store was last asked for the lock, or nil.
+func (c *contention) lostHolder(id lockID) *holder {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lost[id]
 }
 
 // block tells the Locks that were not blocked so far who is in their way now, if anybody is.

@@ -88,8 +88,9 @@
 // with the cause other those that failed otherwise and were not canceled.
 //
 // A stall is a series of blocked Locks of one key. It ends when the process gets the lock or sees
-// another holder's token, and after ten minutes without such a Lock. So it stays short while a
-// lock is only busy. A caller that never gives up shows only in distmutex.waiting.
+// another holder's token, and after ten minutes without such a Lock: 90 seconds for a semaphore, or
+// if the holder has no token. So it stays short while a lock is only busy, unless the session spends
+// minutes in the store's queue. A caller that never gives up shows only in distmutex.waiting.
 //
 // The folder deploy has alert rules for Prometheus and a dashboard for Grafana.
 //

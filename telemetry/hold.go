@@ -43,7 +43,7 @@ func (t *Instrumentation) holderOf(key string, refusal backend.Lease) *holder {
 	if local, ok := t.holders.Load(leaseID{key, refusal.Token}); ok {
 		return local.(*holder)
 	}
-	return &holder{token: refusal.Token}
+	return &holder{token: refusal.Token, lease: refusal.Token}
 }
 
 func (l *layer) acquired(ctx context.Context, e mutex.Event) {
@@ -62,7 +62,10 @@ func (l *layer) acquired(ctx context.Context, e mutex.Event) {
 		l.t.meters.count(ctx, l.t.meters.held, 1, e.Key)
 	}
 
-	p := part{lease: leaseID{e.Key, e.LeaseToken}, holder: &holder{e.Token, o.span.SpanContext()}}
+	p := part{
+		lease:  leaseID{e.Key, e.LeaseToken},
+		holder: &holder{token: e.Token, lease: e.LeaseToken, span: o.span.SpanContext()},
+	}
 	p.element = l.contention.addHold(o.lock.id, localHold{p.holder, e.Reader})
 	if e.LeaseToken != 0 && o.recorded {
 		l.t.holders.Store(p.lease, p.holder)
@@ -105,7 +108,7 @@ func (l *layer) ended(ctx context.Context, e mutex.Event) func(error) {
 	key, why := e.Key, e.Why // or e would escape, also while nothing records
 	return func(loss error) {
 		if p, ok := o.lock.hold.endPart(key, why, loss); ok {
-			l.contention.removeHold(o.lock.id, p.element)
+			l.contention.removeHold(o.lock.id, p.element, loss != nil)
 			l.t.holders.CompareAndDelete(p.lease, p.holder) // the lease may have been handed over
 		}
 	}

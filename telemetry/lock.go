@@ -160,6 +160,9 @@ func (c *lockCall) end(out outcome) outcome {
 		c.holder = c.blocker.Load()
 	}
 	out.cause = c.causeOf(out, unanswered)
+	if out.cause == blocked && c.holder == nil {
+		c.holder = c.l.contention.lostHolder(c.id)
+	}
 	if c.o.metrics {
 		c.measureStall(out)
 	}
@@ -219,7 +222,7 @@ func (c *lockCall) measureStall(out outcome) {
 	}
 	var token backend.Token
 	if c.holder != nil && !c.isSemaphore() { // another token may be another slot's
-		token = c.holder.token
+		token = c.holder.lease
 	}
 	m := c.l.t.meters
 	m.took(c.ctx, m.stall, c.l.stalls.extend(id, token), labels{key: c.id.key})

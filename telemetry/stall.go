@@ -11,6 +11,10 @@ const (
 	// stallGap is the time without a caller that gives up after which a stall counts as over.
 	stallGap = 10 * time.Minute
 
+	// tokenlessGap replaces stallGap if no token shows that the holder is still the same. It is well below
+	// the five minutes of the alert, or two unrelated time-outs would look like a stuck lock.
+	tokenlessGap = 90 * time.Second
+
 	// maxStalls bounds the locks whose stalls a layer remembers.
 	maxStalls = 1024
 )
@@ -43,7 +47,11 @@ func (all *stalls) extend(id stallID, holder backend.Token) time.Duration {
 		all.dropStalest()
 	}
 	changedHands := holder != 0 && s.holder != 0 && holder != s.holder
-	if !known || changedHands || now.Sub(s.last) > stallGap {
+	gap := stallGap
+	if holder == 0 || s.holder == 0 {
+		gap = tokenlessGap
+	}
+	if !known || changedHands || now.Sub(s.last) > gap {
 		s = stall{first: now}
 	}
 	if holder != 0 {

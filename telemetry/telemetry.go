@@ -104,6 +104,7 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	}
 	l := &layer{t: t}
 	l.contention.locks = make(map[lockID]*lockState)
+	l.contention.lost = make(map[lockID]*holder)
 	l.stalls.byID = make(map[stallID]stall)
 	l.next, _ = backend.As[mutex.Observer](b)
 	if named, ok := backend.As[backend.Namer](b); ok {

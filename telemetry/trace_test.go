@@ -11,8 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
@@ -315,10 +317,73 @@ func TestStallLastsWhileOneHolderBlocks(t *testing.T) {
 				tc.between(a)
 				synctest.Wait()
 				b.request(time.Second, b.m.Lock)
-				if got := b.metrics(); !slices.Contains(got, "stall.duration{} "+tc.want) {
-					t.Errorf("want stalls of %s in\n%s", tc.want, strings.Join(got, "\n"))
-				}
+				b.wantStalls(tc.want)
 			})
 		})
 	}
+}
+
+func (r *rig) wantStalls(want string) {
+	r.t.Helper()
+	if got := r.metrics(); !slices.Contains(got, "stall.duration{} "+want) {
+		r.t.Errorf("want stalls of %s in\n%s", want, strings.Join(got, "\n"))
+	}
+}
+
+// After a hand-over, the holder's session and the store know one hold by different tokens.
+func TestStallLastsBehindAnUntracedHandOver(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, r *rig) {
+		r.reader = sdkmetric.NewManualReader()
+		tel, err := telemetry.New(&telemetry.Options{
+			TracerProvider: noop.NewTracerProvider(),
+			MeterProvider:  sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader)),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := tel.Middleware(r.server)
+		r.use(b, &mutex.Options{})
+		held := r.m
+		r.lock()
+		time.AfterFunc(5*ms, func() { held.Unlock(t.Context()) })
+		r.lock()
+		defer held.Unlock(t.Context())
+
+		r.use(b, nil)
+		r.request(time.Second, held.Lock)
+		r.request(time.Second, r.m.Lock)
+		r.wantStalls("2: 1s")
+	})
+}
+
+func TestStallWithoutATokenNeedsFrequentCallers(t *testing.T) {
+	for gap, want := range map[time.Duration]string{10 * time.Second: "2: 11s", 6 * time.Minute: "2: 0s"} {
+		t.Run(gap.String(), func(t *testing.T) {
+			twoProcesses(t, func(t *testing.T, a, b *rig) {
+				rw := a.session.RWMutex("k")
+				for range 2 {
+					a.request(time.Second, rw.RLock)
+					synctest.Wait() // for the last node
+					b.request(time.Second, b.m.Lock)
+					rw.RUnlock(t.Context())
+					time.Sleep(gap)
+				}
+				b.wantStalls(want)
+			})
+		})
+	}
+}
+
+func TestWaiterLinksToAHolderThatHangsPastMaxHold(t *testing.T) {
+	twoProcesses(t, func(t *testing.T, r, _ *rig) {
+		m := r.m.With(mutex.LockOptions{MaxHold: time.Minute})
+		holder := r.request(time.Second, m.Lock)
+		time.Sleep(2 * time.Minute)
+		waiter := r.request(time.Second, m.Lock)
+		r.wantLink(waiter, holder)
+		r.wantAttribute(waiter, "holder.token", attributeOf(r.span(holder, "acquire lock"), "token"))
+
+		m.Unlock(t.Context())
+		r.wantAttribute(r.request(time.Second, m.Lock), "holder.token", "")
+	})
 }
