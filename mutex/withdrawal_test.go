@@ -1,0 +1,40 @@
+package mutex_test
+
+import (
+	"context"
+	"strconv"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func TestFailingWithdrawalsDoNotKeepAnotherKeyLocked(t *testing.T) {
+	// The grant of "k" is not answered, and the server of all other keys is down.
+	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		reply, err := c.Next(ctx)
+		switch {
+		case c.Keys()[0] != "k":
+			return backend.Reply{}, backend.ErrUnavailable
+		case c.Op == backend.OpAcquire:
+			<-ctx.Done()
+			return backend.Reply{}, ctx.Err()
+		}
+		return reply, err
+	}})
+	for _, maxInFlight := range []int{0, 1} {
+		bubble(t, func(t *testing.T) {
+			b := memory.New(nil)
+			s := newSession(t, faulty(b), &mutex.Options{MaxInFlight: maxInFlight})
+			defer s.Close(t.Context())
+			for i := range 70 {
+				wantErr(t, doWithin(t, ms, s.Mutex(strconv.Itoa(i)).Do), backend.ErrUnavailable)
+			}
+			wantErr(t, doWithin(t, ms, s.Mutex("k").Do), context.DeadlineExceeded)
+			synctest.Wait()
+			wantNoErr(t, doWithin(t, ms, newMutex(t, b, nil).Do))
+		})
+	}
+}
