@@ -63,6 +63,22 @@ func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := memory.New(nil)
+		other := newMutex(t, b, nil)
+		job := newMutex(t, b, nil)
+		for range 5 {
+			h := hold(t, other)
+			missDeadlines(t, job.Do, 2, loopWait, 0)
+			wantInQueue(t, b, 0)
+			wantNoErr(t, h.Unlock(t.Context()))
+			wantNoErr(t, doWithin(t, loopWait, job.Do))
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
 func TestGraceEnds(t *testing.T) {
 	const release = 7 * ms
 	for name, end := range map[string]func(*testing.T, *mutex.Leased){
