@@ -114,6 +114,22 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 	}
 }
 
+func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s, jam := sessionWithOneSlot(t, 0)
+		go jam()
+		synctest.Wait()
+		m := s.Mutex("unsent")
+		go func() { _ = m.Lock(t.Context()) }()
+		synctest.Wait()
+		err := doWithin(t, 8*time.Second, m.Do)
+		wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)
+		if !backend.Unsent(err) {
+			t.Errorf("got %v, want an unsent error", err)
+		}
+	})
+}
+
 func TestLockThatWasSentOnceIsNotUnsent(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s, jam := sessionWithOneSlot(t, 0)
