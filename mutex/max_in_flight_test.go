@@ -122,10 +122,12 @@ func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
 		m := s.Mutex("unsent")
 		go func() { _ = m.Lock(t.Context()) }()
 		synctest.Wait()
-		err := doWithin(t, 8*time.Second, m.Do)
-		wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)
-		if !backend.Unsent(err) {
-			t.Errorf("got %v, want an unsent error", err)
+		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} { // before and after its first failure
+			err := doWithin(t, deadline, m.Do)
+			wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)
+			if !backend.Unsent(err) || errors.Is(err, mutex.ErrHeld) {
+				t.Errorf("got %v, want an unsent error without ErrHeld", err)
+			}
 		}
 	})
 }

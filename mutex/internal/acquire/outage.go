@@ -16,7 +16,12 @@ type Outage struct {
 	err     atomic.Pointer[error] // of the last call that failed; nil if there is no outage
 	since   atomic.Int64          // the time at which it began
 	watched atomic.Int64          // the end of the last wait for the backend
+
+	backlogged atomic.Bool
 }
+
+// Backlogged reports whether the key's last Acquire has got no slot so far, and no holder was seen.
+func (o *Outage) Backlogged() bool { return o.backlogged.Load() }
 
 // Failure returns the last error, or nil if there is no outage.
 func (o *Outage) Failure() error {
