@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -149,6 +150,22 @@ func TestGracesDelayALockByABoundedTime(t *testing.T) {
 			wantNow(t, begin, want)
 		})
 	}
+}
+
+func TestLoopGetsAFreeLockWhoseGrantArrivesInItsPause(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			sleep.For(ctx, loopWait+2*ms)
+			return n.Inner.Acquire(ctx, l)
+		})
+		m := newMutex(t, n, nil)
+		for range 4 {
+			wantErr(t, doWithin(t, loopWait, m.Do), context.DeadlineExceeded)
+			time.Sleep(loopPause)
+		}
+		wantNoErr(t, doWithin(t, loopWait, m.Do))
+	})
 }
 
 func TestRankLastsForASecondAndOneTurn(t *testing.T) {
