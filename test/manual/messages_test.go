@@ -28,10 +28,11 @@ var needNoRow = []string{
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
-	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO",
+	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO", "a statement that was given up may go on",
 	// They name a cause whose cure is plain.
 	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
+	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it",
 	// They say what is wrong with a URL.
 	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
 	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",

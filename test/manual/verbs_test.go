@@ -18,7 +18,8 @@ var sharedExamples = map[string]string{
 	"Passthrough": "Passthrough", "Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
 	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With", "Leased_ForLeader": "Leased_Lead",
-	"Holds_Renew": "Hold_Renew",
+	"Holds_Renew": "Hold_Renew", "Receipt": "Receipt", "BeginRelease": "Receipt", "WithReceipt": "Receipt",
+	"ReleaseAfterPark": "RepeatPark", "RankOf": "RankTicket",
 }
 
 // Every exported function and method has an example, which go test runs where it
