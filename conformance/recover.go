@@ -22,11 +22,25 @@ func failMany(t *trial) {
 		length = waitLimit
 	}
 	end := time.Now().Add(length)
-	for n := 0; n < layerCrowd && time.Now().Before(end); n++ {
-		want := t.lease(t.short) // so that it needs no clean-up
+	var asked []backend.Lease
+	for len(asked) < layerCrowd && time.Now().Before(end) {
+		want := t.lease(t.short) // so that it ends soon if its Release fails
+		asked = append(asked, want)
 		ctx, cancel := context.WithTimeout(t.ctx, briefly)
 		_ = t.faults.returns("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)
 		cancel()
+	}
+	reconnect()
+	giveUp(t.ctx, t.b, asked...)
+}
+
+// giveUp releases attempts that have failed, as the contract asks of a caller: a client may keep
+// something for each until then. It judges no answer, since the client may not have recovered yet.
+func giveUp(ctx context.Context, b backend.Backend, attempts ...backend.Lease) {
+	ctx, cancel := context.WithTimeout(ctx, soon)
+	defer cancel()
+	for _, l := range attempts {
+		_ = b.Release(ctx, l)
 	}
 }
 
@@ -67,12 +81,14 @@ func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	held, err := b.Acquire(ctx, want)
 	if err != nil {
 		t.note(want)
+		giveUp(ctx, b, want)
 		return fmt.Errorf("a free key is not granted: %w", err)
 	}
 	rival := t.batches.rival(want)
 	if _, err := b.Acquire(ctx, rival); !errors.Is(err, backend.ErrHeld) {
 		t.note(want)
 		t.note(rival)
+		giveUp(ctx, b, rival, held)
 		return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
 	}
 	held.Start = time.Now()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance"
 )
 
 // wary sends no renewal for a while after one has failed, as a quorum that has set a node aside.
@@ -32,6 +33,50 @@ func TestRenewalsMayResumeAMomentAfterAFault(t *testing.T) {
 		h := simulated(defect{client: func(c *conn) backend.Backend { return &wary{conn: c, pause: pause} }})
 		if r := record(t, h, "lost/unavailable"); r.failed != fails || r.skipped {
 			t.Errorf("with a pause of %v, the case failed: %v\n%s", pause, r.failed, r)
+		}
+	}
+}
+
+// rationed keeps a slot for each Acquire with an unknown outcome, until its owner asks again or releases.
+func rationed(slots int) backend.Middleware {
+	return func(b backend.Backend) backend.Backend {
+		return &rationedClient{Backend: b, slots: slots, open: make(map[string]bool)}
+	}
+}
+
+// rationedClient serves one call at a time.
+type rationedClient struct {
+	backend.Backend
+	slots int
+	open  map[string]bool
+}
+
+func (r *rationedClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	delete(r.open, want.Owner)
+	if len(r.open) == r.slots {
+		return backend.Lease{}, backend.ErrUnavailable
+	}
+	got, err := r.Backend.Acquire(ctx, want)
+	if err != nil && !backend.IsDefinite(err) {
+		r.open[want.Owner] = true
+	}
+	return got, err
+}
+
+func (r *rationedClient) Release(ctx context.Context, held backend.Lease) error {
+	delete(r.open, held.Owner)
+	return r.Backend.Release(ctx, held)
+}
+
+func TestAClientMayRelyOnTheReleaseOfFailedAttempts(t *testing.T) {
+	for name, layer := range map[string]backend.Middleware{
+		"in the outage": rationed(10),
+		"after it too": func(b backend.Backend) backend.Backend {
+			return rationed(10)(breaker(backend.OpAcquire, 5, time.Minute)(b))
+		},
+	} {
+		if r := record(t, conformance.LayerHarness(layer), "disconnect/recovers"); r.failed || r.skipped {
+			t.Errorf("with attempts that fail %s, the case did not hold\n%s", name, r)
 		}
 	}
 }
