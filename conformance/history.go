@@ -142,5 +142,8 @@ func (r recordedWaiter) Wait(ctx context.Context, want backend.Lease) (backend.L
 	c := r.h.begin(r.name, "wait", want)
 	got, err := r.waiter.Wait(ctx, want)
 	r.h.end(c, got, err)
+	if err == nil && got.TTL > 0 && got.Start.IsZero() {
+		got.Start = want.Start // a grant need not set it, and a session then counts from here
+	}
 	return got, err
 }
