@@ -43,7 +43,7 @@ type Instrumentation struct {
 	idle      atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
 
 	meters  *meters
-	holders sync.Map // leaseID to *holder, for the traced holds of all layers
+	holders *sync.Map // leaseID to *holder, for the traced holds of all layers
 }
 
 // New creates the instruments. It returns the error of the MeterProvider, or a
@@ -56,7 +56,7 @@ func New(o *Options) (*Instrumentation, error) {
 	if err := opts.check(); err != nil {
 		return nil, err
 	}
-	t := &Instrumentation{global: opts.TracerProvider == nil}
+	t := &Instrumentation{global: opts.TracerProvider == nil, holders: new(sync.Map)}
 	if t.global {
 		opts.TracerProvider = otel.GetTracerProvider()
 	} else {
