@@ -28,7 +28,7 @@ var layers = map[string]layer{
 	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/mask", "internal/limit"}},
 	"backend/etcd":         {ours: []string{"backend", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
-	"backend/memory":       {ours: []string{"backend", "internal/sleep"}},
+	"backend/memory":       {ours: []string{"backend"}},                                                                                                                                                                                                                                            // a copy has to compile outside the module
 	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep"}},
 	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/mask"}, libs: []string{"golang.org/x/sync"}},
 	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
