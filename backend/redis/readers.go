@@ -177,7 +177,10 @@ func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal err
 	if r.outcome == succeeded {
 		r, err = p.runScript(ctx, renewApartScript, []string{held.Key}, p.value(held), held.TTL.Milliseconds(), int64(held.Token))
 	}
-	if r.outcome == notOwned {
+	switch r.outcome {
+	case succeeded:
+		return p.assertToken(ctx, held)
+	case notOwned:
 		return reply{}, refusal
 	}
 	return r, err

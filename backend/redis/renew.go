@@ -39,7 +39,10 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 		r, err = run(held.Key, counterKey(held.Key))
 	}
 	if s.SlotMoves(err) {
-		r, err = run(held.Key) // the counter lasts for a day, so a later renewal can see to it
+		r, err = run(held.Key)
+		if r.outcome == succeeded {
+			return s.assertToken(ctx, held)
+		}
 	}
 	if r.outcome == lockParked {
 		r, err = run(held.Key, counterKey(held.Key), parkKey(held.Key))
@@ -60,4 +63,9 @@ func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, e
 	p := newPart(b, value, []string{held.Key, counterKey(held.Key)}, value, int64(held.Token))
 	s.share(ctx, p)
 	return p.reply, p.err
+}
+
+// assertToken completes a renewal that could not name the token counter.
+func (s scripted) assertToken(ctx context.Context, held backend.Lease) (reply, error) {
+	return s.runScript(ctx, assertTokenScript, []string{counterKey(held.Key)}, &secret{}, int64(held.Token), (held.TTL + counterLife).Milliseconds())
 }

@@ -50,6 +50,9 @@ var (
 	acquireInTurnScript = primaryScript(lua("lib/turn", "lib/park", "acquire"), acquireScript.forms)
 	clockScript         = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
 
+	// While a slot moves: see renew.go.
+	assertTokenScript = newScript(lua("assert_token"), forms{1: means(succeeded)})
+
 	// Readers: see readers.go.
 	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
 	readScript = primaryScript(admission+lua("read"), forms{

@@ -237,6 +237,10 @@ func holdsOutlastAnOpenSlot(t *testing.T, c *redistest.Cluster) {
 	if b.Renew(ctx, revoked) == nil {
 		t.Error("a revoked reader has renewed")
 	}
+	released.Token += backend.Token(time.Hour.Microseconds()) // as when another node of a quorum has granted a higher one
+	if err := b.Renew(ctx, released); err != nil {
+		t.Errorf("Renew: %v", err)
+	}
 	mustRelease(t, b, released)
 	m.Keys(nil)
 	m.End()
@@ -247,7 +251,9 @@ func holdsOutlastAnOpenSlot(t *testing.T, c *redistest.Cluster) {
 			t.Errorf("%s lasts for %v, want about an hour", key, left)
 		}
 	}
-	mustAcquire(t, b, lease(released.Key, time.Minute))
+	if next := mustAcquire(t, b, lease(released.Key, time.Minute)); next.Token <= released.Token {
+		t.Errorf("got the token %d after a renewal with %d", next.Token, released.Token)
+	}
 }
 
 func TestReconnectsBesideASilentSentinel(t *testing.T) {
