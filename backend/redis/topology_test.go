@@ -97,6 +97,22 @@ func TestWrappedClientRunsWhereNoGuardIsAllowed(t *testing.T) {
 	})
 }
 
+// withoutWatch is a client whose Watch is a stub.
+type withoutWatch struct {
+	goredis.UniversalClient
+	err error
+}
+
+func (c withoutWatch) Watch(context.Context, func(*goredis.Tx) error, ...string) error { return c.err }
+
+func TestWrappedClientRunsWithoutWatch(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		for _, err := range []error{errors.ErrUnsupported, nil} {
+			runsUnguarded(t, withoutWatch{worst(t, s.Addr), err}, "Watch")
+		}
+	})
+}
+
 // A client with one address releases a lock whose waiters are subscribed at another node.
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()

@@ -51,8 +51,14 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 // data race with its client when both connect. A client of several servers refuses such a Tx,
 // whatever type is wrapped around it.
 func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguardable string, err error) {
-	err = g.Watch(ctx, f)
+	called := false
+	err = g.Watch(ctx, func(conn *goredis.Tx) error {
+		called = true
+		return f(conn)
+	})
 	switch {
+	case !called && (err == nil || errors.Is(err, errors.ErrUnsupported)): // any other error may pass
+		return "the client does not implement Watch", nil
 	case err == nil:
 		return "", nil
 	case strings.Contains(err.Error(), "Watch requires at least one key"): // go-redis has no type for it
