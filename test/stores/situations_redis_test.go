@@ -110,7 +110,7 @@ func testRedisTokenExpires(t *testing.T, s *site) {
 	})
 }
 
-// On a cluster each request takes a connection of its own, so the pool of a node grows large.
+// On a cluster a request that fails in a shared pipeline is repeated on the node's main pool, which may be large.
 func testRedisClusterGoesSilent(t *testing.T, s *site) {
 	const idle = 40
 	w, ctx := new(wire), t.Context()
