@@ -119,18 +119,29 @@ var ErrNotNew = guard.ErrNotNew
 // Call it once in a quorum's life, before the first lock. Every server must answer and have no keys
 // at all. Otherwise DeclareNew fails before it writes anything, and names the servers at fault; the
 // error is ErrNotNew if all of them answered. For an unguarded quorum it does nothing.
+//
+// If the only servers at fault are in use or down, and are behind sentinel URLs or wrapped clients, it
+// stops with a warning instead of an error: programs with such clients may call it at each start.
 func (q *Quorum) DeclareNew(ctx context.Context) error {
 	for _, step := range []func(*guard.Guard, context.Context) error{(*guard.Guard).CheckNew, (*guard.Guard).DeclareNew} {
 		var errs []error
+		onlyWarn := true
 		for _, b := range q.nodes {
 			if b.guard == nil {
 				return nil
 			}
 			if err := b.declare(ctx, step); err != nil {
 				errs = append(errs, fmt.Errorf("declare %s new: %w", b.Name(), client.Cause(ctx, err)))
+				inUseOrDown := errors.Is(err, ErrNotNew) || client.IsTemporary(err)
+				onlyWarn = onlyWarn && b.guard.Optional && inUseOrDown
 			}
 		}
-		if err := errors.Join(errs...); err != nil {
+		switch err := errors.Join(errs...); {
+		case err == nil:
+		case onlyWarn && ctx.Err() == nil:
+			q.nodes[0].log.Warn("distmutex: the lock servers were not declared new", "error", err)
+			return nil
+		default:
 			return err
 		}
 	}

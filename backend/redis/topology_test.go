@@ -113,6 +113,23 @@ func TestWrappedClientRunsWithoutWatch(t *testing.T) {
 	})
 }
 
+func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		s.Look().Set(t.Context(), "used", "before", 0)
+		q, log := quorumOver(t, wrapped{worst(t, s.Addr)})
+		if err := q.DeclareNew(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if text := log.String(); !strings.Contains(text, "not declared new") {
+			t.Errorf("got the log %q, want a warning", text)
+		}
+		_, err := q.Acquire(t.Context(), lease("k", 30*time.Second))
+		if _, quarantined := errors.AsType[*quorum.UncountedError](err); !quarantined {
+			t.Errorf("got %v, want a quarantine", err)
+		}
+	})
+}
+
 // A client with one address releases a lock whose waiters are subscribed at another node.
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
