@@ -130,6 +130,22 @@ func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
 	})
 }
 
+func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
+	real(t, func(t *testing.T, s *redistest.Server) {
+		s.Look().Set(t.Context(), "k", "owner", time.Hour)
+		as := user(t, []*redistest.Server{s}, "~*", "+@read", "+eval", "+evalsha", "+time")
+		for _, plain := range []bool{false, true} {
+			b := overWith(t, worst(t, s.Addr, as), &redis.Options{Plain: plain})
+			if seen, err := b.Inspect(t.Context(), "k"); err != nil || !seen.Held {
+				t.Errorf("Plain %v: got %+v and %v, want a held lock", plain, seen, err)
+			}
+			if _, err := b.List(t.Context(), ""); err != nil && !plain {
+				t.Error(err)
+			}
+		}
+	})
+}
+
 // A client with one address releases a lock whose waiters are subscribed at another node.
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
