@@ -74,6 +74,14 @@ func (h Harness) forecast(all []check) string {
 	return text
 }
 
+// virtualForecast says how long the cases will take in virtual time. Each timer that fires costs real
+// time there, so localClock ends a case that lets days pass after waitLimit.
+func virtualForecast(all []check) string {
+	limit := time.Duration(len(longestChecks)) * waitLimit
+	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
+		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
+}
+
 // estimate adds up the cases as the runner schedules them.
 func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 	for _, g := range groupsOf(all) {

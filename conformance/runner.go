@@ -114,7 +114,7 @@ func (r *runner) announce(t *testing.T) {
 		all = append(storeChecks(), all...)
 	}
 	if r.h.Around != nil {
-		t.Logf("%d cases take a few seconds if Harness.Around runs them in virtual time", len(all))
+		t.Log(virtualForecast(all))
 		return
 	}
 	var o outcome
