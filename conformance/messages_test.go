@@ -74,6 +74,18 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 		"a lease that ends five seconds late": {harness(func(f *faulty) {
 			f.termOf(func(ttl time.Duration) time.Duration { return ttl + 5*time.Second })
 		}), "term/ends", "it is safe to free a key late: then Harness.Late has to say by how much"},
+		"an expiry that a second request sets": {simulated(*badClient(func(c *client) {
+			c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				endless := l
+				endless.TTL = backend.MaxTTL
+				got, err := c.Link.Acquire(ctx, endless)
+				if err != nil {
+					return got, err
+				}
+				got.TTL = l.TTL
+				return got, c.Link.Renew(ctx, got)
+			})
+		})), "crash/client", "write a lease and its expiry in one request"},
 		"an owner that is no text": {harness(func(f *faulty) {
 			acquire := f.acquire
 			f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
