@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -83,37 +85,40 @@ func (p *pool) withTag(send func(tag) (unanswered bool)) {
 	}
 }
 
-// endAbandoned kills the statement with the tag, and waits until the server no longer lists it. It gives
-// up if the server can't be asked, which must not block the pool. A closed pool does not wait.
+// endAbandoned kills the statement with the tag, and waits until the server no longer lists it. It waits
+// for a free connection too, but gives up if the server does not answer or refuses, which must not block
+// the pool. A closed pool does not wait.
 func (p *pool) endAbandoned(t tag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
-		running, err := p.killIfRunning(t)
+		mayRun, err := p.killIfRunning(t)
 		isRefusal := err != nil && p.dialect.classify(err) == refused // callers see an outage for themselves
 		if isRefusal && !reported {
 			p.report("kill", fmt.Errorf("a statement that was given up may go on; allow SHOW PROCESSLIST and KILL QUERY: %w", err))
 			reported = true
 		}
-		if !running || p.running.Closed() {
+		if !mayRun || p.running.Closed() {
 			return
 		}
 		time.Sleep(pause)
 	}
 }
 
-// killIfRunning reports whether the server has listed the statement, even if it then fails to kill it.
-// A user needs no right to see and kill its own statements.
-func (p *pool) killIfRunning(t tag) (running bool, err error) {
+// killIfRunning reports whether the statement still counts: the server has listed it, even if the kill then
+// failed, or no connection was free to ask. A user needs no right to see and kill its own statements.
+func (p *pool) killIfRunning(t tag) (mayRun bool, err error) {
 	generation, drained := p.current()
 	<-drained
 	ctx, cancel := context.WithTimeout(context.Background(), killLimit)
 	defer cancel()
+	connected := false
 	err = p.lend(ctx, generation, func(conn *sql.Conn) error {
+		connected = true
 		found, err := findThread(ctx, conn, t)
 		if found == nil {
 			return err
 		}
-		running = true
+		mayRun = true
 		if strings.Contains(found.state.String, "semi-sync") {
 			return nil // a kill could complete the commit without the replica
 		}
@@ -124,7 +129,24 @@ func (p *pool) killIfRunning(t tag) (running bool, err error) {
 		}
 		return err
 	})
-	return running, err
+	if !connected {
+		return p.isExhausted(err), err
+	}
+	return mayRun, err
+}
+
+// isExhausted reports whether a request for a connection has failed because all are in use, in the
+// program's pool or on the server.
+func (p *pool) isExhausted(err error) bool {
+	if errors.Is(err, context.DeadlineExceeded) {
+		stats := p.db.Stats()
+		return stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections
+	}
+	if marked, ok := err.(interface{ Unwrap() []error }); ok { // lend marks a failed login as an outage
+		return slices.ContainsFunc(marked.Unwrap(), p.isExhausted)
+	}
+	number, _ := mysqlNumber(err)
+	return number == tooManyConnections || number == tooManyUserConnections || number == userLimitReached
 }
 
 // thread is a row of the process list.

@@ -107,3 +107,49 @@ func TestTagIsUsedAgainUnlessItsStatementWasAbandoned(t *testing.T) {
 		}
 	})
 }
+
+func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
+	inBubble(t, MySQL, func(t *testing.T, r *rig) {
+		r.server.list(r.nextStatement("updating"))
+		const busyFor = time.Minute
+		time.AfterFunc(time.Millisecond, func() { // the program queues behind the statement
+			conn, err := r.pool.db.Conn(t.Context())
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer conn.Close()
+			time.Sleep(busyFor)
+		})
+		r.abandon()
+		time.Sleep(busyFor / 2)
+		r.killsWithin(busyFor)
+	})
+}
+
+func TestKillWaitsForAConnectionOfAFullServer(t *testing.T) {
+	inBubble(t, MySQL, func(t *testing.T, r *rig) {
+		r.server.list(r.nextStatement("updating"))
+		r.server.loginErr = mysqlReply{1040}
+		r.abandon()
+		time.Sleep(time.Minute)
+		r.server.mu.Lock()
+		r.server.loginErr = nil
+		r.server.mu.Unlock()
+		r.killsWithin(2 * longestKillPause)
+	})
+}
+
+// killsWithin checks that the server gets a kill between now and the end of d.
+func (r *rig) killsWithin(d time.Duration) {
+	r.t.Helper()
+	r.server.mu.Lock()
+	r.server.writes = nil
+	r.server.mu.Unlock()
+	time.Sleep(d)
+	r.server.mu.Lock()
+	defer r.server.mu.Unlock()
+	if !slices.ContainsFunc(r.server.writes, isKill) {
+		r.t.Errorf("got %q, want a kill", r.server.writes)
+	}
+}

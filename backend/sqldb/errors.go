@@ -147,6 +147,13 @@ func classifyPostgreSQL(err error) class {
 	}
 }
 
+// The errors with which MySQL refuses a login for lack of connections.
+const (
+	tooManyConnections     = 1040
+	tooManyUserConnections = 1203
+	userLimitReached       = 1226
+)
+
 // mysqlNumber returns the number of an error that MySQL has sent.
 func mysqlNumber(err error) (int64, bool) {
 	return code(err, func(v reflect.Value) reflect.Value { return field(v, "Number") })
@@ -166,7 +173,7 @@ func classifyMySQL(err error) class {
 		return missingTable
 	case 1021, 1114, 1037, 1038, 1041: // the disk, the table or the memory is full
 		return full
-	case 1040, 1203, 1226, // too many connections
+	case tooManyConnections, tooManyUserConnections, userLimitReached,
 		1053, 3032, // the server stops, or is in offline_mode
 		1152, 1158, 1159, 1160, 1161, 1927, 4031, // the connection failed, or was killed
 		1205, 1317, 1969, 3024, // the statement timed out, or was killed
