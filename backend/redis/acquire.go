@@ -35,7 +35,7 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 			failed.Err = fmt.Errorf("%w: %w", client.ErrNoHello, err)
 		}
 		failed.Unsent = value.unsent(err)
-		return backend.Lease{}, failed
+		return backend.Lease{}, explainQuarantine(failed)
 	case r.uncounted != nil:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.uncounted)
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:

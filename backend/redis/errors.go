@@ -55,7 +55,10 @@ func lostError(found outcome) error {
 }
 
 // isTemporary reports whether a request that has failed with err may succeed later.
-func (s *server) isTemporary(err error) bool { return client.IsTemporary(err) || s.SlotMoves(err) }
+func (s *server) isTemporary(err error) bool {
+	_, quarantined := errors.AsType[*quorum.UncountedError](err)
+	return quarantined || client.IsTemporary(err) || s.SlotMoves(err)
+}
 
 // mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage.
 func (b *Backend) mark(err error) error {

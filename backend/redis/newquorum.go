@@ -36,6 +36,9 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 	if o != nil {
 		opts = *o
 	}
+	if opts.Quarantine {
+		return nil, &backend.InvalidError{Field: "Quarantine", Reason: "is not for a quorum, which has a quarantine of its own"}
+	}
 	queues := !opts.Unordered
 	opts.Unordered = true // each server's hand-off queue would have its own order
 	nodes, err := nodesOf(clients, &opts)
@@ -181,7 +184,7 @@ func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]bac
 	return results, err
 }
 
-// QuarantineError is the error of a Quorum's Acquire while servers that are new, or may have lost
+// QuarantineError is the error of Acquire while servers that are new, or may have lost
 // locks, are quarantined.
 type QuarantineError struct {
 	Err error // what the nodes have answered

@@ -38,15 +38,17 @@ var ErrClientCertificate = client.ErrClientCertificate
 // The user and password are for the servers that store the locks; for sentinels, add
 // ?sentinel_username=… and &sentinel_password=….
 //
+// The parameters quarantine and max_ttl set those Options, and must not contradict o.
+//
 // For a single server, Open adds one connection beside the client's pool, which makes uncontended
 // calls a little faster. With Options.Plain it does not.
 //
 // A cluster, or a primary behind sentinels, counts as one node. It is less safe than it may seem: a
-// failover can lose locks that were granted.
+// failover can lose locks that were granted. See Options.Quarantine.
 //
 // Open checks each server, until ctx ends. It fails if a server refuses the client, has no valid
-// certificate, is a replica, or is a node of a quorum and evicts keys. An unavailable server is not
-// an error, since it may be up by the time it is needed.
+// certificate, is a replica, or evicts keys in a quorum or with Quarantine. An unavailable server is
+// not an error, since it may be up by the time it is needed.
 //
 // Open returns a *backend.InvalidError if there is no URL or a URL is invalid. Errors never contain
 // a password.
@@ -57,6 +59,10 @@ func Open(ctx context.Context, o *Options, urls ...string) (Closer, error) {
 			return nil, err
 		}
 		return q, nil
+	}
+	o, urls, err := o.withParams(urls)
+	if err != nil {
+		return nil, err
 	}
 	clients, err := clientsFor(urls, o)
 	var b *Backend
@@ -72,6 +78,10 @@ func Open(ctx context.Context, o *Options, urls ...string) (Closer, error) {
 // OpenQuorum is like Open for the servers of a quorum, but returns a *Quorum, so that a program can
 // call DeclareNew.
 func OpenQuorum(ctx context.Context, o *Options, urls ...string) (*Quorum, error) {
+	o, urls, err := o.withParams(urls)
+	if err != nil {
+		return nil, err
+	}
 	clients, err := clientsFor(urls, o)
 	var q *Quorum
 	if err == nil {
@@ -103,7 +113,12 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 	}
 	b.own(url, o)
 	err = b.checkAtOpen(ctx)
-	if errors.Is(err, guard.ErrEviction) {
+	switch quarantine := b.server.quarantine != nil; {
+	case quarantine && err == nil:
+		if err = b.server.probeQuarantine(ctx); err != nil {
+			err = fmt.Errorf("identify %s: %w", b.Name(), err)
+		}
+	case !quarantine && errors.Is(err, guard.ErrEviction):
 		b.warn(ctx, err)
 		err = nil
 	}

@@ -7,7 +7,8 @@
 //
 // A lock on one server is only as reliable as that server. A restart without its data, a failover
 // to a replica or an evicted key ends a hold without the holder noticing, and only a resource that
-// checks tokens is safe then. [NewQuorum] stores each lease on a majority of several servers.
+// checks tokens is safe then. Options.Quarantine guards against restarts and failovers, and
+// [NewQuorum] stores each lease on a majority of several servers.
 package redis
 
 // To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
@@ -38,8 +39,18 @@ type Options struct {
 	// MaxTTL bounds the term of every lease; a longer term is refused. Zero means 30 s. All clients
 	// of a server should use the same value, because two other limits depend on it: a client's
 	// clock can move a token by at most a quarter of MaxTTL, and a server that may have lost locks
-	// is quarantined for a little longer than MaxTTL.
+	// is quarantined for a little longer than MaxTTL. In a URL it is max_ttl=10s.
 	MaxTTL time.Duration
+
+	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a little
+	// more than 2 s, until the locks that it may have forgotten have ended (quorum.UncountedError). A
+	// holder whose lock has survived goes on renewing. New servers begin in quarantine too, unless
+	// Backend.DeclareNew is called. Quorum.OnNode is told of each. In a URL it is quarantine=true.
+	//
+	// All clients need it, with the same MaxTTL. It does not stop a replaced primary that still takes
+	// writes; doc/dev/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a
+	// wrapped client, and on a quorum, which has a quarantine of its own.
+	Quarantine bool
 
 	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours,
 	// which zero means. A counter takes about 120 bytes on each server, so shorten it if a program
@@ -186,7 +197,11 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "CounterLife", Reason: fmt.Sprintf("is %v, not from %v to %v", life, minCounterLife, counterLife)}
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
-	b := &Backend{server: newServer(client.New(c), opts), log: opts.Logger, closed: make(chan struct{})}
+	sender := client.New(c)
+	if err := opts.validateQuarantine(sender.Topology); err != nil {
+		return nil, err
+	}
+	b := &Backend{server: newServer(sender, opts), log: opts.Logger, closed: make(chan struct{})}
 	base := scripted{server: b.server}
 	switch {
 	case opts.Plain:
@@ -221,6 +236,9 @@ func (b *Backend) Close(ctx context.Context) (err error) {
 	err = b.server.Drain(ctx)
 	if err == nil {
 		b.server.owners.dropAll() // not before: releases in progress need them
+	}
+	if b.server.quarantine != nil {
+		b.server.quarantine.changes.close()
 	}
 	return errors.Join(err, b.server.Close())
 }

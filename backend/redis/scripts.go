@@ -9,7 +9,7 @@ import (
 // The scripts: the files in the folder lua that each is made of, and what its replies mean.
 // The head of the last file lists KEYS and ARGV.
 var (
-	acquireScript = primaryScript(lua("lib/park", "acquire"), forms{
+	acquireScript = grantingScript(lua("lib/park", "acquire"), forms{
 		2:  means(asProposed, timeField),
 		1:  means(succeeded, tokenField, timeField, firstField),
 		0:  means(lockTaken, tokenField, leftField, timeField),
@@ -26,7 +26,7 @@ var (
 
 	// The queue of a single server.
 	passScript = primaryScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
-	joinScript = primaryScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
+	joinScript = grantingScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
 		-4: means(lockTaken, leftField, positionField, joinedAtField, timeField).byForeigner(),
@@ -47,7 +47,7 @@ var (
 	})
 
 	// The same queue without a guard: see hinted.go.
-	acquireInTurnScript = primaryScript(lua("lib/turn", "lib/park", "acquire"), acquireScript.forms)
+	acquireInTurnScript = grantingScript(lua("lib/turn", "lib/park", "acquire"), acquireScript.forms)
 	clockScript         = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
 
 	// While a slot moves: see renew.go.
@@ -55,7 +55,7 @@ var (
 
 	// Readers: see readers.go.
 	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
-	readScript = primaryScript(admission+lua("read"), forms{
+	readScript = grantingScript(admission+lua("read"), forms{
 		2:  means(succeeded),
 		1:  means(succeeded, tokenField, timeField).byReaders(),
 		0:  means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField),
@@ -75,6 +75,10 @@ var (
 	renewManyScript   = newScript(lua("lib/many", "renew_many"), renewScript.forms)
 	releaseManyScript = newScript(lua("lib/many", "lib/counter", "release_many"), forms{1: means(succeeded)})
 
+	// Options.Quarantine: see tenure.go.
+	tenureAgeScript   = newScript(lua("tenure_age"), forms{0: means(notOwned, leftField)})
+	tenureProbeScript = newScript(lua("lib/tenure"), nil)
+
 	// The optional verbs.
 	parkScript     = primaryScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
 	describeScript = primaryScript(lua("lib/holder", "describe"), doneIfOwned)
@@ -89,7 +93,7 @@ var (
 		0:  means(notOwned),
 		-1: means(lockRevoked, leftField),
 	})
-	transferScript = primaryScript(lua("lib/holder", "lib/tombstone", "transfer"), forms{
+	transferScript = grantingScript(lua("lib/holder", "lib/tombstone", "transfer"), forms{
 		1: means(succeeded, tokenField),
 		0: means(notOwned),
 	})
@@ -106,13 +110,24 @@ type script struct {
 	text  string
 	hash  any // a string, converted once and not for each command
 	forms forms
+
+	inTenure *script // takes its place with Options.Quarantine; nil if it begins no hold
 }
 
-func newScript(text string, f forms) script { return script{text, goredis.NewScript(text).Hash(), f} }
+func newScript(text string, f forms) script {
+	return script{text: text, hash: goredis.NewScript(text).Hash(), forms: f}
+}
 
 // primaryScript is newScript for a script whose refusals only a primary may give. See lua/lib/primary.lua.
 func primaryScript(text string, f forms) script {
 	return newScript("local reply = (function()\n"+text+"end)()\n"+lua("lib/primary"), f)
+}
+
+// grantingScript is primaryScript for a script that can begin a hold.
+func grantingScript(text string, f forms) script {
+	s := primaryScript(text, f)
+	s.inTenure = new(primaryScript(lua("lib/tenure")+text, f))
+	return s
 }
 
 //go:embed lua

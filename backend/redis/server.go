@@ -21,6 +21,7 @@ type server struct {
 	turnLife    time.Duration // tests lengthen it
 	owners      owners
 	subscribers subscribers
+	quarantine  *quarantineLog            // nil without Options.Quarantine
 	unsharded   bool                      // see Options.Unsharded
 	gaps        bool                      // see Options.Gaps
 	hasScripts  bool                      // scripts run there, so it has token counters
@@ -35,6 +36,9 @@ func newServer(c *client.Client, o Options) *server {
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 	})
+	if o.Quarantine {
+		s.quarantine = &quarantineLog{server: c.Name, changes: newNodeLog(o.Logger, o.Quorum.OnNode)}
+	}
 	return s
 }
 
@@ -42,6 +46,9 @@ func newServer(c *client.Client, o Options) *server {
 // spend a round trip on NOSCRIPT. After that it sends the hash, and the text only if the server
 // lacks it: after SCRIPT FLUSH or a restart, or on another node of a cluster.
 func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
+	if s.quarantine != nil && script.inTenure != nil {
+		return s.runInTenure(ctx, *script.inTenure, keys, owner, args)
+	}
 	command, body := any("evalsha"), script.hash
 	if _, sent := s.sentScripts.LoadOrStore(script.hash, true); !sent {
 		command, body = "eval", script.text

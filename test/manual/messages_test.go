@@ -25,6 +25,7 @@ var needNoRow = []string{
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
 	"it is time for another attempt", "the caller can't use the grant yet", "the lease was granted for other options",
 	// They say what to do.
+	"a quarantine ",
 	"the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
@@ -35,6 +36,7 @@ var needNoRow = []string{
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
 	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it",
 	// They say what is wrong with a URL.
+	"is neither true nor false", "is not a valid ", "contradicts another parameter",
 	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
 	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",
 	// They say that a call came after Close, or that the context of Close ended.

@@ -16,6 +16,8 @@ type Node struct {
 	Native    atomic.Pointer[NativeDelete] // nil: not known
 	Detecting atomic.Bool                  // a request that finds out is in progress
 
+	Tenure atomic.Pointer[string] // the last replication ID here whose quarantine was over
+
 	pipelines  *pipeliner
 	subscriber *wake.Subscriber          // of a shard; nil until it is needed; under shards.mu
 	redirected atomic.Pointer[time.Time] // when it last refused a key whose slot moves; nil: never

@@ -31,6 +31,9 @@ func (i Info) Field(name string) string {
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
+// OnlineReplicas counts the replicas that have their copy and follow the server.
+func (i Info) OnlineReplicas() int { return strings.Count(string(i), "state=online") }
+
 // Unfit returns an error that wraps ErrReplica or ErrEviction, or nil.
 func (i Info) Unfit() error {
 	limit, policy := i.Field("maxmemory"), i.Field("maxmemory_policy")

@@ -90,14 +90,14 @@ func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
 	return c.target.examine(ctx, lock)
 }
 
-// DeclareNew declares that the nodes of a quorum have never held a lock. If the backend is not a
-// quorum, the error is errors.ErrUnsupported. During a move it is about the new store.
+// DeclareNew declares that the servers have never held a lock. If the backend has no
+// quarantine, the error is errors.ErrUnsupported. During a move it is about the new store.
 func (c Config) DeclareNew(ctx context.Context) error {
 	if c.next != nil {
 		return c.next.DeclareNew(ctx)
 	}
 	servers, ok := c.target.(redisServers)
-	if !ok || len(c.urls) < 2 {
+	if !ok {
 		return errors.ErrUnsupported
 	}
 	return servers.declareNew(ctx)

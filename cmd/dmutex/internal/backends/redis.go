@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -42,13 +43,26 @@ func (c redisServers) examine(ctx context.Context, _ string) []doctor.Finding {
 }
 
 func (c redisServers) declareNew(ctx context.Context) error {
-	o, urls := c.options(slog.New(slog.DiscardHandler))
-	q, err := redis.OpenQuorum(ctx, o, urls...)
-	if err != nil {
-		return c.locate(err)
+	if len(c.urls) == 1 && !asksForQuarantine(c.urls[0].value) {
+		return errors.ErrUnsupported
 	}
-	defer q.Close(ctx)
-	return q.DeclareNew(ctx)
+	b, err := c.open(ctx, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return err
+	}
+	defer b.Close(ctx)
+	return b.(interface{ DeclareNew(context.Context) error }).DeclareNew(ctx)
+}
+
+// asksForQuarantine is also true for a malformed value, which redis.Open then reports.
+func asksForQuarantine(address string) bool {
+	_, query, _ := strings.Cut(address, "?")
+	params, _ := url.ParseQuery(query)
+	isOn := func(name string) bool {
+		on, err := strconv.ParseBool(params.Get(name))
+		return params.Has(name) && (on || err != nil)
+	}
+	return isOn("quarantine")
 }
 
 // locate rewrites an error about the arguments of redis.Open, so that it says where the user wrote
@@ -57,6 +71,9 @@ func (c redisServers) locate(err error) error {
 	invalid, ok := errors.AsType[*backend.InvalidError](err)
 	if !ok {
 		return err
+	}
+	if invalid.Field == "Quarantine" {
+		return mistake(c.urls[0].origin, "the parameter %s %s", strings.ToLower(invalid.Field), invalid.Reason)
 	}
 	var i int
 	if _, err := fmt.Sscanf(invalid.Field, "urls[%d]", &i); err != nil || i >= len(c.urls) {

@@ -15,9 +15,9 @@ func declareNewCommand() *cli.Command {
 	const usage = "dmutex declare-new [options]"
 	return &cli.Command{
 		Name:      "declare-new",
-		Usage:     "let a brand-new quorum grant locks at once",
+		Usage:     "let brand-new Redis servers grant locks at once",
 		UsageText: usage,
-		Description: "An empty server may have forgotten locks, so a new quorum grants none for about half a minute. " +
+		Description: "An empty server may have forgotten locks, so a new quorum, or a URL with quarantine=true, grants none for about half a minute. " +
 			"With this command you promise that its servers have never held a lock. Run it once, by hand, before anything else uses them. " +
 			"Never put it into a start script: after a restart of the servers, two processes could get the same lock. " +
 			"With --move-to it declares the new store.",
@@ -32,7 +32,7 @@ func declareNewCommand() *cli.Command {
 			}
 			result := "the servers are declared new, and grant locks from now on"
 			if err := config.DeclareNew(ctx); errors.Is(err, errors.ErrUnsupported) {
-				result = "nothing to do: only a quorum has to be declared new"
+				result = "nothing to do: only a quorum has to be declared new, or a URL with quarantine=true"
 			} else if err != nil {
 				return exitFor(err)
 			}

@@ -25,6 +25,7 @@ const storesHelp = `In a URL, write / ? # % and @ in a name or password as %XX. 
 
 redis://HOST, unix://PATH, redis+cluster://, redis+sentinel://
 Write rediss for TLS, which --cacert and --cert need. Several URLs make a quorum: see dmutex help declare-new.
+With one URL, ?quarantine=true&max_ttl=10s guards against restarts and failovers: see dmutex doctor.
 
 postgres://USER@HOST/DATABASE
 The URL is that of psql. PGHOST, PGPASSWORD, PGSERVICE, libpq's other variables and ~/.pgpass supply what it leaves out. Of several hosts, as in postgres://a,b/app, dmutex uses the one that takes writes. A waiter opens a second connection, on which it is woken; behind PgBouncer it polls.

@@ -12,12 +12,15 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// Redis checks each server of urls, except those behind a cluster or sentinels.
+// Redis checks each server of urls. Of a cluster or sentinels it checks only what a failover does.
 func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding) {
 	servers := map[string]string{} // names by run_id
 	for _, u := range urls {
 		if scheme, _, _ := strings.Cut(u, "://"); strings.Contains(scheme, "+") {
 			all = append(all, Finding{Server: hostOf(u), Verdict: Unknown, Text: "memory, disk and clocks were not checked: name one server by redis:// to see those"})
+			if len(urls) == 1 {
+				all = append(all, redisGroup(ctx, o, u)...)
+			}
 			continue
 		}
 		all = append(all, redisServer(ctx, o, u, len(urls) > 1, servers)...)
@@ -30,7 +33,7 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 	if _, invalid := errors.AsType[*backend.InvalidError](refusal); invalid {
 		return nil // the caller's own Open reports it
 	}
-	o, err := goredis.ParseURL(url)
+	o, err := goredis.ParseURL(withoutLockParams(url))
 	if refusal == nil {
 		defer b.Close(ctx)
 	}
@@ -52,7 +55,12 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 	if !s.answers(ctx) {
 		return s.found
 	}
+	d, _ := b.(*redis.Backend).Deployment(ctx) // check reports a failure of INFO
+	s.quarantine = d.Quarantine > 0
 	s.check(ctx)
+	if !quorum && (s.quarantine || d.Online > 0) {
+		s.failover(d)
+	}
 	if id := s.info["run_id"]; id != "" {
 		if other := servers[id]; other != "" {
 			s.block(Broken, "is the same server as %s, whose vote would count twice: name another one", other)
@@ -64,9 +72,10 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 
 type server struct {
 	notes
-	client *goredis.Client
-	quorum bool // it is a node of a quorum
-	info   map[string]string
+	client     *goredis.Client
+	quorum     bool // it is a node of a quorum
+	quarantine bool // it has redis.Options.Quarantine
+	info       map[string]string
 }
 
 // answers measures the time of a reply. It sends TIME, since locks need that right and not PING.
@@ -121,6 +130,7 @@ func (s *server) disk(ctx context.Context) {
 	switch {
 	case kept && sync == "always":
 		s.add(Healthy, "keeps its locks over a restart")
+	case s.quarantine: // failover says what a restart costs
 	case s.quorum:
 		s.add(Healthy, "is quarantined for half a minute after a restart, since it may forget locks")
 	case kept && sync == "":
@@ -128,7 +138,7 @@ func (s *server) disk(ctx context.Context) {
 	case kept:
 		s.add(AtRisk, "forgets the locks of the last second when it crashes: CONFIG SET appendfsync always")
 	default:
-		s.add(AtRisk, "forgets all locks when it restarts: set appendonly yes and appendfsync always, or use three servers")
+		s.add(AtRisk, "forgets all locks when it restarts: set appendonly yes and appendfsync always, add quarantine=true to the URL, or use three servers")
 	}
 }
 

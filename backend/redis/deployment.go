@@ -1,0 +1,120 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+// Deployment describes the servers of a Backend, and its safeguards against their failovers.
+type Deployment struct {
+	Cluster bool // the servers form a cluster
+	Online  int  // the number of replicas that are online, of all primaries together
+
+	Quarantine time.Duration // its length; zero without Options.Quarantine
+}
+
+// Deployment is plumbing for dmutex doctor. It sends INFO to each primary.
+func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
+	infos, err := b.server.primaryInfos(ctx)
+	if err != nil {
+		return Deployment{}, fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
+	}
+	var d Deployment
+	if b.server.quarantine != nil {
+		d.Quarantine = guard.Quarantine(b.server.maxTTL)
+	}
+	for _, info := range infos {
+		d.Cluster = info.InCluster()
+		d.Online += info.OnlineReplicas()
+	}
+	return d, nil
+}
+
+// DeclareNew is the operator's promise that the servers have never held a lock, which spares them
+// the first quarantine. Without Options.Quarantine it does nothing.
+//
+// Call it once, after the replicas have connected and before the first lock. Never call it at each
+// start of a program: a server that has restarted empty looks new. If a primary has any key, DeclareNew
+// writes nothing and returns ErrNotNew.
+func (b *Backend) DeclareNew(ctx context.Context) error {
+	if b.server.quarantine == nil {
+		return nil
+	}
+	if err := b.server.declareNew(ctx); err != nil {
+		return fmt.Errorf("declare %s new: %w", b.Name(), b.mark(client.Cause(ctx, err)))
+	}
+	return nil
+}
+
+// declareNew records the tenure of each primary as one that was first met at time zero.
+func (s *server) declareNew(ctx context.Context) error {
+	if err := s.Begin(); err != nil {
+		return err
+	}
+	defer s.Done()
+	infos, err := s.primaryInfos(ctx) // first, so that a restart from here on is not declared new
+	if err != nil {
+		return err
+	}
+	var lines strings.Builder
+	for _, info := range infos {
+		fmt.Fprintln(&lines, s.tenureName(info.Field("master_replid")), 0)
+	}
+	if err := s.awaitPrimaries(ctx, checkEmpty); err != nil {
+		return err
+	}
+	set := goredis.NewCmd(ctx, "set", tenuresKey, lines.String(), "NX")
+	if err := s.Do(ctx, set); err != nil {
+		return err
+	}
+	if errors.Is(set.Err(), goredis.Nil) {
+		return fmt.Errorf("%w: another client has just declared or used it", ErrNotNew)
+	}
+	return set.Err()
+}
+
+func checkEmpty(ctx context.Context, primary goredis.Cmdable) error {
+	keys, err := primary.DBSize(ctx).Result()
+	if err == nil && keys > 0 {
+		return fmt.Errorf("%w: it has %d keys", ErrNotNew, keys)
+	}
+	return err
+}
+
+// primaryInfos returns each primary's reply to INFO.
+func (s *server) primaryInfos(ctx context.Context) ([]guard.Info, error) {
+	var mu sync.Mutex
+	var infos []guard.Info
+	err := s.awaitPrimaries(ctx, func(ctx context.Context, primary goredis.Cmdable) error {
+		text, err := primary.Info(ctx).Result()
+		mu.Lock()
+		defer mu.Unlock()
+		infos = append(infos, guard.Info(text))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return infos, nil
+}
+
+// awaitPrimaries is EachPrimary, but returns when ctx ends.
+func (s *server) awaitPrimaries(ctx context.Context, f func(context.Context, goredis.Cmdable) error) error {
+	if err := s.Begin(); err != nil {
+		return err
+	}
+	defer s.Done()
+	_, err := client.Await(ctx, s.Client, func(ctx context.Context) (none struct{}, err error) {
+		return none, s.EachPrimary(ctx, f)
+	})
+	return err
+}

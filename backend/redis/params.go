@@ -1,0 +1,69 @@
+package redis
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// withParams returns a copy of o with the options that urls set, and urls without those parameters.
+func (o *Options) withParams(urls []string) (*Options, []string, error) {
+	var opts Options
+	if o != nil {
+		opts = *o
+	}
+	urls = slices.Clone(urls)
+	for i, u := range urls {
+		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
+		var others []string
+		params := strings.Split(query, "&")
+		for _, param := range params {
+			name, value, _ := strings.Cut(param, "=")
+			switch known, err := opts.setParam(name, value); {
+			case err != nil:
+				return nil, nil, &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: fmt.Sprintf("has a parameter %s that %v", name, err)}
+			case !known:
+				others = append(others, param)
+			}
+		}
+		if len(others) < len(params) {
+			urls[i] = base + "?" + strings.Join(others, "&")
+		}
+	}
+	return &opts, urls, nil
+}
+
+// setParam sets the option of a parameter, and reports whether there is one. Its error does not repeat
+// the value, which may be a piece of a password.
+func (o *Options) setParam(name, value string) (known bool, err error) {
+	switch name {
+	case "quarantine":
+		on, err := strconv.ParseBool(value)
+		if err != nil {
+			return true, errors.New("is neither true nor false")
+		}
+		return true, setOnce(&o.Quarantine, on)
+	case "max_ttl":
+		d, err := time.ParseDuration(value)
+		if err != nil || backend.ValidateTTL(d) != nil {
+			return true, errors.New("is not a valid TTL, such as 10s")
+		}
+		return true, setOnce(&o.MaxTTL, d)
+	}
+	return false, nil
+}
+
+// setOnce refuses to change an option that is set, since either value may be the one that keeps locks safe.
+func setOnce[T comparable](option *T, value T) error {
+	var unset T
+	if *option != unset && *option != value {
+		return errors.New("contradicts another parameter or option")
+	}
+	*option = value
+	return nil
+}

@@ -1,0 +1,146 @@
+package redis
+
+// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. Its
+// replication ID identifies it, since each restart and promotion changes that. A script that can begin
+// a hold runs only in a tenure that the client knows to be older than the quarantine. The script itself
+// compares the ID, so no retry or redirection can come between the check and the grant.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+// tenuresKey records when each tenure was first met: see lua/tenure_age.lua.
+var tenuresKey = sidePrefix("tenures")
+
+// tenure is what lua/lib/tenure.lua says of a primary.
+type tenure struct {
+	id        string
+	minAge    time.Duration // by its uptime
+	replicas  int
+	inCluster bool
+}
+
+func isOtherTenure(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "TENURE ") }
+
+func parseTenure(refusal error) (t tenure, err error) {
+	var uptime uint32
+	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &uptime, &t.replicas, &t.inCluster); err != nil {
+		return t, fmt.Errorf("%w: a malformed description of the primary", errReply)
+	}
+	t.minAge = (time.Duration(uptime) - 1) * time.Second // the uptime is a difference of whole seconds
+	return t, nil
+}
+
+// tenureName returns the name of a tenure in tenuresKey.
+func (s *server) tenureName(id string) string { return id }
+
+// runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
+// *quorum.UncountedError.
+func (s *server) runInTenure(ctx context.Context, script script, keys []string, owner *secret, args []any) (reply, error) {
+	trusted := s.trustedTenure(keys[0])
+	for range 4 { // again after each change of the primary, but not for ever
+		r, err := s.runScript(ctx, script, keys, owner, append(slices.Clip(args), trusted)...)
+		if err == nil {
+			s.quarantine.noteInUse(trusted)
+		}
+		if !isOtherTenure(err) {
+			return r, err
+		}
+		owner.answered()
+		t, err := parseTenure(err)
+		if err != nil {
+			return reply{}, err
+		}
+		if err := s.checkAge(ctx, t); err != nil {
+			return reply{}, err
+		}
+		trusted = t.id
+		if node := s.Route(keys[0]); node != nil {
+			node.Tenure.Store(&t.id)
+		}
+	}
+	return reply{}, guard.ErrUnsettled
+}
+
+// trustedTenure returns the ID that a key's primary is likely to have, among those whose quarantine is
+// over, or "". An ID is never used again, so a wrong guess only costs requests.
+func (s *server) trustedTenure(key string) string {
+	if node := s.Route(key); node != nil {
+		if id := node.Tenure.Load(); id != nil {
+			return *id
+		}
+	}
+	return ""
+}
+
+// checkAge returns nil if the quarantine of t is over. It reads the record even if the uptime is
+// enough, so that a missing right shows at the first lock and not at the first failover.
+func (s *server) checkAge(ctx context.Context, t tenure) error {
+	recorded, err := s.runScript(ctx, tenureAgeScript, []string{tenuresKey}, &secret{}, s.tenureName(t.id))
+	if err != nil {
+		return explainTenuresKey(err)
+	}
+	left := guard.Quarantine(s.maxTTL) - max(recorded.left, t.minAge)
+	if left <= 0 {
+		return nil
+	}
+	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
+	s.quarantine.noteAside(t.id, why)
+	return why
+}
+
+func explainTenuresKey(err error) error {
+	switch {
+	case goredis.HasErrorPrefix(err, "NOPERM"):
+		return fmt.Errorf("a quarantine needs scripts and the key pattern ~distmutex:1:tenures*: %w", err)
+	case goredis.HasErrorPrefix(err, "MOVED"):
+		return fmt.Errorf("a quarantine needs a key on another node of the cluster: %w", err)
+	}
+	return err
+}
+
+// probeQuarantine returns an error if the server, or the user's rights, rule a quarantine out. It
+// writes nothing, and ignores an outage.
+func (s *server) probeQuarantine(ctx context.Context) error {
+	_, err := s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
+	if isOtherTenure(err) {
+		_, err = parseTenure(err)
+		return err
+	}
+	if client.IsReply(err) && !s.isTemporary(err) {
+		return explainTenuresKey(err)
+	}
+	return nil
+}
+
+// validateQuarantine refuses the settings with which Quarantine would not keep its promise.
+func (o *Options) validateQuarantine(topology client.Topology) error {
+	var reason string
+	switch {
+	case !o.Quarantine:
+		return nil
+	case o.Plain:
+		reason = "needs scripts, which Plain turns off"
+	case o.Unsharded:
+		reason = "does not cover the shared scripts of Unsharded: leave that off"
+	case o.Unguarded:
+		reason = "contradicts Unguarded"
+	case topology == client.Ring:
+		reason = "can't notice that a Ring moves a key to another server"
+	case topology == client.Opaque:
+		reason = "can't tell where a wrapped client sends a key: pass the *Client or *ClusterClient of go-redis"
+	default:
+		return nil
+	}
+	return &backend.InvalidError{Field: "Quarantine", Reason: reason}
+}

@@ -1,0 +1,56 @@
+package doctor
+
+import (
+	"context"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/redis"
+)
+
+// redisGroup says what a failover does to the locks of a cluster, or of a primary behind sentinels.
+func redisGroup(ctx context.Context, o *redis.Options, address string) []Finding {
+	b, err := redis.Open(ctx, o, address)
+	if err != nil {
+		return nil // the caller's own Open reports it
+	}
+	defer b.Close(ctx)
+	d, err := b.(*redis.Backend).Deployment(ctx)
+	if err != nil {
+		return nil // the trial of a lock reports it
+	}
+	n := notes{name: hostOf(address)}
+	n.failover(d)
+	return n.found
+}
+
+// failover says what to set for a deployment, what that costs, and what stays open.
+func (n *notes) failover(d redis.Deployment) {
+	if d.Quarantine == 0 {
+		n.add(AtRisk, "can grant a lock twice after a failover, even a planned one: add quarantine=true to the URL of every client, "+
+			"which stops new locks for max_ttl + 2s after each")
+		return
+	}
+	n.add(Healthy, "grants no lock for %v after a restart or a failover, if every client has quarantine=true; parked locks can still be lost",
+		d.Quarantine.Round(time.Second))
+	const cutOff = "can grant a lock twice while a replaced primary still takes writes"
+	switch {
+	case d.Cluster:
+		n.add(AtRisk, "%s, or if a slot leaves a primary in quarantine: check fencing tokens", cutOff)
+	case d.Online > 0:
+		n.add(AtRisk, "%s: check fencing tokens", cutOff)
+	}
+}
+
+// withoutLockParams removes the parameters of redis.Open that go-redis refuses.
+func withoutLockParams(address string) string {
+	base, query, _ := strings.Cut(address, "?")
+	params, err := url.ParseQuery(query)
+	if err != nil {
+		return address
+	}
+	params.Del("quarantine")
+	params.Del("max_ttl")
+	return base + "?" + params.Encode()
+}

@@ -1,0 +1,182 @@
+package failover_test
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+func TestRestartFromAnOlderFile(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 1)[0]
+		b := openNew(t, urlOf(s)+long)
+		survivor := acquire(t, b, lease(b, "survivor"))
+		do(t, s, "save")
+		forgotten := acquire(t, b, lease(b, "forgotten"))
+		s.Restart()
+
+		eventually(t, "the survivor is renewed", func() bool { return b.Renew(t.Context(), survivor) == nil })
+		if err := b.Renew(t.Context(), forgotten); !errors.Is(err, backend.ErrLost) {
+			t.Errorf("the renewal of a forgotten lock: got %v, want ErrLost", err)
+		}
+		for verb, err := range attempts(t, b, survivor) {
+			wantQuarantine(t, verb, err)
+		}
+		if err := b.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
+			t.Errorf("DeclareNew: got %v, want ErrNotNew", err)
+		}
+		check(t, try(t, open(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // a second holder
+	})
+}
+
+func TestQuarantineOutlastsAForgottenLock(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 2)
+		replicaOf(t, s[1], redistest.Unused(t))
+		var aside []bool
+		var o redis.Options
+		o.Quorum.OnNode = func(s backend.NodeState) { aside = append(aside, s.Aside) }
+		old := openNew(t, urlOf(s[0])+short)
+		first := acquire(t, old, lease(old, "k"))
+		promote(t, s[1])
+
+		b := openWith(t, o, urlOf(s[1])+short)
+		second := acquire(t, b, lease(b, "k"))
+		if after := time.Since(first.Start); after < 3*time.Second || second.Token <= first.Token {
+			t.Errorf("token %d came %v after token %d", second.Token, after, first.Token)
+		}
+		if !slices.Equal(aside, []bool{true, false}) {
+			t.Errorf("OnNode got %v, want set aside and in use again", aside)
+		}
+		check(t, try(t, open(t, urlOf(s[1])+short), "of a later client"))
+	})
+}
+
+func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 2)
+		replicaOf(t, s[1], redistest.Unused(t))
+		time.Sleep(5 * time.Second)
+		check(t, try(t, open(t, urlOf(s[0])+short), "k"))
+		promote(t, s[1])
+		follow(t, s[1], s[0]) // which erases the second replication ID
+		wantQuarantine(t, "Acquire", try(t, open(t, urlOf(s[1])+short), "k"))
+	})
+}
+
+func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 1)[0]
+		b := openNew(t, urlOf(s)+long)
+		held := acquire(t, b, lease(b, "k"))
+		waited := make(chan error, 1)
+		go func() {
+			_, err := b.Wait(t.Context(), lease(b, "k"))
+			waited <- err
+		}()
+		eventually(t, "the waiter is in line", func() bool {
+			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
+		})
+		follow(t, s, start(t, f, 1)...) // a first replica changes the ID, and connections stay
+		check(t, b.Release(t.Context(), held))
+		wantQuarantine(t, "Wait", <-waited)
+	})
+}
+
+func TestOnlyThePromotedShardIsQuarantined(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c := redistest.StartCluster(t, f, 2, 1)
+		keys := map[*redistest.Server]string{}
+		for i := 0; len(keys) < 2; i++ {
+			keys[c.Owner(strconv.Itoa(i))] = strconv.Itoa(i)
+		}
+		moved, other := keys[c.Masters[0]], keys[c.Masters[1]]
+		b := openNew(t, c.URL()+long)
+		held := acquire(t, b, lease(b, moved))
+		c.FailOver(0)
+		eventually(t, "the hold is renewed", func() bool { return b.Renew(t.Context(), held) == nil })
+		wantQuarantine(t, "Acquire", try(t, b, "{"+moved+"}free"))
+		check(t, try(t, b, other))
+	})
+}
+
+func TestCostOfAQuarantine(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 1)[0]
+		b := openNew(t, urlOf(s)+long)
+		check(t, try(t, b, "first"))
+		do(t, s, "config", "resetstat")
+		check(t, try(t, b, "second"))
+		if stats := s.Look().Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_evalsha:calls=1,") {
+			t.Errorf("got %s, want one script for a free lock", stats)
+		}
+
+		do(t, s, "set", tenuresKey, strings.Repeat("earlier 1\n", 7000))
+		wantQuarantine(t, "Acquire without a record", try(t, open(t, urlOf(s)+long), "third"))
+		if n := s.Look().StrLen(t.Context(), tenuresKey).Val(); n != 64<<10 {
+			t.Errorf("the record has %d bytes, want it cut to 64 KiB", n)
+		}
+	})
+}
+
+func TestUnfitServersAndUsersAreRefused(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 1)[0]
+		refused := func(user, reason string) {
+			t.Helper()
+			_, err := redis.Open(t.Context(), nil, "redis://"+user+":pw@"+s.Addr+long+"&read_timeout=30s")
+			wantError(t, err, reason)
+			c := goredis.NewClient(&goredis.Options{Addr: s.Addr, Username: user, Password: "pw"})
+			defer c.Close()
+			b, err := redis.New(c, &redis.Options{Quarantine: true})
+			check(t, err)
+			defer b.Close(t.Context())
+			wantError(t, try(t, b, "app:k"), reason)
+		}
+		do(t, s, "acl", "setuser", "blind", "on", ">pw", "~*", "+@all", "-info")
+		refused("blind", "info")
+		do(t, s, "acl", "setuser", "app", "on", ">pw", "~app:*", "~distmutex:1:*{app:*", "+@all")
+		refused("app", "~distmutex:1:tenures*")
+		do(t, s, "acl", "setuser", "app", "~distmutex:1:tenures*")
+		check(t, try(t, openNew(t, "redis://app:pw@"+s.Addr+long), "app:other"))
+		do(t, s, "config", "set", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+		refused("app", "noeviction")
+	})
+}
+
+func TestInvalidSettings(t *testing.T) {
+	addr := redistest.Unused(t)
+	url, second := "redis://"+addr, "redis://"+redistest.Unused(t)
+	for _, c := range []struct {
+		options redis.Options
+		urls    []string
+		reason  string
+	}{
+		{redis.Options{Plain: true}, []string{url + long}, "Plain"},
+		{redis.Options{Unsharded: true}, []string{url + long}, "Unsharded"},
+		{redis.Options{Unguarded: true}, []string{url + long}, "Unguarded"},
+		{redis.Options{Quarantine: true}, []string{url + "?quarantine=false"}, "contradicts"},
+		{redis.Options{}, []string{url + "?quarantine"}, "neither true nor false"},
+		{redis.Options{}, []string{url + "?max_ttl=10"}, "such as 10s"},
+		{redis.Options{}, []string{url + "?max_ttl=10s", second + "?max_ttl=20s"}, "contradicts"},
+		{redis.Options{}, []string{url + long, second}, "quorum"},
+	} {
+		_, err := redis.Open(t.Context(), &c.options, c.urls...)
+		wantError(t, err, c.reason)
+	}
+	ring := goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"one": addr}})
+	defer ring.Close()
+	for reason, c := range map[string]goredis.UniversalClient{"Ring": ring, "wrapped": struct{ *goredis.Ring }{ring}} {
+		_, err := redis.New(c, &redis.Options{Quarantine: true})
+		wantError(t, err, reason)
+	}
+}

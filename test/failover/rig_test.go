@@ -1,0 +1,151 @@
+// Package failover_test has a short case for each safeguard against restarts and failovers of Redis.
+package failover_test
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+const (
+	long  = "?quarantine=true&max_ttl=10m" // outlasts a test
+	short = "?quarantine=true&max_ttl=1s"
+
+	tenuresKey = "distmutex:1:tenures\x00"
+)
+
+// onServers runs a test in parallel with the others, on servers that it may restart.
+func onServers(t *testing.T, test func(*testing.T, redistest.Flavour)) {
+	effort.Full(t, "restarts and failovers of Redis")
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		test(t, f)
+	})
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want an error with %q", err, text)
+	}
+}
+
+func wantQuarantine(t *testing.T, verb string, err error) {
+	t.Helper()
+	if _, ok := errors.AsType[*quorum.UncountedError](err); !ok || backend.UnavailableFor(err) <= 0 {
+		t.Errorf("%s: got %v, want a quarantine and its length", verb, err)
+	}
+}
+
+func eventually(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for end := time.Now().Add(redistest.Patience); !done(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("timed out before %s", what)
+		}
+	}
+}
+
+func urlOf(s *redistest.Server) string { return "redis://" + s.Addr }
+
+// open takes a URL that has a query.
+func open(t testing.TB, url string) *redis.Backend { return openWith(t, redis.Options{}, url) }
+
+func openWith(t testing.TB, o redis.Options, url string) *redis.Backend {
+	t.Helper()
+	o.Logger = slog.New(slog.DiscardHandler)
+	b, err := redis.Open(t.Context(), &o, url+"&read_timeout=30s&dial_timeout=30s")
+	check(t, err)
+	t.Cleanup(func() { b.Close(context.Background()) })
+	return b.(*redis.Backend)
+}
+
+func openNew(t *testing.T, url string) *redis.Backend {
+	t.Helper()
+	b := open(t, url)
+	check(t, b.DeclareNew(t.Context()))
+	return b
+}
+
+func lease(b *redis.Backend, key string) backend.Lease {
+	return backend.Lease{Key: key, Owner: rand.Text(), TTL: b.MaxTTL(), Start: time.Now()}
+}
+
+func try(t *testing.T, b *redis.Backend, key string) error {
+	_, err := b.Acquire(t.Context(), lease(b, key))
+	return err
+}
+
+// acquire repeats an attempt while the server is unavailable.
+func acquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backend.Lease) {
+	t.Helper()
+	var err error
+	eventually(t, "the server is available", func() bool {
+		want.Start = time.Now()
+		held, err = b.Acquire(t.Context(), want)
+		return !errors.Is(err, backend.ErrUnavailable)
+	})
+	check(t, err)
+	return held
+}
+
+// attempts tries each way to begin a hold, and returns the errors by their names.
+func attempts(t *testing.T, b *redis.Backend, held backend.Lease) map[string]error {
+	ctx := t.Context()
+	reader := lease(b, "read")
+	reader.Reader = true
+	errs := map[string]error{"Acquire": try(t, b, "free")}
+	_, errs["Acquire of a reader"] = b.Acquire(ctx, reader)
+	_, errs["Wait"] = b.Wait(ctx, lease(b, "awaited"))
+	_, errs["Wait of a reader"] = b.Wait(ctx, reader)
+	_, errs["Transfer"] = b.Transfer(ctx, held, lease(b, held.Key))
+	results, err := b.AcquireBatch(ctx, []backend.Lease{lease(b, "first"), lease(b, "second")})
+	check(t, err)
+	errs["first of a batch"], errs["second of a batch"] = results[0].Err, results[1].Err
+	return errs
+}
+
+func do(t *testing.T, s *redistest.Server, command ...any) {
+	t.Helper()
+	check(t, s.Client().Do(t.Context(), command...).Err())
+}
+
+func start(t *testing.T, f redistest.Flavour, n int) []*redistest.Server {
+	return redistest.Start(t, f, n, "--repl-diskless-sync-delay", "0", "--repl-diskless-sync", "no")
+}
+
+func replicaOf(t *testing.T, replica *redistest.Server, addr string) {
+	host, port, _ := strings.Cut(addr, ":")
+	do(t, replica, "replicaof", host, port)
+}
+
+func promote(t *testing.T, s *redistest.Server) { do(t, s, "replicaof", "no", "one") }
+
+// follow returns when the primary has exactly these replicas.
+func follow(t *testing.T, primary *redistest.Server, replicas ...*redistest.Server) {
+	t.Helper()
+	for _, r := range replicas {
+		replicaOf(t, r, primary.Addr)
+	}
+	eventually(t, "the replicas are online", func() bool {
+		return strings.Count(primary.Look().Info(t.Context(), "replication").Val(), "state=online") == len(replicas)
+	})
+}
