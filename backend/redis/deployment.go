@@ -20,6 +20,7 @@ type Deployment struct {
 	Online  int  // the number of replicas that are online, of all primaries together
 
 	Quarantine time.Duration // its length; zero without Options.Quarantine
+	Replicas   int           // as in Options
 }
 
 // Deployment is plumbing for dmutex doctor. It sends INFO to each primary.
@@ -28,7 +29,7 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 	if err != nil {
 		return Deployment{}, fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
 	}
-	var d Deployment
+	d := Deployment{Replicas: b.server.replicas}
 	if b.server.quarantine != nil {
 		d.Quarantine = guard.Quarantine(b.server.maxTTL)
 	}
@@ -67,6 +68,9 @@ func (s *server) declareNew(ctx context.Context) error {
 	}
 	var lines strings.Builder
 	for _, info := range infos {
+		if err := s.checkReplicas(info.OnlineReplicas(), info.InCluster()); err != nil {
+			return err
+		}
 		fmt.Fprintln(&lines, s.tenureName(info.Field("master_replid")), 0)
 	}
 	if err := s.awaitPrimaries(ctx, checkEmpty); err != nil {

@@ -80,7 +80,7 @@ func (s scripted) process(ctx context.Context) (*guard.Process, error) {
 
 // runOn runs the acquire script of one server process. No other process knows that script.
 func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []string, value *secret, args []any) (reply, error) {
-	values, err := s.sendScript(ctx, "evalsha", p.Script, keys, value, args)
+	values, err := s.sendScript(ctx, "evalsha", p.Script, keys, value, args, 0)
 	switch {
 	case isNoScript(err):
 		value.answered()

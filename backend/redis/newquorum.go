@@ -36,6 +36,9 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 	if o != nil {
 		opts = *o
 	}
+	if opts.Replicas != 0 {
+		return nil, &backend.InvalidError{Field: "Replicas", Reason: "is not for a quorum, whose servers are independent"}
+	}
 	if opts.Quarantine {
 		return nil, &backend.InvalidError{Field: "Quarantine", Reason: "is not for a quorum, which has a quarantine of its own"}
 	}

@@ -38,7 +38,7 @@ var ErrClientCertificate = client.ErrClientCertificate
 // The user and password are for the servers that store the locks; for sentinels, add
 // ?sentinel_username=… and &sentinel_password=….
 //
-// The parameters quarantine and max_ttl set those Options, and must not contradict o.
+// The parameters quarantine, replicas and max_ttl set those Options, and must not contradict o.
 //
 // For a single server, Open adds one connection beside the client's pool, which makes uncontended
 // calls a little faster. With Options.Plain it does not.

@@ -48,6 +48,12 @@ func (o *Options) setParam(name, value string) (known bool, err error) {
 			return true, errors.New("is neither true nor false")
 		}
 		return true, setOnce(&o.Quarantine, on)
+	case "replicas":
+		n, err := strconv.Atoi(value)
+		if err != nil || n < 0 {
+			return true, errors.New("is not a valid number of replicas")
+		}
+		return true, setOnce(&o.Replicas, n)
 	case "max_ttl":
 		d, err := time.ParseDuration(value)
 		if err != nil || backend.ValidateTTL(d) != nil {

@@ -52,6 +52,12 @@ type Options struct {
 	// wrapped client, and on a quorum, which has a quarantine of its own.
 	Quarantine bool
 
+	// Replicas is the number of replicas that must confirm each grant, renewal and park within half a
+	// second. It implies Quarantine, and also stops a primary that is cut off or was replaced. With the
+	// primary they must be a majority: 1 of 2 replicas, 2 of 3 or 4. With a single replica, all holds end
+	// while either server is down. It is refused on a cluster. In a URL it is replicas=1.
+	Replicas int
+
 	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours,
 	// which zero means. A counter takes about 120 bytes on each server, so shorten it if a program
 	// locks many names, such as order IDs. A quarter of MaxTTL is added, and a counter whose token
@@ -197,6 +203,7 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "CounterLife", Reason: fmt.Sprintf("is %v, not from %v to %v", life, minCounterLife, counterLife)}
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
+	opts.Quarantine = opts.Quarantine || opts.Replicas != 0
 	sender := client.New(c)
 	if err := opts.validateQuarantine(sender.Topology); err != nil {
 		return nil, err

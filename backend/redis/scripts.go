@@ -16,7 +16,7 @@ var (
 		-1: means(ownerReleased, tokenField, timeField),
 		-3: means(lockTaken, tokenField, leftField, timeField).byReaders(),
 	})
-	renewScript   = primaryScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
+	renewScript   = extendingScript(lua("lib/holder", "lib/park", "renew"), doneIfOwned.with(2, means(lockParked)))
 	releaseScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "release"), releaseForms)
 	waitScript    = primaryScript(lua("lib/holder", "lib/foreign", "wait"), forms{
 		1:  means(succeeded),
@@ -65,7 +65,7 @@ var (
 	})
 	leaveScript          = primaryScript(admission+lua("lib/counter", "lib/tombstone", "leave"), doneIfOwned)
 	reopenScript         = newScript(admission+lua("reopen"), forms{1: means(succeeded)})
-	renewReaderScript    = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
+	renewReaderScript    = extendingScript(lua("lib/holder", "lib/readers", "lib/reading", "renew_reader"), doneIfOwned)
 	renewApartScript     = newScript(lua("lib/holder", "lib/readers", "renew_reader_apart"), forms{1: means(succeeded), 0: means(notOwned)})
 	describeReaderScript = primaryScript(lua("lib/holder", "lib/readers", "lib/reading", "describe_reader"), doneIfOwned)
 
@@ -80,7 +80,7 @@ var (
 	tenureProbeScript = newScript(lua("lib/tenure"), nil)
 
 	// The optional verbs.
-	parkScript     = primaryScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
+	parkScript     = extendingScript(lua("lib/holder", "lib/park", "park"), doneIfOwned)
 	describeScript = primaryScript(lua("lib/holder", "describe"), doneIfOwned)
 	inspectScript  = primaryScript(lua("lib/holder", "lib/readers", "lib/description", "lib/park", "inspect"), forms{
 		0:  means(lockFree, positionField),
@@ -111,7 +111,8 @@ type script struct {
 	hash  any // a string, converted once and not for each command
 	forms forms
 
-	inTenure *script // takes its place with Options.Quarantine; nil if it begins no hold
+	inTenure   *script // takes its place with Options.Quarantine; nil if it begins no hold
+	replicated *script // takes its place with Options.Replicas; nil if it needs no confirmation
 }
 
 func newScript(text string, f forms) script {
@@ -120,13 +121,23 @@ func newScript(text string, f forms) script {
 
 // primaryScript is newScript for a script whose refusals only a primary may give. See lua/lib/primary.lua.
 func primaryScript(text string, f forms) script {
-	return newScript("local reply = (function()\n"+text+"end)()\n"+lua("lib/primary"), f)
+	return newScript(intoReply(text)+lua("lib/primary"), f)
 }
+
+// extendingScript is primaryScript for a script after whose success the caller relies on a new term.
+func extendingScript(text string, f forms) script {
+	s := primaryScript(text, f)
+	s.replicated = new(newScript(intoReply(text)+lua("lib/confirm", "lib/primary"), f))
+	return s
+}
+
+// intoReply returns Lua that runs a script, and keeps its result in the variable reply.
+func intoReply(text string) string { return "local reply = (function()\n" + text + "end)()\n" }
 
 // grantingScript is primaryScript for a script that can begin a hold.
 func grantingScript(text string, f forms) script {
 	s := primaryScript(text, f)
-	s.inTenure = new(primaryScript(lua("lib/tenure")+text, f))
+	s.inTenure = new(extendingScript(lua("lib/tenure")+text, f))
 	return s
 }
 

@@ -22,6 +22,7 @@ type server struct {
 	owners      owners
 	subscribers subscribers
 	quarantine  *quarantineLog            // nil without Options.Quarantine
+	replicas    int                       // see Options.Replicas
 	unsharded   bool                      // see Options.Unsharded
 	gaps        bool                      // see Options.Gaps
 	hasScripts  bool                      // scripts run there, so it has token counters
@@ -36,6 +37,7 @@ func newServer(c *client.Client, o Options) *server {
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 	})
+	s.replicas = o.Replicas
 	if o.Quarantine {
 		s.quarantine = &quarantineLog{server: c.Name, changes: newNodeLog(o.Logger, o.Quorum.OnNode)}
 	}
@@ -49,16 +51,20 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	if s.quarantine != nil && script.inTenure != nil {
 		return s.runInTenure(ctx, *script.inTenure, keys, owner, args)
 	}
+	replicas := 0
+	if s.replicas > 0 && script.replicated != nil {
+		script, replicas = *script.replicated, s.replicas
+	}
 	command, body := any("evalsha"), script.hash
 	if _, sent := s.sentScripts.LoadOrStore(script.hash, true); !sent {
 		command, body = "eval", script.text
 	}
-	values, err := s.sendScript(ctx, command, body, keys, owner, args)
+	values, err := s.sendScript(ctx, command, body, keys, owner, args, replicas)
 	if isNoScript(err) {
 		s.sentScripts.Clear() // the others are gone too
 		s.sentScripts.Store(script.hash, true)
 		owner.answered()
-		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args)
+		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
 	}
 	if err != nil {
 		return reply{}, err
@@ -68,8 +74,8 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
-// sendScript sends a script: by EVALSHA its hash, by EVAL its text.
-func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any) ([]any, error) {
+// sendScript sends a script: by EVALSHA its hash, by EVAL its text. So many replicas must confirm it.
+func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any, replicas int) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, by, script, len(keys))
 	for _, k := range keys {
@@ -79,7 +85,11 @@ func (s *server) sendScript(ctx context.Context, by, script any, keys []string, 
 	var values []any
 	err := s.onPrimary(func() (err error) {
 		cmd := goredis.NewCmd(ctx, all...)
-		if err := s.doAndDetect(ctx, keys[0], redactedCmd{cmd}); err != nil {
+		var request goredis.Cmder = redactedCmd{cmd}
+		if replicas > 0 {
+			request = client.Replicated{Cmder: request, Replicas: replicas}
+		}
+		if err := s.doAndDetect(ctx, keys[0], request); err != nil {
 			return err
 		}
 		values, err = cmd.Slice()

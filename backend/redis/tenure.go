@@ -41,8 +41,9 @@ func parseTenure(refusal error) (t tenure, err error) {
 	return t, nil
 }
 
-// tenureName returns the name of a tenure in tenuresKey.
-func (s *server) tenureName(id string) string { return id }
+// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas has its own,
+// since the quarantine begins when the primary has that many.
+func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, s.replicas) }
 
 // runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
 // *quorum.UncountedError.
@@ -86,6 +87,12 @@ func (s *server) trustedTenure(key string) string {
 // checkAge returns nil if the quarantine of t is over. It reads the record even if the uptime is
 // enough, so that a missing right shows at the first lock and not at the first failover.
 func (s *server) checkAge(ctx context.Context, t tenure) error {
+	if err := s.checkReplicas(t.replicas, t.inCluster); err != nil {
+		return err
+	}
+	if s.replicas > 0 {
+		t.minAge = 0 // the uptime does not say since when it has them
+	}
 	recorded, err := s.runScript(ctx, tenureAgeScript, []string{tenuresKey}, &secret{}, s.tenureName(t.id))
 	if err != nil {
 		return explainTenuresKey(err)
@@ -114,8 +121,14 @@ func explainTenuresKey(err error) error {
 func (s *server) probeQuarantine(ctx context.Context) error {
 	_, err := s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
 	if isOtherTenure(err) {
-		_, err = parseTenure(err)
-		return err
+		t, err := parseTenure(err)
+		if err != nil || s.replicas == 0 {
+			return err
+		}
+		if err := validateReplicas(s.replicas, t.replicas, t.inCluster); err != nil {
+			return err
+		}
+		return s.ProbeWait(ctx)
 	}
 	if client.IsReply(err) && !s.isTemporary(err) {
 		return explainTenuresKey(err)
@@ -140,7 +153,7 @@ func (o *Options) validateQuarantine(topology client.Topology) error {
 	case topology == client.Opaque:
 		reason = "can't tell where a wrapped client sends a key: pass the *Client or *ClusterClient of go-redis"
 	default:
-		return nil
+		return validateReplicas(o.Replicas, 0, topology == client.Cluster)
 	}
 	return &backend.InvalidError{Field: "Quarantine", Reason: reason}
 }

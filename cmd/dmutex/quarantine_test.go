@@ -29,5 +29,6 @@ func TestDoctorSaysWhatAFailoverDoes(t *testing.T) {
 	url := redistest.StartSentinels(t, redistest.Flavours()[0], 2, 1).URL()
 	declareNew(t, []string{url + "?quarantine=true"})
 	says(t, examine(t, 0, "--backend", url), `\S+ +AT RISK +can grant a lock twice after a failover.*quarantine=true`)
-	says(t, examine(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary`)
+	says(t, examine(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
+	says(t, examine(t, 69, "--backend", url+"?replicas=1"), `\S+ +healthy +has each lock confirmed by 1 of 2`, "locks +BROKEN .*quarantined")
 }

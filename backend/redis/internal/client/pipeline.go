@@ -113,6 +113,10 @@ func setAll(cmds []goredis.Cmder, err error) {
 // execute returns when each command has its reply or its error. A single one is sent as a
 // pipeline if that is wanted: go-redis has a pool of connections for those.
 func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis.Cmder, pipelined bool) {
+	cmds, wait := withWait(ctx, cmds)
+	if wait != nil {
+		defer failUnconfirmed(cmds, wait)
+	}
 	if len(cmds) == 1 && !pipelined {
 		_ = client.Process(ctx, cmds[0])
 		return

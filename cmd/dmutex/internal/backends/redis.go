@@ -62,7 +62,7 @@ func asksForQuarantine(address string) bool {
 		on, err := strconv.ParseBool(params.Get(name))
 		return params.Has(name) && (on || err != nil)
 	}
-	return isOn("quarantine")
+	return isOn("quarantine") || isOn("replicas")
 }
 
 // locate rewrites an error about the arguments of redis.Open, so that it says where the user wrote
@@ -72,7 +72,7 @@ func (c redisServers) locate(err error) error {
 	if !ok {
 		return err
 	}
-	if invalid.Field == "Quarantine" {
+	if invalid.Field == "Quarantine" || invalid.Field == "Replicas" {
 		return mistake(c.urls[0].origin, "the parameter %s %s", strings.ToLower(invalid.Field), invalid.Reason)
 	}
 	var i int

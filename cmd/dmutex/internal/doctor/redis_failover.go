@@ -38,8 +38,16 @@ func (n *notes) failover(d redis.Deployment) {
 	switch {
 	case d.Cluster:
 		n.add(AtRisk, "%s, or if a slot leaves a primary in quarantine: check fencing tokens", cutOff)
+	case d.Online < d.Replicas:
+		n.block(Broken, "has %d replicas online, and each lock needs %d: start them", d.Online, d.Replicas)
+	case d.Replicas > 0 && d.Online == d.Replicas:
+		n.add(AtRisk, "loses all holds if any one server fails: add a replica")
+	case d.Replicas > 0:
+		n.add(Healthy, "has each lock confirmed by %d of %d replicas, so it grants none when it is cut off", d.Replicas, d.Online)
+	case d.Online > 1:
+		n.add(AtRisk, "%s: add replicas=%d to the URL, which costs a round trip to them", cutOff, (d.Online+1)/2)
 	case d.Online > 0:
-		n.add(AtRisk, "%s: check fencing tokens", cutOff)
+		n.add(AtRisk, "%s: add a second replica and replicas=1, or check fencing tokens", cutOff)
 	}
 }
 
@@ -51,6 +59,7 @@ func withoutLockParams(address string) string {
 		return address
 	}
 	params.Del("quarantine")
+	params.Del("replicas")
 	params.Del("max_ttl")
 	return base + "?" + params.Encode()
 }

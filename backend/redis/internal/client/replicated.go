@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// confirmTimeout bounds a WAIT, which blocks its connection.
+const confirmTimeout = readTimeout / 2
+
+// Replicated is a command that fails unless so many replicas confirm it. It has to write whenever its
+// reply matters, since WAIT covers only the writes of its own connection. It is not for a cluster.
+type Replicated struct {
+	goredis.Cmder
+	Replicas int
+}
+
+// TooFewReplicas is a temporary error. It counts as a reply, since its request is over.
+type TooFewReplicas struct{ Got, Want int }
+
+func (e TooFewReplicas) Error() string {
+	return fmt.Sprintf("NOREPLICAS only %d of %d replicas follow the primary", e.Got, e.Want)
+}
+
+// RedisError implements goredis.Error.
+func (TooFewReplicas) RedisError() {}
+
+// withWait ends cmds with a WAIT if one of them is Replicated, and returns that too. go-redis repeats
+// only whole pipelines, so they never part.
+func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *goredis.IntCmd) {
+	for _, cmd := range cmds {
+		if r, ok := cmd.(Replicated); ok {
+			wait := goredis.NewIntCmd(ctx, "wait", r.Replicas, confirmTimeout.Milliseconds())
+			return append(slices.Clip(cmds), wait), wait
+		}
+	}
+	return cmds, nil
+}
+
+// failUnconfirmed gives an error to the commands for which the reply to WAIT is not enough.
+func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
+	n, err := wait.Result()
+	if IsReply(err) && (goredis.HasErrorPrefix(err, "UNBLOCKED") || strings.Contains(err.Error(), "WAIT cannot be used")) {
+		n, err = 0, nil // the server has become a replica
+	}
+	for _, cmd := range cmds {
+		switch r, ok := cmd.(Replicated); {
+		case !ok || cmd.Err() != nil:
+		case IsReply(err) && IsRefusal(err):
+			cmd.SetErr(errNoWait)
+		case err != nil:
+			cmd.SetErr(err)
+		case int(n) < r.Replicas:
+			cmd.SetErr(TooFewReplicas{int(n), r.Replicas})
+		}
+	}
+}
+
+const errNoWait = refusal("the server refuses WAIT, by which replicas confirm a lock: allow +wait, or use a server that has it")
+
+// refusal is a server's error in other words.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) RedisError()     {}
+
+// ProbeWait returns an error if the server refuses WAIT for good.
+func (c *Client) ProbeWait(ctx context.Context) error {
+	wait := goredis.NewIntCmd(ctx, "wait", 0, 1)
+	if c.Do(ctx, wait) == nil && IsReply(wait.Err()) && IsRefusal(wait.Err()) {
+		return fmt.Errorf("%w: %w", errNoWait, wait.Err())
+	}
+	return nil
+}
