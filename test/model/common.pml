@@ -1,5 +1,5 @@
 /*
- * What both models share. It follows their definition of Node, whose fields have to be bytes.
+ * What both models of the quorum share. It follows their definition of Node, whose fields have to be bytes.
  *
  * A model has a process for each link between a client and a node, for each client and for each node,
  * in that order. A process has no state of its own: it is a list of steps that may run at any moment.

@@ -1,4 +1,4 @@
-// Package model_test checks the rules of the quorum with the model checker Spin. See README.md.
+// Package model_test checks the rules of the quorum and of failovers with the model checker Spin. See README.md.
 package model_test
 
 import (
@@ -27,6 +27,8 @@ const (
 
 	// A counterexample to this one is good: a hold has outlived quick restarts.
 	noRenewalByQuarantinedMajority property = "noRenewalByQuarantinedMajority"
+	// So is one to this: a promoted server grants locks in the end.
+	noHoldAfterPromotion property = "noHoldAfterPromotion"
 )
 
 // setting is a model with its switches. No schedule in it violates a property.
@@ -100,13 +102,44 @@ var settings = []setting{
 	{"tokens when leases end early", "tokens.pml", "EARLY_EXPIRY NO_CLOCK RESTARTS=2", []variant{
 		{"a node above the token counts", "LARGER_TOKEN_COUNTS", tokensDiffer},
 	}},
+
+	// A token often falls before two holds overlap. IGNORE_TOKENS lets the search go on to the overlap.
+	{"failover of one server", "failover.pml", "SERVERS=1", []variant{
+		{"restarts from older files", "OLDER_FILES", none},
+		{"a restart is not noticed", "RESTART_UNNOTICED IGNORE_TOKENS", exclusion},
+		{"a quarantine shorter than MaxTTL", "QUARANTINE=1", exclusion},
+		{"limit: a rival without the option", "RIVAL_WITHOUT_QUARANTINE IGNORE_TOKENS", exclusion},
+		{"limit: clocks differ by more than the quarantine", "SKEW=3", tokensRise},
+	}},
+	{"failover with Quarantine", "failover.pml", "", []variant{
+		{"restarts from older files", "OLDER_FILES", none},
+		{"a promoted server goes by its uptime", "PROMOTION_UNNOTICED IGNORE_TOKENS", exclusion},
+		{"a hand-over counts as a grant", "HAND_OVER_COUNTS IGNORE_TOKENS", exclusion},
+		{"limit: two primaries", "TWO_PRIMARIES IGNORE_TOKENS", exclusion},
+	}},
+	{"failover with min-replicas-to-write", "failover.pml", "TWO_PRIMARIES MIN_REPLICAS=1", []variant{
+		{"limit: it acts after the promotion", "MAX_LAG=2 IGNORE_TOKENS", exclusion},
+	}},
+	{"failover with Replicas", "failover.pml", "TWO_PRIMARIES REPLICAS=1", []variant{
+		{"restarts from older files", "OLDER_FILES", none},
+		{"no quarantine", "QUARANTINE=0 IGNORE_TOKENS", exclusion},
+		{"no quarantine, but all replicas confirm", "QUARANTINE=0 SERVERS=2 IGNORE_TOKENS", exclusion},
+		{"the quarantine begins without replicas", "BEGINS_WITHOUT_REPLICAS IGNORE_TOKENS", exclusion},
+		{"a restarted server goes by its uptime", "ALWAYS_BY_UPTIME IGNORE_TOKENS", exclusion},
+		{"grants do not wait", "GRANTS_DONT_WAIT IGNORE_TOKENS", exclusion},
+		{"renewals do not wait", "RENEWALS_DONT_WAIT IGNORE_TOKENS", exclusion},
+		{"a primary without replicas does not wait", "WAIT_IF_LINKED IGNORE_TOKENS", exclusion},
+		{"a promoted server can grant", "CHECK_RECOVERY", noHoldAfterPromotion},
+		{"limit: half of the servers confirm", "SERVERS=4 NO_RESTARTS IGNORE_TOKENS", exclusion},
+		{"limit: a replica goes back to a replaced primary", "GOES_BACK IGNORE_TOKENS", exclusion},
+	}},
 }
 
 // memory is the limit of a search, in MB. The searches run one at a time.
 const memory = "2000"
 
 func TestModel(t *testing.T) {
-	effort.Long(t, "the model of the quorum")
+	effort.Long(t, "the models")
 	spin := findSpin(t)
 	for _, s := range settings {
 		t.Run(s.name, func(t *testing.T) {

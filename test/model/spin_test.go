@@ -92,7 +92,7 @@ func (c *checker) trace() string {
 }
 
 var (
-	stepLine      = regexp.MustCompile(`(?m)^(node \d|client \d|TICK).*`)
+	stepLine      = regexp.MustCompile(`(?m)^(node \d|server \d|client \d|TICK).*`)
 	violationLine = regexp.MustCompile(`assertion violated (\w+) `)
 	statesLine    = regexp.MustCompile(`\S+ states, stored`)
 	completeRun   = regexp.MustCompile(`(?s)Full statespace search.*assertion violations\s+\+.*errors: 0\n.*pan: elapsed time`)
