@@ -34,6 +34,7 @@ type clientConfig struct {
 	Long     int  // how many of a hundred holds are long
 	Sleeps   bool // it is on a machine of its own, which can be suspended
 	TTL      time.Duration
+	Hold     time.Duration // see config
 	Seed     uint64
 }
 
@@ -138,11 +139,22 @@ func (w *worker) work(ctx context.Context) {
 
 // waitLimit returns how long a worker waits for a lock.
 func (w *worker) waitLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+	if w.isCalm() {
+		return context.WithCancel(ctx)
+	}
+	if w.c.Hold > 0 && w.dice.IntN(8) > 0 {
+		return context.WithTimeout(ctx, w.c.TTL/8) // or all would be waiting, and none would try a forgotten lock
+	}
+	return context.WithTimeout(ctx, 4*w.c.TTL)
+}
+
+// isCalm reports whether the worker was told that the faults are over.
+func (w *worker) isCalm() bool {
 	select {
 	case <-w.calm:
-		return context.WithCancel(ctx)
+		return true
 	default:
-		return context.WithTimeout(ctx, 4*w.c.TTL)
+		return false
 	}
 }
 
@@ -180,6 +192,8 @@ func (w *worker) hold(id, key string, h hold) {
 func (w *worker) length() time.Duration {
 	longest := time.Millisecond
 	switch at := w.dice.IntN(100); {
+	case w.c.Hold > 0 && !w.isCalm():
+		longest = w.c.Hold
 	case at < w.c.Long && isOurs(w.c.Make) && w.dice.IntN(20) == 0:
 		longest = 15 * w.c.TTL // some dozens of renewals, while nodes forget it
 	case at < w.c.Long && isOurs(w.c.Make):

@@ -24,7 +24,7 @@ func run(tb testing.TB, c config) result {
 // run lets running clients work under faults, then checks what they saw. A failure of the harness
 // fails the test; violations are in the result.
 func (w *world) run() result {
-	tb, c := w.tb, w.config
+	tb := w.tb
 	tb.Helper()
 	begun := time.Now()
 	n := newNemesis(w)
@@ -35,7 +35,14 @@ func (w *world) run() result {
 	for _, f := range n.missing() {
 		tb.Errorf("the run has ended without the fault %q", f.name)
 	}
-	r := result{config: c, took: time.Since(begun)}
+	return w.finish(begun, n.strikes())
+}
+
+// finish checks that work goes on after the faults, stops the clients, and judges their histories.
+func (w *world) finish(begun time.Time, strikes []*strike) result {
+	tb := w.tb
+	tb.Helper()
+	r := result{config: w.config, took: time.Since(begun)}
 	time.Sleep(network.Latest) // what was held back has arrived, or is lost
 	r.calm = w.clock.Now()
 	r.problems = append(r.problems, w.waitForAll(r.calm)...)
@@ -50,7 +57,7 @@ func (w *world) run() result {
 		}
 		all = append(all, holds...)
 	}
-	r.judge(w, n.strikes(), all)
+	r.judge(w, strikes, all)
 	if err := r.write(); err != nil {
 		tb.Error(err)
 	}

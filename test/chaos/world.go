@@ -31,7 +31,8 @@ type config struct {
 	Clients      int
 	Workers      int // in each client
 	Keys         int
-	Long         int // how many of a hundred holds are long
+	Long         int           // how many of a hundred holds are long
+	Hold         time.Duration // if set, it replaces Long during the faults: each hold lasts up to this time
 	TTL          time.Duration
 	Dir          string   // what was seen is kept here
 	Only         []string // names of faults; empty: all that the mode has
@@ -102,7 +103,7 @@ func (w *world) newSlot(number int) *slot {
 	s := &slot{number: number, clock: w.clock, deaths: make(map[string]int64)}
 	s.config = clientConfig{
 		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
-		Sleeps: sleeps(number), Seed: w.Seed*1000 + uint64(number)*100,
+		Hold: w.Hold, Sleeps: sleeps(number), Seed: w.Seed*1000 + uint64(number)*100,
 	}
 	for i, h := range w.hosts {
 		p, err := network.New(h.Addr, w.Seed*1000+uint64(number*w.Nodes+i), &w.counts)

@@ -1,0 +1,260 @@
+package main
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+// incident is something that happens to a primary under load.
+type incident struct {
+	name    string
+	servers string // as for the flag -nodes
+	do      func(*world)
+	unsafe  []string // the makes that must show two holders; they prove that the incident does harm
+	safe    []string // the makes that must keep all laws
+}
+
+var incidents = []incident{
+	{"server restarts empty", "1", restartEmpty, []string{ours}, nil},
+	{"server restarts from an older log", "1", restartFromOlderLog, []string{ours}, nil},
+	{"address moves to a lagging replica", "1", moveAddress, []string{ours}, nil},
+	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{ours}, nil},
+	{"primary crashes", "sentinels", crashPrimary, []string{ours}, nil},
+	{"primary is cut off", "sentinels", cutOffPrimary, []string{ours}, nil},
+	{"failover without a pause", "sentinels", failOverUnpaused, []string{ours}, nil},
+	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{ours}},
+	{"shards crash", "cluster", crashShards, []string{ours}, nil},
+}
+
+const incidentTTL = 4 * time.Second
+
+func TestFailover(t *testing.T) {
+	effort.Long(t, "chaos")
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		for _, in := range incidents {
+			for _, make := range slices.Concat(in.unsafe, in.safe) {
+				t.Run(in.name+"/"+make, func(t *testing.T) {
+					t.Parallel()
+					if slices.Contains(in.safe, make) {
+						in.wantLaws(t, f, make)
+					} else {
+						in.wantTwoHolders(t, f, make)
+					}
+				})
+			}
+		}
+	})
+}
+
+func (in incident) wantLaws(t *testing.T, f redistest.Flavour, make string) {
+	r := in.run(t, f, make, incidentTTL)
+	for _, failure := range r.failures() {
+		t.Error(failure)
+	}
+}
+
+// wantTwoHolders also tries longer terms, since on a slow machine all holds may end before the failover does.
+func (in incident) wantTwoHolders(t *testing.T, f redistest.Flavour, make string) {
+	for ttl := incidentTTL; ttl <= 4*incidentTTL; ttl *= 2 {
+		if r := in.run(t, f, make, ttl); len(r.twoIn) > 0 {
+			return
+		}
+	}
+	t.Error("no two holders were found, so the safe runs of this incident show nothing")
+}
+
+// run causes the incident while most locks are held, and many have waiters.
+func (in incident) run(t *testing.T, f redistest.Flavour, make string, ttl time.Duration) result {
+	c := small(t, f)
+	c.Make = make
+	c.TTL = ttl
+	c.Hold = 3 * ttl / 2
+	c.Long = 0
+	c.Workers = 8
+	c.Keys = 16
+	if err := c.setServers(in.servers); err != nil {
+		t.Fatal(err)
+	}
+	w := newWorld(t, c)
+	for _, s := range w.clients {
+		s.config.Sleeps = false // no incident needs it, and it slows the client down
+	}
+	w.start()
+	begun := time.Now()
+	w.await("each client has had a lock", func() bool {
+		return !slices.ContainsFunc(w.clients, func(s *slot) bool { return w.resource.turnsAt(s.number) == 0 })
+	})
+
+	s := &strike{Fault: in.name, Client: -1, From: w.clock.Now()}
+	in.do(w)
+	s.To = w.clock.Now()
+	r := w.finish(begun, []*strike{s})
+	t.Logf("TTL %v: %d acquisitions, %d beside another holder", ttl, r.granted, len(r.twoIn))
+	return r
+}
+
+func (w *world) must(err error) {
+	w.tb.Helper()
+	if err != nil {
+		w.tb.Fatal(err)
+	}
+}
+
+// silenceHalf holds back all messages between half of the clients and some nodes.
+func (w *world) silenceHalf(nodes []int) (heal func()) {
+	set := func(on bool) {
+		for _, s := range w.clients[:len(w.clients)/2] {
+			for _, node := range nodes {
+				s.proxies[node].BlackHole(on)
+			}
+		}
+	}
+	set(true)
+	return func() { set(false) }
+}
+
+// unnoticed hides a loss of data from half of the clients. No renewal tells them, so they rely on
+// their locks for the whole term.
+func (w *world) unnoticed(lose func()) {
+	heal := w.silenceHalf(w.nodesIn(anyRole))
+	lose()
+	time.Sleep(w.TTL)
+	heal()
+}
+
+// age lets a copy of the data become stale: it lacks some locks, and has others that have ended.
+func (w *world) age() { time.Sleep(3 * w.TTL / 4) }
+
+// lag disconnects replicas from their primaries, by a login that fails.
+func (w *world) lag(replicas ...*host) {
+	for _, h := range replicas {
+		w.must(h.do("config", "set", "masteruser", "nobody", "masterauth", "wrong"))
+		w.must(h.do("client", "kill", "type", "master"))
+	}
+	w.age()
+}
+
+func restartEmpty(w *world) {
+	h := w.host(0)
+	w.unnoticed(func() {
+		h.Kill()
+		w.must(h.wipe())
+		h.Restart()
+	})
+}
+
+func restartFromOlderLog(w *world) {
+	h := w.host(0)
+	w.must(h.copyData())
+	w.age()
+	w.unnoticed(func() {
+		h.Kill()
+		w.must(h.putBack())
+		h.Restart()
+	})
+}
+
+// moveAddress is the failover of a managed service.
+func moveAddress(w *world) {
+	w.must(w.spare.follow(w.host(0)))
+	w.lag(w.spare)
+	w.unnoticed(func() {
+		w.host(0).Kill()
+		w.must(w.spare.lead())
+		w.replace(0)
+	})
+}
+
+// restartFromOlderSnapshot is too quick for the sentinels, so the replicas copy the loss. Unlike a log,
+// a snapshot has the old replication ID.
+func restartFromOlderSnapshot(w *world) {
+	h := w.hostsIn(primary)[0]
+	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })
+	w.age()
+	w.unnoticed(h.Restart)
+}
+
+// crashPrimary promotes a lagging replica, although the other one has confirmed every write.
+func crashPrimary(w *world) {
+	old := w.hostsIn(primary)[0]
+	lagging := w.hostsIn(replica)[0]
+	w.must(lagging.do("config", "set", "replica-priority", 1))
+	w.lag(lagging)
+	w.unnoticed(func() {
+		old.Kill()
+		w.failedOver(old.Server, w.promoteReplica().Server)
+	})
+}
+
+// crashShards takes two of the three shards, so that most locks are affected.
+func crashShards(w *world) {
+	old := w.hostsIn(primary)[:2]
+	lagging := w.hostsIn(replica)[:2]
+	w.lag(lagging...)
+	w.unnoticed(func() {
+		for i, next := range lagging {
+			old[i].Kill()
+			w.must(next.do("cluster", "failover", "takeover"))
+			w.failedOver(old[i].Server, next.Server)
+		}
+	})
+}
+
+// cutOffPrimary leaves half of the clients alone with the old primary, for longer than a quarantine.
+// The servers have no proxies between them, so the primary refuses its replicas and its demotion instead.
+func cutOffPrimary(w *world) {
+	old := w.hostsIn(primary)[0]
+	heal := w.silenceHalf(slices.Concat(w.nodesIn(replica), w.nodesIn(sentinel)))
+	w.must(old.do("acl", "setuser", "default", "-psync", "-sync", "-replicaof", "-slaveof"))
+	w.must(old.do("client", "kill", "type", "replica"))
+	next := w.promoteReplica()
+	time.Sleep(w.delay() + 2*w.TTL)
+	w.must(old.do("acl", "setuser", "default", "+@all"))
+	heal()
+	w.awaitDemotion(old, next)
+}
+
+func failOverUnpaused(w *world) {
+	w.useDefaultPeriods()
+	w.failOverBySentinels()
+}
+
+// pauseThenFailOver is the manual's procedure. The operator waits for no replica, and leaves the
+// pause to run out.
+func pauseThenFailOver(w *world) {
+	w.useDefaultPeriods()
+	w.must(w.hostsIn(primary)[0].do("CLIENT", "PAUSE", "20000", "WRITE"))
+	w.failOverBySentinels()
+}
+
+// failOverBySentinels sends SENTINEL FAILOVER and nothing else. The leading sentinel tells its clients
+// seconds after the others do. A client picks its sentinel by chance, so half of them are made late here.
+func (w *world) failOverBySentinels() {
+	const late = 6 * time.Second
+	old := w.hostsIn(primary)[0]
+	heal := w.silenceHalf(w.nodesIn(sentinel))
+	next := w.promoteReplica()
+	time.Sleep(late)
+	heal()
+	w.awaitDemotion(old, next)
+}
+
+// useDefaultPeriods undoes the settings with which package redistest changes the pace of a failover.
+func (w *world) useDefaultPeriods() {
+	for _, h := range w.hostsIn(sentinel) {
+		w.must(h.do("sentinel", "debug", "publish-period", 2000, "info-period", 10_000))
+		w.must(h.do("sentinel", "set", redistest.Watched, "down-after-milliseconds", 30_000))
+	}
+	for _, h := range slices.Concat(w.hostsIn(primary), w.hostsIn(replica)) {
+		w.must(h.do("config", "set", "repl-diskless-sync-delay", 5))
+	}
+}
+
+func (w *world) awaitDemotion(old, next *host) {
+	w.await("the sentinels demote the old primary", func() bool { return old.replication("role") == "slave" })
+	w.failedOver(old.Server, next.Server)
+}
