@@ -54,6 +54,26 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 	})
 }
 
+// The options for failovers keep all laws among the other faults too, such as lost and repeated messages.
+func TestLawsHoldWithFailoverOptions(t *testing.T) {
+	effort.Long(t, "chaos")
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		for make, nodes := range map[string]string{quarantined: "1", replicated: "sentinels"} {
+			t.Run(make, func(t *testing.T) {
+				t.Parallel()
+				c := small(t, f)
+				c.Make = make
+				c.Least = 5 * c.delay()
+				c.Long = 2
+				if err := c.setServers(nodes); err != nil {
+					t.Fatal(err)
+				}
+				holdLaws(t, c)
+			})
+		}
+	})
+}
+
 func holdLaws(t *testing.T, c config) {
 	r := run(t, c)
 	for _, failure := range r.failures() {

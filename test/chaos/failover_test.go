@@ -19,15 +19,15 @@ type incident struct {
 }
 
 var incidents = []incident{
-	{"server restarts empty", "1", restartEmpty, []string{ours}, nil},
-	{"server restarts from an older log", "1", restartFromOlderLog, []string{ours}, nil},
-	{"address moves to a lagging replica", "1", moveAddress, []string{ours}, nil},
-	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{ours}, nil},
-	{"primary crashes", "sentinels", crashPrimary, []string{ours}, nil},
-	{"primary is cut off", "sentinels", cutOffPrimary, []string{ours}, nil},
-	{"failover without a pause", "sentinels", failOverUnpaused, []string{ours}, nil},
+	{"server restarts empty", "1", restartEmpty, []string{ours}, []string{quarantined}},
+	{"server restarts from an older log", "1", restartFromOlderLog, []string{ours}, []string{quarantined}},
+	{"address moves to a lagging replica", "1", moveAddress, []string{ours}, []string{quarantined}},
+	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{ours}, []string{quarantined, replicated}},
+	{"primary crashes", "sentinels", crashPrimary, []string{ours}, []string{quarantined, replicated}},
+	{"primary is cut off", "sentinels", cutOffPrimary, []string{ours, quarantined}, []string{replicated}},
+	{"failover without a pause", "sentinels", failOverUnpaused, []string{ours}, []string{replicated}},
 	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{ours}},
-	{"shards crash", "cluster", crashShards, []string{ours}, nil},
+	{"shards crash", "cluster", crashShards, []string{ours}, []string{quarantined}},
 }
 
 const incidentTTL = 4 * time.Second

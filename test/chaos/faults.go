@@ -5,14 +5,14 @@ package main
 func catalogue(nodes int) []fault {
 	majority := nodes/2 + 1
 	return []fault{
-		{name: "kill", weight: 3, nodes: 1, bad: true, forgets: true, keeps: true, do: kill},
-		{name: "kill and wipe", weight: 6, nodes: 1, bad: true, forgets: true, do: killAndWipe},
-		{name: "older data", weight: 4, nodes: 1, bad: true, forgets: true, do: olderData},
+		{name: "kill", weight: 3, nodes: 1, bad: true, forgets: true, keeps: true, newTenure: true, do: kill},
+		{name: "kill and wipe", weight: 6, nodes: 1, bad: true, forgets: true, newTenure: true, do: killAndWipe},
+		{name: "older data", weight: 4, nodes: 1, bad: true, forgets: true, newTenure: true, do: olderData},
 		{name: "majority wiped", weight: 1, least: 3, nodes: majority, bad: true, forgets: true, alone: true, do: wipeAll},
 		{name: "rolling restart", weight: 1, least: 3, nodes: nodes, bad: true, forgets: true, alone: true, do: rolling},
 		{name: "flushed", weight: 3, nodes: 1, bad: true, forgets: true, steady: true, do: flush},
-		{name: "lagging replica promoted", weight: 3, nodes: 1, bad: true, forgets: true, do: promote},
-		{name: "resync from another", weight: 3, nodes: 1, bad: true, forgets: true, do: resync},
+		{name: "lagging replica promoted", weight: 3, nodes: 1, bad: true, forgets: true, newTenure: true, do: promote},
+		{name: "resync from another", weight: 3, nodes: 1, bad: true, forgets: true, newTenure: true, do: resync},
 		{name: "freeze", weight: 6, nodes: 1, bad: true, do: freeze},
 		{name: "majority frozen", weight: 1, least: 3, nodes: majority, bad: true, alone: true, do: freeze},
 		{name: "client paused", weight: 8, clients: true, do: pauseClient},
@@ -34,7 +34,7 @@ func catalogue(nodes int) []fault {
 		{name: "clock stands still", weight: 2, nodes: 1, bad: true, forgets: true, steady: true, clock: true, do: standStill},
 		{name: "client suspended", weight: 4, clients: true, sleeps: true, do: suspendClient},
 		{name: "client suspended as it comes in", weight: 2, clients: true, sleeps: true, do: suspendHolder},
-		{name: "killed while it recovers", weight: 1, nodes: 1, bad: true, forgets: true, do: killTwice},
+		{name: "killed while it recovers", weight: 1, nodes: 1, bad: true, forgets: true, newTenure: true, do: killTwice},
 		{name: "connections killed", weight: 4, nodes: 1, do: killConnections},
 		{name: "too many clients", weight: 2, nodes: 1, bad: true, do: crowd},
 		{name: "out of memory", weight: 3, nodes: 1, bad: true, do: outOfMemory},

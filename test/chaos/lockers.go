@@ -39,21 +39,26 @@ type hold interface {
 
 // The makes.
 const (
-	ours      = "ours"
-	unguarded = "unguarded" // distmutex without quarantine
-	eager     = "eager"     // distmutex with the mistake that hurry plants
-	redlock   = "redlock"
-	redSync   = "redsync"
+	ours        = "ours"
+	quarantined = "quarantine" // distmutex with Options.Quarantine
+	replicated  = "replicas"   // distmutex with Options.Replicas of 1
+	unguarded   = "unguarded"  // a quorum of distmutex without its quarantine
+	eager       = "eager"      // distmutex with the mistake that hurry plants
+	redlock     = "redlock"
+	redSync     = "redsync"
 )
 
 // isOurs reports whether an implementation is distmutex, with or without a planted mistake.
-func isOurs(make string) bool { return make == ours || make == unguarded || make == eager }
+func isOurs(make string) bool { return isSound(make) || make == unguarded || make == eager }
+
+// isSound reports whether an implementation is distmutex with no planted mistake.
+func isSound(make string) bool { return make == ours || make == quarantined || make == replicated }
 
 // newLocker connects one implementation to servers. The harness sets the times, and all other
 // options keep their defaults.
 func newLocker(c clientConfig) (locker, error) {
 	switch c.Make {
-	case ours, unguarded, eager:
+	case ours, quarantined, replicated, unguarded, eager:
 		return newOurs(c)
 	case redlock:
 		nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
@@ -152,6 +157,12 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, serve
 	version := 2 + int(c.Seed/100%2)
 	if c.Seed/100%3 > 0 {
 		query := fmt.Sprintf("?protocol=%d&dial_timeout=%[2]v&read_timeout=%[2]v&write_timeout=%[2]v", version, c.TTL/2)
+		switch c.Make {
+		case quarantined:
+			query += "&quarantine=true"
+		case replicated:
+			query += "&replicas=1"
+		}
 		s, err := redis.Open(context.Background(), o, urlsOf(c, query)...)
 		if _, invalid := errors.AsType[*backend.InvalidError](err); invalid {
 			return nil, nil, err
@@ -163,6 +174,12 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, serve
 	nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
 		o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.Protocol = c.TTL/2, c.TTL/2, c.TTL/2, version
 	})
+	switch c.Make {
+	case quarantined:
+		o.Quarantine = true
+	case replicated:
+		o.Replicas = 1
+	}
 	if len(nodes) == 1 {
 		s, err := redis.New(nodes[0], o)
 		return nodes, s, err

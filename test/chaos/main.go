@@ -9,6 +9,7 @@
 //
 //	go run ./test/chaos -flavour redis8 -seed 1 -acquisitions 20000
 //	go run ./test/chaos -nodes 1,sentinels,cluster
+//	go run ./test/chaos -nodes 1 -client quarantine
 //	go run ./test/chaos -client redlock,redsync -mode beyond
 //	go run ./test/chaos -load 10000 -for 10m
 //
@@ -58,7 +59,7 @@ func flags() *request {
 	c := &r.config
 	flag.StringVar(&r.flavours, "flavour", "all", "redis7, redis8, valkey9, several with commas, or all")
 	flag.StringVar(&r.nodes, "nodes", "5", "servers: 5 or 3, a quorum; 1, with a queue of waiters; sentinels; cluster; or several with commas")
-	flag.StringVar(&r.makes, "client", ours, "ours, unguarded, eager, redlock, redsync, or several with commas")
+	flag.StringVar(&r.makes, "client", ours, "ours, quarantine, replicas, unguarded, eager, redlock, redsync, or several with commas")
 	flag.StringVar(&r.modes, "mode", minority, "minority: faults under which exclusion is promised; beyond: more; or both with a comma")
 	flag.StringVar(&r.only, "only", "", "names of `faults`, with commas; empty: all")
 	flag.Uint64Var(&c.Seed, "seed", 1, "what the faults are drawn from")

@@ -22,15 +22,16 @@ type fault struct {
 	role   role // that they have
 	least  int  // how many independent nodes there have to be
 
-	bad     bool // they count towards the limit of unhealthy nodes
-	forgets bool // they may have forgotten locks, so they are unhealthy until those have ended
-	keeps   bool // they have forgotten nothing, but a quorum can't know that
-	alone   bool // all other nodes must be healthy
-	clients bool // it befalls clients
-	steady  bool // it needs clients that were running before, and keep running
-	clock   bool // it sets a server's clock
-	sleeps  bool // it needs a client that can be suspended
-	beyond  bool // it is outside the promise
+	bad       bool // they count towards the limit of unhealthy nodes
+	forgets   bool // they may have forgotten locks, so they are unhealthy until those have ended
+	keeps     bool // they have forgotten nothing, but a quorum can't know that
+	newTenure bool // they restart or are promoted, which Options.Quarantine notices
+	alone     bool // all other nodes must be healthy
+	clients   bool // it befalls clients
+	steady    bool // it needs clients that were running before, and keep running
+	clock     bool // it sets a server's clock
+	sleeps    bool // it needs a client that can be suspended
+	beyond    bool // it is outside the promise
 
 	do func(*nemesis, *strike)
 }
@@ -89,8 +90,8 @@ func newNemesis(w *world) *nemesis {
 	return n
 }
 
-// catalogue lists the faults of the world's topology. Sentinels and clusters promise nothing once
-// data is lost, so of the common faults they get those that lose none and need no quorum.
+// catalogue lists the faults of the world's topology. Of the common faults, sentinels and clusters
+// get those that lose no data and need no quorum. TestFailover makes them lose data.
 func (w *world) catalogue() []fault {
 	common := catalogue(w.Nodes)
 	if w.Topology != independent {
@@ -105,13 +106,15 @@ func (w *world) can(f fault) bool {
 }
 
 // fits reports whether a fault belongs to the mode. Nothing is guaranteed for a single node that
-// loses data or whose clock is set. Beyond the guarantees tokens still rise, unless a clock far
-// ahead has pushed the counters and they are then lost. A run therefore has only one of these two
-// faults.
+// loses data or whose clock is set, except for what Options.Quarantine covers. Beyond the guarantees
+// tokens still rise, unless a clock far ahead has pushed the counters and they are then lost. A run
+// therefore has only one of these two faults.
 func (n *nemesis) fits(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.forgets && !(one && f.keeps)
 	switch {
+	case n.Mode == minority && n.Make == quarantined && f.newTenure:
+		return true
 	case n.Mode == minority:
 		return !f.beyond && !(one && forgets)
 	case n.Seed%2 == 0:
@@ -221,7 +224,7 @@ func (n *nemesis) strike(s *strike) {
 	n.lock.Lock()
 	s.To = n.world.clock.Now()
 	n.lock.Unlock()
-	if f.forgets && n.Nodes > 1 {
+	if f.forgets && (n.Nodes > 1 || n.Make == quarantined) {
 		select {
 		case <-s.ctx.Done():
 		case <-time.After(n.delay()):

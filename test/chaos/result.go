@@ -144,7 +144,7 @@ func (r *result) failures() (all []string) {
 	if !r.own() {
 		return nil
 	}
-	if r.Make == ours {
+	if isSound(r.Make) {
 		for _, v := range r.twoIn {
 			all = append(all, v.String())
 		}
