@@ -34,11 +34,14 @@ const incidentTTL = 4 * time.Second
 
 func TestFailover(t *testing.T) {
 	effort.Long(t, "chaos")
+	running := make(chan struct{}, 3) // with more, the servers starve the clients, and holds expire unused
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, in := range incidents {
 			for _, make := range slices.Concat(in.unsafe, in.safe) {
 				t.Run(in.name+"/"+make, func(t *testing.T) {
 					t.Parallel()
+					running <- struct{}{}
+					t.Cleanup(func() { <-running })
 					if slices.Contains(in.safe, make) {
 						in.wantLaws(t, f, make)
 					} else {
