@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +11,10 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 )
+
+// misjoinedParam finds a parameter of setParam after a wrong separator, such as &amp; or a second question
+// mark. go-redis would drop it, or take it for a part of another value, and the locks would be unguarded.
+var misjoinedParam = regexp.MustCompile(`[;?,\s](quarantine|replicas|max_ttl)=`)
 
 // withParams returns a copy of o with the options that urls set, and urls without those parameters.
 func (o *Options) withParams(urls []string) (*Options, []string, error) {
@@ -20,13 +25,16 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 	urls = slices.Clone(urls)
 	for i, u := range urls {
 		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
+		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
+			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))
+		}
 		var others []string
 		params := strings.Split(query, "&")
 		for _, param := range params {
 			name, value, _ := strings.Cut(param, "=")
 			switch known, err := opts.setParam(name, value); {
 			case err != nil:
-				return nil, nil, &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: fmt.Sprintf("has a parameter %s that %v", name, err)}
+				return nil, nil, invalidParam(i, name, err)
 			case !known:
 				others = append(others, param)
 			}
@@ -36,6 +44,11 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 		}
 	}
 	return &opts, urls, nil
+}
+
+// invalidParam returns the error for a parameter of the URL at index i.
+func invalidParam(i int, name string, err error) error {
+	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: fmt.Sprintf("has a parameter %s that %v", name, err)}
 }
 
 // setParam sets the option of a parameter, and reports whether there is one. Its error does not repeat
