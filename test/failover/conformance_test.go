@@ -1,0 +1,29 @@
+package failover_test
+
+import (
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/redistest"
+)
+
+func TestConformance(t *testing.T) {
+	effort.Long(t, "the suite with every option and client")
+	f := redistest.Flavours()[0]
+	redistest.NeedsControl(t, f)
+	for name, query := range map[string]string{"Quarantine": "?quarantine=true", "Replicas": "?replicas=1"} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t, f, 3)
+			follow(t, s[0], s[1:]...)
+			url := urlOf(s[0]) + query
+			openNew(t, url)
+			conformance.Run(t, conformance.Harness{
+				New:   func(t testing.TB) backend.Backend { return open(t, url) },
+				Peer:  func(t testing.TB, _ backend.Backend) backend.Backend { return open(t, url) },
+				Wakes: true,
+			})
+		})
+	}
+}
