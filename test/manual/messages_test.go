@@ -39,6 +39,7 @@ var needNoRow = []string{
 	"is neither true nor false", "is not a valid ", "contradicts another parameter",
 	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
 	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",
+	"is not separated from the one before",
 	// They say that a call came after Close, or that the context of Close ended.
 	"session closed", "the backend is closed", "the quorum is closed", "the etcd client is closed",
 	"close session", "closing a quorum", "close %s: calls are still in progress",

@@ -10,7 +10,7 @@ import (
 
 // noVerbs are the methods that need no example: those of errors, getters, and what only the framework
 // calls.
-var noVerbs = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined"}
+var noVerbs = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
 
 // sharedExamples names the one example of a constructor with several, of a type whose methods all
 // pass a call on or read a field, or of a method that the example of another one shows or mirrors.
