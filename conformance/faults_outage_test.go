@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/backendtest"
-	"github.com/distmutex/distmutex/internal/faultlink"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
 // client is a client of a store that is not as it should be.

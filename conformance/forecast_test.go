@@ -11,8 +11,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 func distantStore(latency time.Duration) conformance.Harness {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
 // progressChecks has a case for each load. Its figures go into the report and fail nothing, since

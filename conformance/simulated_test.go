@@ -7,7 +7,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/faultlink"
+	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
 // conn is a client of a store.

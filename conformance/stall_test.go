@@ -13,8 +13,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/effort"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // refusing has a backend that refuses a free key in its first trials, and calls before then.

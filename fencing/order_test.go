@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
-	"github.com/distmutex/distmutex/internal/backendtest"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // Processes contend over slow links for a key whose terms are short, draw from a

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/fencing"
-	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 // The key is deleted by hand, and another has it for a moment. The owner's raise is

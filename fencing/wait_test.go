@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
-	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 func TestAWaiterIsOfferedWhereThereIsOne(t *testing.T) {

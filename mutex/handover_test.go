@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
-	"github.com/distmutex/distmutex/internal/backendtest"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 

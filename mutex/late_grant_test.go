@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
 

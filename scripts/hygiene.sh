@@ -41,7 +41,7 @@ foreign_addresses() {
 short_in_root() {
   local modules
   mapfile -t modules < <(git ls-files '*/go.mod' | sed 's,^,:!,; s,go.mod$,,')
-  git grep -nF 'testing.Short()' -- '*.go' ':!internal/effort' "${modules[@]}" || [ $? = 1 ]
+  git grep -nF 'testing.Short()' -- '*.go' ':!internal/testing/effort' "${modules[@]}" || [ $? = 1 ]
 }
 
 # Brackets keep the patterns from matching themselves.

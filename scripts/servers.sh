@@ -14,7 +14,7 @@
 #   scripts/servers.sh spin      and for the model checker of test/model
 #
 # It exits with 0 if all are there, else with 1 after having said what is
-# missing and why. internal/redistest and test/internal/sqltest look in the same
+# missing and why. internal/testing/redistest and test/internal/sqltest look in the same
 # folder.
 set -euo pipefail
 

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 func TestSpansEndThoughTheBackendPanics(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 

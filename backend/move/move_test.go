@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 

@@ -6,8 +6,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
-	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/receipt"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 func TestLeaseIsGoneIfEitherStoreHasLostIt(t *testing.T) {

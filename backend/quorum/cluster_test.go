@@ -10,8 +10,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/quorum"
-	"github.com/distmutex/distmutex/internal/backendtest"
-	"github.com/distmutex/distmutex/internal/redismodel"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
 // server is a node with the model of one Redis lock, whatever the key, and a clock of its own.

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
-	"github.com/distmutex/distmutex/internal/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 // held is a lease of "a" on the nodes 0 to 2 of five, of a client whose messages

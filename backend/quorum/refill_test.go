@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // A refill that comes too late is released, and nothing acquires with its owner on

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
-	"github.com/distmutex/distmutex/internal/backendtest"
 	"github.com/distmutex/distmutex/internal/receipt"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
 // Each letter is a node, in the order in which they answer the release. It has kept the lease (k),

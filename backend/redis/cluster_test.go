@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func clusters(t *testing.T, masters, replicas int, test func(t *testing.T, c *redistest.Cluster)) {

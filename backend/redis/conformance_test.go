@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/conformance"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
-	"github.com/distmutex/distmutex/internal/storereport"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/internal/testing/storereport"
 )
 
 func TestConformance(t *testing.T) {

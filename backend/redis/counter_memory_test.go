@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // BenchmarkMemoryAfterManyNames locks b.N names once each, and reports how much the server's memory

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // amnesia is a way in which the third of three servers forgets the lock that was

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A virtual machine may be restored twice from one snapshot. What its processes lock

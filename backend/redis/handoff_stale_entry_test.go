@@ -13,7 +13,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A waiter that could not leave the queue, because the server was unavailable, costs the next

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // Who asks while it can't hear of a grant, as when the subscription is made anew, keeps

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A client remembers nothing of names that were locked, and a server one

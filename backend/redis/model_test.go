@@ -11,9 +11,9 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redismodel"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redismodel"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // The simulation and the tests of package quorum run on the model, so what they show is true of

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A URL that leads to a server of another kind than its scheme says is an error with the

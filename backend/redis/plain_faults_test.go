@@ -10,7 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // Every request of a verb in turn is carried out and its

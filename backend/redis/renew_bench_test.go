@@ -9,7 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A call that its context cuts off ends a connection, and another server may answer

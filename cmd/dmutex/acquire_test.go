@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func acquire(t *testing.T, flags []string, args ...string) (credential string) {

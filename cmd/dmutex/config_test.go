@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func writeConfig(t *testing.T, text string, mode os.FileMode) string {

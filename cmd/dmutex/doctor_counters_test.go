@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func TestDoctorSaysWhenCountersFillAServer(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func examine(t *testing.T, code int, flags ...string) string {

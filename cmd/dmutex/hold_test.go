@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // lateStop is for a job that has to survive a short term. A renewal is due after a third of the term,

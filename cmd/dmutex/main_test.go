@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // program is the path of dmutex: a link to this test program, which is dmutex under that name. So

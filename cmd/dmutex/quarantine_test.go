@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func TestQuarantineOfOneServer(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // host is what dmutex sees of a machine: its config file, and what cron gives a job.

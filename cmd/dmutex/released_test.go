@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // The released dmutex and this one exclude each other on a folder, see each other, and both get their turns.

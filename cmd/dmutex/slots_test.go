@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func TestSlotsAdmitAtMostN(t *testing.T) {

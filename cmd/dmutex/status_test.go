@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func TestStatusSaysWhoHasALock(t *testing.T) {

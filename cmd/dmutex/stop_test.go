@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // tree is a shell that starts another, which starts a program: all of them write their numbers

@@ -8,8 +8,8 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // TestMain runs a client process if the environment asks for one.

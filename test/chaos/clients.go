@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 	"github.com/distmutex/distmutex/test/chaos/internal/history"
 	"github.com/distmutex/distmutex/test/chaos/internal/machine"
 )

@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // usual is the probability of each kind of fault for a message.

@@ -13,7 +13,7 @@
 //	go run ./test/chaos -client redlock,redsync -mode beyond
 //	go run ./test/chaos -load 10000 -for 10m
 //
-// It needs Linux, gcc, and servers as internal/redistest finds them. It exits
+// It needs Linux, gcc, and servers as internal/testing/redistest finds them. It exits
 // with status 1 if distmutex broke a guarantee, and writes timelines of the
 // violations to the folder that -out names.
 package main
@@ -28,7 +28,7 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func main() {

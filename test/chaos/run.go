@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 	"github.com/distmutex/distmutex/test/chaos/internal/history"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // nodeTimeout is the cluster's. A shard can fail over only once in twice that time, even on request.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // startSentinels starts sentinels that fail over only on request.

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync"
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 	"github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func oldRedsync(servers []*redistest.Server) *oldsync.Redsync {

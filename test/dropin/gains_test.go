@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync"
 	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // refusals is a hook of go-redis that signals each try which finds the lock held.

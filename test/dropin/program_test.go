@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // changeImports is all that doc/migrating.md asks of a program.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // A holder learns when another process starts and stops waiting.

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend/etcd"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/storereport"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/storereport"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/etcd"
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 

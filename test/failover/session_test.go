@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redislock"
 	"github.com/distmutex/distmutex/adapters/redsync"
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend/quorum"
 	driver "github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
 

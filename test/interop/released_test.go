@@ -17,8 +17,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	driver "github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 var turns = flag.Int("turns", max(effort.Rounds(40), 10), "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/storereport"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/storereport"
 )
 
 // testConformance runs the suite as a service account that has only the shipped Role.

@@ -40,7 +40,7 @@ var layers = map[string]layer{
 	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
 	"mutex/mutextest":      {ours: []string{"backend", "backend/memory", "mutex"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
-	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
+	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/testing/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
 	// Adapters satisfy the interfaces of frameworks without importing them.
@@ -63,9 +63,9 @@ var layers = map[string]layer{
 	"adapters/internal/expiring":        {ours: []string{"backend", "fencing", "mutex", "adapters/internal/watch", "internal/sleep"}},
 	"adapters/internal/plainlock":       {ours: []string{"internal/sleep", "internal/wake"}, libs: []string{"github.com/redis/go-redis/v9"}},
 
-	"internal/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
-	"internal/wake":        {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
-	"internal/backendtest": {ours: []string{"backend", "internal/bypass"}},
+	"internal/testing/progress":    {ours: []string{"backend", "backend/cas", "mutex", "internal/sleep"}},
+	"internal/wake":                {ours: []string{"internal/sleep"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"internal/testing/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
 	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
@@ -140,13 +140,13 @@ func TestViolationsAreFound(t *testing.T) {
 	std := listed{ImportPath: "context", Standard: true}
 	for want, p := range map[string]listed{
 		"": {ImportPath: root + "/retry", Imports: []string{root + "/backend", "context", "github.com/cenkalti/backoff/v4"}},
-		"backend may not import " + root + "/retry":                  {ImportPath: root + "/backend", Imports: []string{root + "/retry"}},
-		"mutex may not import " + root + "/backend/redis":            {ImportPath: root + "/mutex", Imports: []string{root + "/backend/redis"}},
-		"mutex may not import " + root + "/internal/redistest":       {ImportPath: root + "/mutex", Imports: []string{root + "/internal/redistest"}},
-		"retry may not import github.com/redis/go-redis/v9":          {ImportPath: root + "/retry", Imports: []string{"github.com/redis/go-redis/v9"}},
-		"internal/backendtest may not import " + root + "/mutex":     {ImportPath: root + "/internal/backendtest", Imports: []string{root + "/mutex"}},
-		"mutex pulls net/http into every program":                    {ImportPath: root + "/mutex", Deps: []string{"net/http"}},
-		"helpers has no row in the layering: say what it may import": {ImportPath: root + "/helpers"},
+		"backend may not import " + root + "/retry":                      {ImportPath: root + "/backend", Imports: []string{root + "/retry"}},
+		"mutex may not import " + root + "/backend/redis":                {ImportPath: root + "/mutex", Imports: []string{root + "/backend/redis"}},
+		"mutex may not import " + root + "/internal/testing/redistest":   {ImportPath: root + "/mutex", Imports: []string{root + "/internal/testing/redistest"}},
+		"retry may not import github.com/redis/go-redis/v9":              {ImportPath: root + "/retry", Imports: []string{"github.com/redis/go-redis/v9"}},
+		"internal/testing/backendtest may not import " + root + "/mutex": {ImportPath: root + "/internal/testing/backendtest", Imports: []string{root + "/mutex"}},
+		"mutex pulls net/http into every program":                        {ImportPath: root + "/mutex", Deps: []string{"net/http"}},
+		"helpers has no row in the layering: say what it may import":     {ImportPath: root + "/helpers"},
 	} {
 		p.GoFiles = []string{"a.go"}
 		if got := strings.Join(violations([]listed{std, p}), "; "); got != want {

@@ -8,7 +8,7 @@ import (
 )
 
 // rigs are the folders of internal/ that exist only for tests.
-var rigs = []string{"internal/backendtest", "internal/effort", "internal/faultlink", "internal/redismodel", "internal/redistest", "internal/storereport"}
+var rigs = []string{"internal/testing/backendtest", "internal/testing/effort", "internal/testing/faultlink", "internal/testing/redismodel", "internal/testing/redistest", "internal/testing/storereport"}
 
 // Imports between the product and its tests run one way:
 //
@@ -16,7 +16,7 @@ var rigs = []string{"internal/backendtest", "internal/effort", "internal/faultli
 //   - Nothing outside test/ imports a package of test/, not even a test.
 //   - A package of internal/ imports nothing of the product, except that a rig may
 //     import the contract, package backend. What drives the product belongs in test/,
-//     except for internal/progress, which package conformance offers to its users.
+//     except for internal/testing/progress, which package conformance offers to its users.
 //   - A package of internal/ that the root module does not use belongs in test/ too.
 func TestProductAndRigsStayApart(t *testing.T) {
 	for _, v := range crossings(list(t, ".")) {
@@ -48,7 +48,7 @@ func crossings(pkgs []listed) (all []string) {
 			case fromTest:
 			case within(imp, rigs...) && !within(name, rigs...):
 				all = append(all, name+" imports the test rig "+imp)
-			case name == "internal/progress": // its row in layers limits it
+			case name == "internal/testing/progress": // its row in layers limits it
 			case within(name, "internal") && !within(imp, "internal") && (imp != "backend" || !within(name, rigs...)):
 				all = append(all, name+" imports the product's "+imp)
 			}
@@ -69,14 +69,14 @@ func within(name string, folders ...string) bool {
 
 func TestCrossingsAreFound(t *testing.T) {
 	ours := func(name string) []string { return []string{root + "/" + name} }
-	user := listed{ImportPath: root + "/mutex", Imports: ours("internal/sleep"), XTestImports: ours("internal/redistest")}
+	user := listed{ImportPath: root + "/mutex", Imports: ours("internal/sleep"), XTestImports: ours("internal/testing/redistest")}
 	for want, p := range map[string]listed{
-		"": {ImportPath: root + "/internal/redistest", Imports: ours("backend"), TestImports: ours("mutex")},
-		"cmd/dmutex imports the test rig internal/redistest/network":     {ImportPath: root + "/cmd/dmutex", Imports: ours("internal/redistest/network")},
-		"retry imports test/sim, which is never released":                {ImportPath: root + "/retry", XTestImports: ours("test/sim")},
-		"internal/redistest imports the product's mutex":                 {ImportPath: root + "/internal/redistest", Imports: ours("mutex")},
-		"internal/sleep imports the product's backend":                   {ImportPath: root + "/internal/sleep", Imports: ours("backend")},
-		"internal/tool is not used by the root module: move it to test/": {ImportPath: root + "/internal/tool", XTestImports: ours("internal/tool")},
+		"": {ImportPath: root + "/internal/testing/redistest", Imports: ours("backend"), TestImports: ours("mutex")},
+		"cmd/dmutex imports the test rig internal/testing/redistest/network": {ImportPath: root + "/cmd/dmutex", Imports: ours("internal/testing/redistest/network")},
+		"retry imports test/sim, which is never released":                    {ImportPath: root + "/retry", XTestImports: ours("test/sim")},
+		"internal/testing/redistest imports the product's mutex":             {ImportPath: root + "/internal/testing/redistest", Imports: ours("mutex")},
+		"internal/sleep imports the product's backend":                       {ImportPath: root + "/internal/sleep", Imports: ours("backend")},
+		"internal/tool is not used by the root module: move it to test/":     {ImportPath: root + "/internal/tool", XTestImports: ours("internal/tool")},
 	} {
 		if got := strings.Join(crossings([]listed{user, p}), "; "); got != want {
 			t.Errorf("got %q, want %q", got, want)

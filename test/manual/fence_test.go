@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/fencing"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 )
 

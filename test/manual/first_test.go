@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 var firstOutput = regexp.MustCompile(`^one process at a time\nthe report is ours, with token [1-9]\d*\n$`)

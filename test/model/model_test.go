@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 var steps = flag.Bool("steps", false, "print the steps of each counterexample; the search takes up to six times the states")

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
 // knownMisses are the cells that miss a bound for a reason that can't be mended. The other

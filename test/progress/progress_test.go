@@ -1,4 +1,4 @@
-// Package progress puts each load of internal/progress on each kind of backend, in virtual time.
+// Package progress puts each load of internal/testing/progress on each kind of backend, in virtual time.
 // With -v it prints the figures of every cell.
 package progress
 
@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
 func loads() []progress.Load { return append(progress.Loads(), progress.CompoundLoads()...) }

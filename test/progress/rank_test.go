@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/progress"
+	"github.com/distmutex/distmutex/internal/testing/progress"
 	"github.com/distmutex/distmutex/mutex"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
-	"github.com/distmutex/distmutex/internal/progress"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/progress"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // onRedis runs the real backend, with its client and its scripts, against miniredis.

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/s3"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
-	"github.com/distmutex/distmutex/internal/storereport"
+	"github.com/distmutex/distmutex/internal/testing/storereport"
 	"github.com/distmutex/distmutex/test/internal/s3test"
 )
 

@@ -3,7 +3,7 @@ package sim_test
 import (
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/test/sim"
 )
 

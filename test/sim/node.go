@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/redismodel"
+	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
 // node is a simulated Redis server: its locks, a clock of its own by which they end, and the

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/redismodel"
+	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
 // This file has what a node does for readers, by the rules of doc/dev/quorum.md. n.mu is held.

@@ -28,7 +28,7 @@ var (
 	backendPkg = scope{dir: "backend"}
 	clockPkg   = scope{dir: "internal/clock"}
 	fencingPkg = scope{dir: "fencing"}
-	modelPkg   = scope{dir: "internal/redismodel"}
+	modelPkg   = scope{dir: "internal/testing/redismodel"}
 	quorumPkg  = scope{dir: "backend/quorum"}
 	retryPkg   = scope{dir: "retry"}
 	simPkg     = scope{dir: "test/sim"}

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/test/sim"
 )
 

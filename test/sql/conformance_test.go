@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/conformance/faultnet"
-	"github.com/distmutex/distmutex/internal/storereport"
+	"github.com/distmutex/distmutex/internal/testing/storereport"
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 

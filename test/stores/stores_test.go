@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 	"github.com/distmutex/distmutex/test/internal/kubetest"
 	"github.com/distmutex/distmutex/test/internal/s3test"

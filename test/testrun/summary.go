@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // summarize ends the report. repeat is the beginning of a command that repeats a test.

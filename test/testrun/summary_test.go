@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 func skip(r *report, pkg, name, why string) {

@@ -4,7 +4,7 @@ package ports
 import (
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // Reserve returns an unused address on loopback. Until the test ends, no other test gets it and no

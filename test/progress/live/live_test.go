@@ -1,4 +1,4 @@
-// Package live puts some loads of internal/progress on real servers that sync their writes.
+// Package live puts some loads of internal/testing/progress on real servers that sync their writes.
 package live
 
 import (
@@ -21,10 +21,10 @@ import (
 	"github.com/distmutex/distmutex/backend/etcd"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/backend/sqldb"
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/progress"
-	"github.com/distmutex/distmutex/internal/redistest"
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/progress"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 	"github.com/distmutex/distmutex/test/internal/sqltest"

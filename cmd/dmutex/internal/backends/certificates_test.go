@@ -11,7 +11,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // newPair returns a certificate in DER, and it and its key in PEM.

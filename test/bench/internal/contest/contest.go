@@ -19,7 +19,7 @@ import (
 
 	"github.com/redis/go-redis/v9/logging"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // settings are the command's flags.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/effort"
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // The processes of a run are this binary again.

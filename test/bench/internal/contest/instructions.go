@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // Two runs of different lengths are counted. Their difference leaves out the start and the end.

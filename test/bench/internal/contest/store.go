@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // store is the kind of server that a scenario runs on.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	goredis "github.com/redis/go-redis/v9"
 )
 
@@ -200,7 +200,7 @@ func silent(t *testing.T, c *goredis.Client) {
 
 // The script and this package must mean the same folder.
 func TestScriptFillsTheFolderThatIsLookedAt(t *testing.T) {
-	script, err := os.ReadFile("../../scripts/servers.sh")
+	script, err := os.ReadFile("../../../scripts/servers.sh")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 	goredis "github.com/redis/go-redis/v9"
 )
 

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // startBound is generous: the machine may be busy with other tests.

@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // CA is a certificate authority of one test, and one certificate of it, for

@@ -21,7 +21,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/effort"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // Flavour is a family of servers that differs from the others in its commands.

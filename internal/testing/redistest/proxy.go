@@ -3,7 +3,7 @@ package redistest
 import (
 	"testing"
 
-	"github.com/distmutex/distmutex/internal/redistest/network"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
 // Proxy is a faulty network in front of a server.
