@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // collector gets several locks for one caller. Group and Semaphore each have one.

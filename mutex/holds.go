@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // Holds is several locks that are held as one: when one of them is lost, all are. Its methods may

@@ -12,9 +12,9 @@ import (
 	"sync"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // Semaphore allows at most n holders at once, over all processes. Its methods may be called

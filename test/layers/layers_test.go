@@ -37,7 +37,7 @@ var layers = map[string]layer{
 	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
 	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "mutex/internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
 	"mutex/mutextest":      {ours: []string{"backend", "backend/memory", "mutex"}},
 	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/testing/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
@@ -68,8 +68,8 @@ var layers = map[string]layer{
 	"internal/testing/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
-	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "mutex/internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "mutex/internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.

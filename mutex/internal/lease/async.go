@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/distmutex/distmutex/internal/parallel"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // maxAsyncReleases is as many as the pool sends at a time. More would only wait.

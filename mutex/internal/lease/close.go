@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/parallel"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // closePatience is the longest time for which Close waits for the end of a MinHold.
