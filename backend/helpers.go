@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // WrapError returns the error of a verb that failed with err, as the contract wants it: an
@@ -51,9 +51,9 @@ func marked(ctx context.Context, err error) error {
 	case IsDefinite(err), ended != nil && errors.Is(err, ended):
 		return err
 	case ended != nil:
-		return fmt.Errorf("%w: %w", ended, mask.Context(err))
-	case mask.IsContext(err):
-		return Unavailable(mask.Context(err))
+		return fmt.Errorf("%w: %w", ended, errmask.Context(err))
+	case errmask.IsContext(err):
+		return Unavailable(errmask.Context(err))
 	case isConnectionError(err):
 		return Unavailable(err)
 	}

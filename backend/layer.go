@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Middleware makes a layer over a Backend. [NewLayer] returns one.
@@ -113,7 +113,7 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 	}
 	r := c.pass(ctx)
 	if r.trip = t; r.err != nil && before == sent {
-		r.err = mask.Repeated(r.err)
+		r.err = errmask.Repeated(r.err)
 	} else if r.err == nil || !IsDefinite(r.err) && !Unsent(r.err) {
 		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
 	}

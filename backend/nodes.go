@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Namer is an optional interface of a Backend that talks to one server. A quorum names its
@@ -66,7 +66,7 @@ func (e *QuorumError) Unwrap() []error {
 		case invalid:
 			refused = append(refused, err)
 		default:
-			all = append(all, mask.Errors(err, ErrUnavailable)) // the quorum decides that itself
+			all = append(all, errmask.Errors(err, ErrUnavailable)) // the quorum decides that itself
 		}
 	}
 	if len(refused) == len(e.Nodes) {

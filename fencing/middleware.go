@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/bypass"
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Middleware gives the holds of a backend tokens from s, in place of any that the backend has. Use
@@ -43,7 +43,7 @@ import (
 // s does not say which tokens it issued before. Renew calls s only for a token that s may not have
 // issued, to put s above it.
 func Middleware(s Source) backend.Middleware {
-	if absent.Is(s) {
+	if nilcheck.IsNil(s) {
 		panic("fencing: Middleware of a nil Source")
 	}
 	return func(b backend.Backend) backend.Backend {
@@ -236,7 +236,7 @@ func unknown(err error) error {
 	if backend.IsDefinite(err) {
 		return errors.New(err.Error())
 	}
-	return mask.Context(err)
+	return errmask.Context(err)
 }
 
 func fail(op, key string, err error) error {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
@@ -172,7 +172,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 				f(leader)
 			}
 		case timedOut || fail.MayPass(err):
-			outage.Report(mask.Context(err))
+			outage.Report(errmask.Context(err))
 		default:
 			return err
 		}

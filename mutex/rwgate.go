@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
@@ -184,7 +184,7 @@ func (t *gateTable) failTries(g *gate, err error) {
 		err = ErrHeld
 	} else {
 		g.outlook = noServer
-		err = fmt.Errorf("%w: %w", errBehindOutage, mask.Context(err))
+		err = fmt.Errorf("%w: %w", errBehindOutage, errmask.Context(err))
 	}
 	if g.outlook != before { // otherwise refusesTry has kept such readers out
 		g.fail(err, func(w *gateWaiter) bool { return g.outlook.deters(w.waits) })

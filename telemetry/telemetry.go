@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -85,7 +85,7 @@ func New(o *Options) (*Instrumentation, error) {
 // check refuses a provider that is a nil pointer in a non-nil interface.
 func (o *Options) check() error {
 	for field, provider := range map[string]any{"TracerProvider": o.TracerProvider, "MeterProvider": o.MeterProvider} {
-		if provider != nil && absent.Is(provider) {
+		if provider != nil && nilcheck.IsNil(provider) {
 			return &backend.InvalidError{Field: field, Reason: "is a nil pointer"}
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Options configure a Backend. Nil and zero values mean the defaults. The clients of one store may
@@ -108,7 +108,7 @@ func New(s Store, o *Options) (*Backend, error) {
 	opts.Poll = cmp.Or(opts.Poll, 5*time.Millisecond)
 	opts.Retain = cmp.Or(opts.Retain, 10*time.Minute)
 	switch {
-	case absent.Is(s):
+	case nilcheck.IsNil(s):
 		return nil, &backend.InvalidError{Field: "Store", Reason: "is nil"}
 	case opts.Timeout < 0:
 		return nil, &backend.InvalidError{Field: "Timeout", Reason: "is negative"}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/limit"
-	"github.com/distmutex/distmutex/internal/mask"
 )
 
 // Release implements [backend.Backend].
@@ -104,7 +104,7 @@ func (r *release) decide(ctx context.Context, s *state) error {
 	case notFreedHere:
 		r.receipt.NoteGone()
 	case answer != nil && r.copies == knownCopy:
-		return mask.Repeated(answer)
+		return errmask.Repeated(answer)
 	}
 	return answer
 }

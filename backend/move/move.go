@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Backend holds a key only while it has it in both stores. A key that is held, parked or revoked in
@@ -56,9 +56,9 @@ var (
 // order. New sends nothing. Bad arguments are a *backend.InvalidError.
 func New(from, to backend.Backend) (*Backend, error) {
 	switch {
-	case absent.Is(from):
+	case nilcheck.IsNil(from):
 		return nil, &backend.InvalidError{Field: "from", Reason: "is nil"}
-	case absent.Is(to):
+	case nilcheck.IsNil(to):
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
 	return &Backend{sides: [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil

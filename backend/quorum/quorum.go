@@ -25,8 +25,8 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
@@ -121,7 +121,7 @@ func checkNodes(nodes []backend.Backend) error {
 		return &backend.InvalidError{Field: "nodes", Reason: "has no node"}
 	}
 	for i, a := range nodes {
-		if absent.Is(a) {
+		if nilcheck.IsNil(a) {
 			return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has a nil node at %d", i)}
 		}
 		for j, b := range nodes[:i] {

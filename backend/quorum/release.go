@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Release gives up the lease on each node, after the requests that are still running there. It
@@ -47,7 +47,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 		// A node that got the request twice may have been freed by the first copy.
 		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
 		if surelyLost <= len(q.nodes)-q.majority {
-			return mask.Repeated(err)
+			return errmask.Repeated(err)
 		}
 	}
 	return err

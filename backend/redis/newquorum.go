@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
-	"github.com/distmutex/distmutex/internal/absent"
 	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Quorum stores each lease on a majority of independent servers. It implements backend.Backend and
@@ -78,7 +78,7 @@ func nodesOf(clients []goredis.UniversalClient, o *Options) ([]*Backend, error) 
 	var nodes []*Backend
 	seen := make(map[string]int)
 	for i, c := range clients {
-		if absent.Is(c) {
+		if nilcheck.IsNil(c) {
 			return nil, &backend.InvalidError{Field: "clients", Reason: fmt.Sprintf("has a nil client at %d", i)}
 		}
 		b, err := New(c, o)

@@ -31,7 +31,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
-	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 // Options tune a Backend. Nil and the zero value are good defaults.
@@ -188,7 +188,7 @@ var (
 //
 // New returns a *backend.InvalidError if c is nil or an option is out of range.
 func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
-	if absent.Is(c) {
+	if nilcheck.IsNil(c) {
 		return nil, &backend.InvalidError{Field: "client", Reason: "is nil"}
 	}
 	var opts Options

@@ -12,7 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/internal/absent"
+	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
 var sourceScript = goredis.NewScript(lua("source"))
@@ -36,7 +36,7 @@ type Tokens struct {
 // NewTokens returns Tokens that use c. It sends nothing itself. The client may have any settings: a
 // retry only leaves a gap between tokens. NewTokens returns a *backend.InvalidError if c is nil.
 func NewTokens(c goredis.UniversalClient) (*Tokens, error) {
-	if absent.Is(c) {
+	if nilcheck.IsNil(c) {
 		return nil, &backend.InvalidError{Field: "client", Reason: "is nil"}
 	}
 	return &Tokens{client: c, name: client.New(c).Name}, nil

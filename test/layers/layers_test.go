@@ -24,22 +24,22 @@ type layer struct {
 // here.
 var layers = map[string]layer{
 	"":                     {}, // the root package has only documentation
-	"backend":              {ours: []string{"internal/bypass", "internal/mask", "internal/receipt", "internal/repair", "internal/willwait"}},
-	"backend/cas":          {ours: []string{"backend", "internal/absent", "internal/sleep", "internal/mask", "internal/limit"}},
+	"backend":              {ours: []string{"internal/bypass", "internal/errmask", "internal/receipt", "internal/repair", "internal/willwait"}},
+	"backend/cas":          {ours: []string{"backend", "internal/nilcheck", "internal/sleep", "internal/errmask", "internal/limit"}},
 	"backend/etcd":         {ours: []string{"backend", "internal/limit"}, libs: []string{"go.etcd.io/etcd/api/v3", "go.etcd.io/etcd/client/v3", "google.golang.org/grpc"}},
 	"backend/kubernetes":   {ours: []string{"backend", "backend/cas", "internal/inflight", "internal/limit"}, libs: []string{"k8s.io/api/authorization/v1", "k8s.io/api/coordination/v1", "k8s.io/apimachinery", "k8s.io/client-go/rest", "k8s.io/client-go/util/connrotation", "k8s.io/klog/v2"}}, // not the clientset, which links every API group
 	"backend/memory":       {ours: []string{"backend"}},                                                                                                                                                                                                                                            // a copy has to compile outside the module
-	"backend/move":         {ours: []string{"backend", "internal/absent", "internal/inflight", "internal/mask", "internal/sleep"}},
-	"backend/quorum":       {ours: []string{"backend", "internal/absent", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/mask"}, libs: []string{"golang.org/x/sync"}},
-	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/absent", "internal/bypass", "internal/mask"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/move":         {ours: []string{"backend", "internal/nilcheck", "internal/inflight", "internal/errmask", "internal/sleep"}},
+	"backend/quorum":       {ours: []string{"backend", "internal/nilcheck", "internal/clock", "internal/jitter", "internal/lazy", "internal/stack", "internal/sleep", "internal/inflight", "internal/errmask"}, libs: []string{"golang.org/x/sync"}},
+	"backend/redis":        {ours: []string{"backend", "backend/quorum", "backend/redis/internal/client", "backend/redis/internal/guard", "internal/wake", "internal/nilcheck", "internal/bypass", "internal/errmask"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/s3":           {ours: []string{"backend", "backend/cas", "internal/limit"}, libs: []string{"github.com/aws/aws-sdk-go-v2", "github.com/aws/smithy-go"}},
 	"backend/sqldb":        {ours: []string{"backend", "backend/cas", "internal/sleep", "internal/inflight", "internal/limit"}},
-	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/mask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"fencing":              {ours: []string{"backend", "internal/absent", "internal/bypass", "internal/mask"}},
+	"retry":                {ours: []string{"backend", "internal/sleep", "internal/bypass", "internal/errmask"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"fencing":              {ours: []string{"backend", "internal/nilcheck", "internal/bypass", "internal/errmask"}},
 	"fencing/fencehttp":    {ours: []string{"backend", "fencing"}},
-	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/absent", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "mutex/internal/parallel", "internal/sleep", "internal/mask", "internal/limit"}},
+	"mutex":                {ours: []string{"backend", "fencing", "retry", "mutex/internal/acquire", "mutex/internal/fail", "mutex/internal/lease", "internal/nilcheck", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "mutex/internal/parallel", "internal/sleep", "internal/errmask", "internal/limit"}},
 	"mutex/mutextest":      {ours: []string{"backend", "backend/memory", "mutex"}},
-	"telemetry":            {ours: []string{"backend", "mutex", "internal/absent", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
+	"telemetry":            {ours: []string{"backend", "mutex", "internal/nilcheck", "internal/bypass"}, libs: []string{"go.opentelemetry.io/otel"}},
 	"conformance":          {ours: []string{"backend", "backend/cas", "backend/memory", "internal/bypass", "internal/testing/progress"}, libs: []string{"go.uber.org/goleak", "github.com/anishathalye/porcupine"}},
 	"conformance/faultnet": {ours: []string{"backend", "conformance"}},
 
@@ -68,12 +68,12 @@ var layers = map[string]layer{
 	"internal/testing/backendtest": {ours: []string{"backend", "internal/bypass"}},
 
 	// The parts of mutex, from the top down.
-	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "mutex/internal/parallel", "internal/jitter", "internal/lazy", "internal/mask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
-	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/mask", "mutex/internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
+	"mutex/internal/acquire": {ours: []string{"backend", "retry", "mutex/internal/fail", "mutex/internal/lease", "internal/bypass", "internal/clock", "mutex/internal/parallel", "internal/jitter", "internal/lazy", "internal/errmask", "internal/sleep", "internal/limit", "internal/willwait"}, libs: []string{"github.com/cenkalti/backoff/v4"}},
+	"mutex/internal/lease":   {ours: []string{"backend", "mutex/internal/fail", "internal/bypass", "internal/clock", "internal/inflight", "internal/jitter", "internal/lazy", "internal/errmask", "mutex/internal/parallel", "internal/repair", "internal/sleep", "internal/receipt", "internal/limit"}},
 	"mutex/internal/fail":    {ours: []string{"backend", "internal/jitter", "internal/sleep"}},
 
 	// These parts of the Redis backend don't import each other.
-	"backend/redis/internal/client": {ours: []string{"internal/wake", "internal/mask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
+	"backend/redis/internal/client": {ours: []string{"internal/wake", "internal/errmask", "internal/inflight", "internal/lazy"}, libs: []string{"github.com/redis/go-redis/v9"}},
 	"backend/redis/internal/guard":  {ours: []string{"backend", "backend/quorum"}, libs: []string{"github.com/redis/go-redis/v9", "golang.org/x/sync"}},
 }
 

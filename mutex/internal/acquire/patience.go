@@ -10,10 +10,10 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/limit"
-	"github.com/distmutex/distmutex/internal/mask"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/retry"
@@ -119,7 +119,7 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	if !backend.Unsent(err) {
 		p.sent = true
 	} else if p.sent && errors.Is(err, limit.ErrBusy) {
-		err = mask.Repeated(err)
+		err = errmask.Repeated(err)
 	}
 	if p.cancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
 		return err
@@ -167,7 +167,7 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 // timeOutError returns the error of a call that the timer of watchCall has ended with err. It names the
 // server's last error if there is one, and does not look like the end of the caller's context.
 func (p *patience) timeOutError(err error) error {
-	cause := mask.Context(cmp.Or(p.unavailable, err))
+	cause := errmask.Context(cmp.Or(p.unavailable, err))
 	if !p.sent && errors.Is(err, limit.ErrBusy) {
 		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.Unavailable(cause), Unsent: true}
 	}

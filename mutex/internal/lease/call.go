@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -54,7 +54,7 @@ func (k *Keeper) call(ctx, bound context.Context, op Op, s *Section, send func(c
 	if !answered(err) && bound.Err() != nil {
 		return fail.Unanswered(ctx, string(op), k.key, err)
 	}
-	return fail.WithKey(string(op), k.key, mask.Context(err))
+	return fail.WithKey(string(op), k.key, errmask.Context(err))
 }
 
 // beginCall takes the turn, and unlocks mu.

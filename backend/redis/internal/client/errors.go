@@ -12,7 +12,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/distmutex/distmutex/internal/mask"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 var errRingDown = errors.New("all servers of the Ring are down")
@@ -27,7 +27,7 @@ func IsReply(err error) bool {
 // context's error in time-outs of its own, which must not pass for the caller's deadline.
 func Cause(ctx context.Context, err error) error {
 	switch {
-	case !mask.IsContext(err):
+	case !errmask.IsContext(err):
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -55,7 +55,7 @@ func IsTemporary(err error) bool {
 	if IsReply(err) {
 		return IsReadOnly(err) || slices.ContainsFunc(temporary, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
-	return !mask.IsContext(err) && !IsRefusal(err) && isNetwork(err)
+	return !errmask.IsContext(err) && !IsRefusal(err) && isNetwork(err)
 }
 
 // IsFull reports whether a server refused a write because it is out of memory or can't write to

@@ -1,5 +1,5 @@
-// Package mask hides causes of an error that its receiver would misread.
-package mask
+// Package errmask hides causes of an error that its receiver would misread.
+package errmask
 
 import (
 	"context"
