@@ -56,12 +56,12 @@ func held(t *testing.T) map[string]string {
 	return scopes
 }
 
-// imported keeps the packages of layers and what they depend on.
+// imported keeps the packages that our libraries depend on.
 func imported(pkgs []listed) []listed {
 	keep := map[string]bool{}
 	for _, p := range pkgs {
 		name, ours := below(p.ImportPath)
-		if _, ok := layers[name]; !ours || !ok {
+		if !ours || !layerOf(name).isLibrary() {
 			continue
 		}
 		for _, d := range p.Deps {

@@ -18,9 +18,6 @@ type module struct {
 
 type listed struct {
 	ImportPath   string
-	Name         string
-	Standard     bool
-	GoFiles      []string // but for tests
 	Imports      []string
 	TestImports  []string
 	XTestImports []string
@@ -35,7 +32,7 @@ func modules(t *testing.T) []module {
 
 // list describes all packages of the module that dir belongs to.
 func list(t *testing.T, dir string, flags ...string) []listed {
-	args := append([]string{"list", "-json=ImportPath,Name,Standard,GoFiles,Imports,TestImports,XTestImports,Deps,Module"}, flags...)
+	args := append([]string{"list", "-json=ImportPath,Imports,TestImports,XTestImports,Deps,Module"}, flags...)
 	if dir == "." {
 		for _, m := range modules(t) {
 			args = append(args, m.Path+"/...")
