@@ -62,6 +62,9 @@ case $level in
   test)
     export GOGC=${GOGC:-400} # saves the compiler and the tests nearly a tenth of their time
 
+    # The race detector would watch each test binary for one more second at its exit. make long keeps that.
+    export GORACE=${GORACE:-atexit_sleep_ms=0}
+
     # On a fresh machine, the longest chain of compiles runs while the servers arrive. run reports its errors.
     go build -race ./backend/redis 2>/dev/null &
     fetch_redis
