@@ -34,7 +34,7 @@ var needNoRow = []string{
 	// They name a cause whose cure is plain.
 	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
-	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it",
+	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it", "runtime.Goexit was called",
 	// They say what is wrong with a URL.
 	"is neither true nor false", "is not a valid ", "contradicts another parameter",
 	"is not the URL of one server", "does not begin with redis", "has a path, a database", "has a malformed list of hosts",
