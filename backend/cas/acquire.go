@@ -10,7 +10,7 @@ import (
 
 // Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
 // seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
-// three times. A key has room for 48 readers, or fewer if the store is too slow for their renewals.
+// three times. A key admits 48 readers, or fewer if the store is too slow for their renewals.
 // A reader also gets ErrHeld if their writes keep it out for half its TTL, or five seconds.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	if err := want.Validate(); err != nil {

@@ -9,14 +9,14 @@ import (
 type applicant struct {
 	me     string // the digest of its owner
 	ttl    time.Duration
-	number int64 // of its place in the line; zero if it has none
+	number int64 // of its queue entry; zero if it has none
 	waits  bool  // the call is a Wait
 }
 
-// admit reports whether the applicant may have the key now. It may move the queue of s on, and the
+// admit reports whether the applicant may have the key now. It may advance the turn list of s, and the
 // caller has to write that even after a refusal.
 //
-// A writer's refusal that changes nothing never depends on the line. So no Swap that was based on the
+// A writer's refusal that changes nothing never depends on the queue. So no Swap that was based on the
 // same version can grant the key after it. A reader's does, and relies on read to cancel that Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
@@ -31,8 +31,8 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	// Nobody holds the key. Find out whose turn it is.
 	switch {
 	case s.isFirst(a.number): // the applicant's, even if it is late
-	case len(s.Queue) == 0:
-		// The line may have waiters although the mark is missing. A caller without a place looks only
+	case len(s.TurnList) == 0:
+		// The queue may have waiters although the mark is missing. A caller without a queue entry looks only
 		// once, or it would lose each race against callers that only read and write.
 		looks := !c.looked && lookIsDue(&s.draft, a.ttl)
 		if a.number > 0 || looks {
@@ -48,7 +48,7 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
 		called, ok := c.callNext(ctx, s)
-		if ok && missed.isSet() && s.callsLine() {
+		if ok && missed.isSet() && s.callsQueue() {
 			s.beginTurn(turnAfter(missed.length(), called.needs))
 		}
 	case s.newTurn && s.marked(): // a foreign holder has left
@@ -59,10 +59,10 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 		s.pop()
 		return true
 	}
-	return len(s.Queue) == 0
+	return len(s.TurnList) == 0
 }
 
-// lookIsDue reports whether the taker of a free key reads the line although there is no mark. A far
+// lookIsDue reports whether the taker of a free key reads the queue although there is no mark. A far
 // waiter can't set one while the record changes in quick succession. So a grant looks if it closely
 // follows the last grant or release, once in each second.
 func lookIsDue(d *draft, ttl time.Duration) bool {

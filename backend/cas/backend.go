@@ -24,10 +24,10 @@ type Options struct {
 
 	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows by an
 	// eighth of the time for which it has seen the same hold, up to MaxPoll, and begins at up to twice
-	// Poll after a long hold. It also grows with the waiter's place in the line, but never exceeds a
+	// Poll after a long hold. It also grows with the waiter's place in the queue, but never exceeds a
 	// second. The default is 5 ms.
 	//
-	// For a reader, the pause starts anew whenever another enters from the line.
+	// For a reader, the pause starts anew whenever another enters from the queue.
 	Poll time.Duration
 
 	// MaxPoll is the longest pause of the first waiter, from Poll to a second. If over 50 calls wait,
@@ -67,7 +67,7 @@ const maxDelay = 100 * time.Millisecond
 //	acquire.go, release.go, verbs.go, inspect.go, wait.go
 //	                      the verbs; guess.go saves Acquire its read
 //
-// Beside them, admit.go, line.go, place.go, gate.go and join.go put callers in order, and sweep.go
+// Beside them, admit.go, queue.go, member.go, barrier.go and join.go put callers in order, and sweep.go
 // removes unused records.
 
 // Backend keeps locks in a Store. It is safe for concurrent use.

@@ -24,11 +24,11 @@ type call struct {
 	sent    bool // a Swap may have taken effect
 
 	// The order of callers.
-	looked     bool      // it has read the line without a mark
-	line       *call     // see lineCall
+	looked     bool      // it has read the queue without a mark
+	queue      *call     // see queueCall
 	joiner     *joiner   // nil unless a reader asks for the key
 	groupRaces races     // for the record while readers held the key
-	gateDue    time.Time // from then on, the gate that it last saw would have to be closed anew
+	barrierDue time.Time // from then on, the barrier that it last saw would have to be closed anew
 
 	// Its conflicts.
 	refused  string // the version of the last Swap that ended in a conflict
@@ -55,12 +55,12 @@ func (c *call) update(ctx context.Context, decide func(*state) error) error {
 		return c.fail(ctx, err)
 	}
 	for conflicts := 0; ; conflicts++ {
-		s, err := c.readAtGate(ctx)
+		s, err := c.readAtBarrier(ctx)
 		if err != nil {
 			return c.fail(ctx, err)
 		}
 		answer := decide(s)
-		// A refusal may need a write too, to cancel a Swap or to move the queue on.
+		// A refusal may need a write too, to cancel a Swap or to advance the turn list.
 		if isInvalid(answer) || !s.dirty {
 			return c.fail(ctx, answer)
 		}
@@ -173,7 +173,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 		return err
 	}
 	if !s.guessed && limit.ClassOf(ctx) == limit.Ordinary {
-		// Its read has waited for both. In a queue the version would go stale, and a new term run out.
+		// The read has waited in the limiter already, so the write goes first. Otherwise the version would go
+		// stale, and a new term run out.
 		ctx = limit.WithClass(ctx, limit.Renewal)
 	}
 	var next string
@@ -208,7 +209,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 	return nil
 }
 
-// send makes a request when the limiter has room for it. Options.Timeout includes that wait, except
+// send makes a request when the limiter admits it. Options.Timeout includes that wait, except
 // for a poll, whose pause only gets longer.
 func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
 	began := time.Now()

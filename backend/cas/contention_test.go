@@ -220,7 +220,7 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 				is(t, "Release", holder.Release(t.Context(), held), nil)
 				c.intercept("k", "swap", 0, keep)
 				_, err = c.Acquire(t.Context(), want)
-				c.intercept(cas.LineKey("k"), "get", 0, fails) // so it can't pass its turn on
+				c.intercept(cas.QueueKey("k"), "get", 0, fails) // so it can't pass its turn on
 				held.Token = 0
 			}
 			is(t, verb, err, backend.ErrUnavailable)

@@ -127,7 +127,7 @@ func (c *crowd) serves(roundTrip, limit time.Duration) {
 }
 
 // The far waiter can't set the mark. Beside one busy process, it needs the look. Beside several,
-// which write the line for each hold, it needs the gate.
+// which write the queue for each hold, it needs the barrier.
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
 		for _, far := range []time.Duration{50 * ms, 200 * ms} {
@@ -234,8 +234,8 @@ func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
 		if holds, requests := c.during(3 * time.Second); requests > 3*holds+3+2 {
 			t.Errorf("%d holds took %d requests, want three each and a look in each second", holds, requests)
 		}
-		if c.server.data(cas.LineKey("k")) != "" {
-			t.Error("it has a line")
+		if c.server.data(cas.QueueKey("k")) != "" {
+			t.Error("it has a queue")
 		}
 	})
 }

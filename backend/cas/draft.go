@@ -15,7 +15,7 @@ type draft struct {
 	guessed bool   // there was no read, so the store has to check data, earliest and latest too
 
 	dirty  bool // the record has to be written
-	claims bool // the write takes the key or a place, so it has to be cancelled if it gets no answer
+	claims bool // the write takes the key or a queue entry, so it has to be cancelled if it gets no answer
 }
 
 // remaining has an upper bound for the rest of each period of a record.

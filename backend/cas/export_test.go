@@ -9,5 +9,5 @@ func (b *Backend) Tracked() int {
 	return len(b.seen.keys)
 }
 
-func LineKey(key string) string { return linePrefix + digest(key) }
-func GateKey(key string) string { return gatePrefix + digest(key) }
+func QueueKey(key string) string   { return queuePrefix + digest(key) }
+func BarrierKey(key string) string { return barrierPrefix + digest(key) }

@@ -79,7 +79,7 @@ func (g *guesser) tried(key string, err error) {
 
 // released notes that this client has freed a key by writing s.
 func (g *guesser) released(key string, s *state) {
-	if g == nil || len(s.Queue) > 0 {
+	if g == nil || len(s.TurnList) > 0 {
 		return
 	}
 	g.mu.Lock()

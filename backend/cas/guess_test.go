@@ -38,7 +38,7 @@ func TestFreeCycleWithoutARead(t *testing.T) {
 			for i := range cycles {
 				requests += cycle(t, c, key(i))
 			}
-			if most := 2*cycles + 2*seconds; requests > most { // a look reads the lock and the line
+			if most := 2*cycles + 2*seconds; requests > most { // a look reads the lock and the queue
 				t.Errorf("%d cycles took %d requests, want at most %d", cycles, requests, most)
 			}
 		})
@@ -152,7 +152,7 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 		})
 		acquire(t, c, lease("k", "a", time.Minute))
 		if !strings.Contains(fmt.Sprint(keys), "distmutex-line/") {
-			t.Errorf("the grant asked for %q, and not for the line", keys)
+			t.Errorf("the grant asked for %q, and not for the queue", keys)
 		}
 	})
 	bubble(t, "an edited record stays", func(t *testing.T) {

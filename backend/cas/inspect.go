@@ -10,7 +10,7 @@ import (
 )
 
 // Inspect implements [backend.Inspector]. It writes no record. It counts at most 128 waiters, and
-// one that has died for up to 30 s. Where the store refuses the line, it counts one waiter if any
+// one that has died for up to 30 s. Where the store refuses the queue, it counts one waiter if any
 // has come during the present hold.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
@@ -64,23 +64,23 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return slices.CompactFunc(all, func(a, b backend.Listing) bool { return a.Key == b.Key }), nil
 }
 
-// inspect returns what s says, with the waiters of its line. A mark whose line is missing or can't
+// inspect returns what s says, with the waiters of its queue. A mark whose queue is missing or can't
 // be read counts as one waiter.
 func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error) {
 	seen := s.inspection()
 	if !s.marked() {
 		return seen, nil
 	}
-	l, err := c.readLine(ctx, s)
+	q, err := c.readQueue(ctx, s)
 	if err != nil {
 		return seen, ctx.Err()
 	}
-	if l.exists() {
-		seen.Waiting-- // the mark stands for the places
+	if q.exists() {
+		seen.Waiting-- // the mark stands for the whole queue
 	}
-	for _, p := range l.places {
+	for _, e := range q.entries {
 		seen.Waiting++
-		if p.isReader() {
+		if e.isReader() {
 			seen.WaitingReaders++
 		}
 	}

@@ -11,11 +11,11 @@ import (
 
 // This file decides when a reader joins a group. Exclusion does not depend on it.
 const (
-	minRoom = 4 // for readers, however slow the store is
+	minCapacity = 4 // of a group, however slow the store is
 
 	joinBeforeWait = 400 * time.Millisecond // a session takes an Acquire of a second for a dead connection
 	maxTimeToJoin  = 5 * time.Second
-	joinAgainAfter = 30 * time.Second // with the help of the gate, if maxTimeToJoin was not enough
+	joinAgainAfter = 30 * time.Second // with the help of the barrier, if maxTimeToJoin was not enough
 )
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
@@ -24,11 +24,11 @@ type joiner struct {
 	id        string    // of its ticket
 	giveUp    time.Time // the end of timeToJoin
 	arrived   time.Time // by reading.now
-	passed    bool      // it has found the gate open
+	passed    bool      // it has found the barrier open
 	onlyTries bool      // it is an Acquire that no Wait will follow
 
-	// It reads the line once for all its races, since a further read would make it lose the next.
-	line    *line // nil if that has failed
+	// It reads the queue once for all its races, since a further read would make it lose the next.
+	queue   *queue // nil if that has failed
 	hasRead bool
 
 	stall stall // zero unless the last refusal was only for the readers ahead
@@ -51,12 +51,12 @@ func joinerOf(ctx context.Context, want backend.Lease, a applicant) *joiner {
 	return j
 }
 
-// room returns the number of readers that a record can keep alive. A renewal loses its race if another
+// capacity returns the number of readers that a record can keep alive. A renewal loses its race if another
 // succeeds during its write, and has no priority in the next. A reader renews about three times in a
 // term, so at this number a race is lost less than half of the time.
-func (c *call) room(read time.Duration) int {
+func (c *call) capacity(read time.Duration) int {
 	readers := c.joiner.ttl / (8 * max(read, c.writes.usual(), 1))
-	return int(min(max(readers, minRoom), maxReaders))
+	return int(min(max(readers, minCapacity), maxReaders))
 }
 
 // timeToJoin returns the time for which a reader's Acquire competes with other readers. Its term is running,
@@ -74,7 +74,7 @@ func (j *joiner) outOfTime(pause time.Duration) bool {
 	return !j.waits && time.Until(j.giveUp) <= pause
 }
 
-// arrival returns the reader's rank at the gate. A Wait takes that of an Acquire that has just run out of time.
+// arrival returns the reader's rank at the barrier. A Wait takes the rank of an Acquire that has just run out of time.
 func (j *joiner) arrival(s *state) time.Time {
 	if j.waits {
 		return s.now.Add(-joinBeforeWait)
@@ -82,8 +82,8 @@ func (j *joiner) arrival(s *state) time.Time {
 	return s.now
 }
 
-// readAtGate is read, but a new reader that finds a group pauses while the gate is closed.
-func (c *call) readAtGate(ctx context.Context) (*state, error) {
+// readAtBarrier is read, but a new reader that finds a group pauses while the barrier is closed.
+func (c *call) readAtBarrier(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passed {
 		return c.read(ctx)
@@ -96,7 +96,7 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 		if j.arrived.IsZero() {
 			j.arrived = j.arrival(s)
 		}
-		closed := c.passGate(ctx, j.arrived, false)
+		closed := c.passBarrier(ctx, j.arrived, false)
 		j.passed = closed == 0
 		pause := min(closed, maxPause) // the group may end meanwhile
 		if j.passed || j.outOfTime(pause) {
@@ -110,57 +110,57 @@ func (c *call) readAtGate(ctx context.Context) (*state, error) {
 // within each round trip of this call, which may be a renewal, so it makes new ones pause.
 func (c *call) loseToGroup(ctx context.Context) {
 	c.groupRaces.lose()
-	// No gate stops renewals, so a far reader may never get in. It must not keep all others out for good.
+	// No barrier stops renewals, so a far reader may never get in. It must not keep all others out for good.
 	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%joinAgainAfter > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
-		c.closeGate(ctx)
+		c.closeBarrier(ctx)
 	}
 }
 
 // join reports whether the reader may enter the group of s now. If so, it moves the mark past the
-// reader's place.
+// reader's queue entry.
 func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 	j := c.joiner
 	lastStall := j.stall
 	j.stall = stall{}
 
-	// A waiter of a client that knows no line is a writer.
-	writerInQueue := slices.ContainsFunc(s.Queue, func(entry string) bool { return entry != mark })
+	// A waiter of a client that predates the queue record is a writer.
+	writerListed := slices.ContainsFunc(s.TurnList, func(item string) bool { return item != mark })
 	others := len(s.readers.without(j.me))
 	givesUp := c.groupRaces.losses > 0 && j.outOfTime(0)
-	if j.passed && !givesUp && !writerInQueue && others < maxReaders {
+	if j.passed && !givesUp && !writerListed && others < maxReaders {
 		if !j.hasRead {
-			j.line, _ = c.readLine(ctx, s)
+			j.queue, _ = c.readQueue(ctx, s)
 		}
 		// A refused try writes nothing, so it would never learn that a slow store has recovered.
-		if j.onlyTries && others >= c.room(s.took) && c.writes.outdated() {
+		if j.onlyTries && others >= c.capacity(s.took) && c.writes.outdated() {
 			c.measureWrite(ctx)
 		}
-		admitted = c.passLine(s, others, lastStall)
+		admitted = c.passQueue(s, others, lastStall)
 	}
-	j.hasRead = admitted // after a refusal, only a newer line can change the answer
+	j.hasRead = admitted // after a refusal, only a newer queue can change the answer
 	return admitted
 }
 
-// passLine is the part of join that depends on the line. others is the number of readers in the group.
-func (c *call) passLine(s *state, others int, lastStall stall) bool {
+// passQueue is the part of join that depends on the queue. others is the number of readers in the group.
+func (c *call) passQueue(s *state, others int, lastStall stall) bool {
 	j := c.joiner
 
-	// A mark without a number is all that a writer can set if it is refused the line.
-	if j.line == nil || s.marked() && s.next == 0 {
-		return !s.marked() && others < c.room(s.took)
+	// A mark without a number is all that a writer can set if it is refused the queue.
+	if j.queue == nil || s.marked() && s.next == 0 {
+		return !s.marked() && others < c.capacity(s.took)
 	}
 
 	// The mark alone would not do to see a writer: a far one can't set it, and it outlasts one that
 	// gives up.
-	ahead, own, behind := j.line.around(j.id, s.next)
-	writerAhead := slices.ContainsFunc(ahead, func(p place) bool { return !p.isReader() })
-	full := others >= c.room(min(s.took, j.line.took))
+	ahead, own, behind := j.queue.around(j.id, s.next)
+	writerAhead := slices.ContainsFunc(ahead, func(e queueEntry) bool { return !e.isReader() })
+	full := others >= c.capacity(min(s.took, j.queue.took))
 	if writerAhead || full {
 		return false
 	}
-	if own == 0 { // it must not take the room of waiting readers, which may see less of it
-		return len(ahead) == 0 || others+len(ahead) < minRoom
+	if own == 0 { // it must not displace waiting readers, whose estimate of the capacity may be lower
+		return len(ahead) == 0 || others+len(ahead) < minCapacity
 	}
 	if len(ahead) > 0 { // they go first, unless they have died
 		j.stall = lastStall
@@ -172,7 +172,7 @@ func (c *call) passLine(s *state, others int, lastStall stall) bool {
 		}
 	}
 
-	// The mark wakes the next waiter, and keeps this place from being called again.
+	// The mark wakes the next waiter, and keeps this entry from being called again.
 	next := own + 1
 	if len(behind) > 0 {
 		next = behind[0].number

@@ -46,15 +46,15 @@ func (w *writeTimes) outdated() bool {
 	return w.last > 0 && time.Since(w.ended) > writeTimesLast
 }
 
-// measureWrite brings the write times up to date. It writes an open gate that belongs to no lock, and so
+// measureWrite brings the write times up to date. It writes an open barrier that belongs to no lock, and so
 // disturbs no other call.
 func (c *call) measureWrite(ctx context.Context) {
-	via := c.call(c.op, gatePrefix+digest(controlKey))
+	via := c.call(c.op, barrierPrefix+digest(controlKey))
 	s, err := via.readOptional(ctx)
 	if err != nil {
 		return
 	}
-	s.note = gateNote(gate{since: s.now, until: s.now})
-	s.keep(minGateFor)
+	s.note = barrierNote(barrier{since: s.now, until: s.now})
+	s.keep(minBarrierFor)
 	_ = via.writeOptional(ctx, s) // after a failure the old times count, and the next try measures again
 }

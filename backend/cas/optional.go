@@ -9,13 +9,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// optional has a breaker for each kind of request for lines and gates. A store may refuse these
+// optional has a breaker for each kind of request for queues and barriers. A store may refuse these
 // records for good, by rights or a quota, and then must not be asked for them in every call.
 type optional struct{ reads, creates, updates breaker }
 
-var errResting = errors.New("requests of this kind have failed of late")
+var errSuspended = errors.New("requests of this kind have failed of late")
 
-// readOptional reads a line or a gate, unless such reads keep failing.
+// readOptional reads a queue or a barrier, unless such reads keep failing.
 func (c *call) readOptional(ctx context.Context) (s *state, err error) {
 	err = c.optional.reads.do(ctx, func() error {
 		s, err = c.read(ctx)
@@ -24,7 +24,7 @@ func (c *call) readOptional(ctx context.Context) (s *state, err error) {
 	return s, err
 }
 
-// writeOptional writes a line or a gate, unless such writes keep failing. A quota refuses only new
+// writeOptional writes a queue or a barrier, unless such writes keep failing. A quota refuses only new
 // records, so those count apart.
 func (c *call) writeOptional(ctx context.Context, s *state) error {
 	kind := &c.optional.updates
@@ -34,28 +34,28 @@ func (c *call) writeOptional(ctx context.Context, s *state) error {
 	return kind.do(ctx, func() error { return c.fail(ctx, c.swap(ctx, s)) })
 }
 
-const maxRest = time.Minute
+const maxSuspension = time.Minute
 
-// breaker suspends requests that fail. A single failure costs nothing, since a rest ends the places
-// of all keys. After that, errors of an outage double the rest from a second to maxRest, and any
-// other costs maxRest at once.
+// breaker suspends requests that fail. A single failure costs nothing, since a suspension ends the
+// client's queue entries for all keys. After that, errors of an outage double the suspension from a
+// second to maxSuspension, and any other costs maxSuspension at once.
 type breaker struct {
-	mu    sync.Mutex
-	rest  time.Duration // after the next failure
-	until time.Time
+	mu         sync.Mutex
+	suspension time.Duration // after the next failure
+	until      time.Time
 }
 
-// do sends a request, or returns errResting.
+// do sends a request, or returns errSuspended.
 func (b *breaker) do(ctx context.Context, request func() error) error {
-	if b.resting() {
-		return errResting
+	if b.suspended() {
+		return errSuspended
 	}
 	err := request()
 	b.note(ctx, err)
 	return err
 }
 
-func (b *breaker) resting() bool {
+func (b *breaker) suspended() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return time.Now().Before(b.until)
@@ -68,14 +68,14 @@ func (b *breaker) note(ctx context.Context, err error) {
 	now := time.Now()
 	switch {
 	case err == nil:
-		b.rest = 0
+		b.suspension = 0
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these concern one record
 	case ctx.Err() != nil: // the caller gave up
 	case now.Before(b.until): // a concurrent request has counted
-	case b.rest == 0, errors.Is(err, backend.ErrUnavailable):
-		b.until = now.Add(b.rest)
-		b.rest = min(max(2*b.rest, time.Second), maxRest)
+	case b.suspension == 0, errors.Is(err, backend.ErrUnavailable):
+		b.until = now.Add(b.suspension)
+		b.suspension = min(max(2*b.suspension, time.Second), maxSuspension)
 	default:
-		b.until = now.Add(maxRest)
+		b.until = now.Add(maxSuspension)
 	}
 }

@@ -8,21 +8,22 @@ import (
 	"time"
 )
 
-// Clients that know no line refuse a record with an unknown field. So what the line needs travels in
-// two lists of format 1, in entries with a tilde, which no digest has:
+// Released clients refuse a record with an unknown field. So what the queue needs travels in
+// two lists of format 1, in items with a tilde, which no digest has:
 //
 //	queue    the mark, whose text is the name under which its waiter is woken
-//	retired  one note: the next number of a lock, the places of a line, or the state of a gate
+//	retired  one note: the next number of a lock, the entries of a queue, or the state of a barrier
 //
 // The readers of a group travel in the label of its description, which lasts exactly as long as the
 // lease does, and is never shown.
 //
-// Only this file knows these texts. Anything in them that can't be read counts as absent.
+// Only this file knows these texts. Anything in them that can't be read counts as absent. In stored
+// names, a queue is "line", a barrier is "gate", and the turn list is "queue".
 
 // extras is the content of a record for which format 1 has no fields.
 type extras struct {
 	readers group // nil unless Owner stands for them
-	next    int64 // the places of the line below this number were served or passed over
+	next    int64 // the entries of the queue below this number were served or passed over
 	note    note
 }
 
@@ -34,10 +35,10 @@ func unpack(r *record) (x extras) {
 		r.Retired = slices.Delete(r.Retired, i, i+1)
 	}
 	x.next = x.note.next()
-	if i := slices.IndexFunc(r.Queue, hasTilde); i >= 0 {
-		_, number, _ := strings.Cut(r.Queue[i], "~")
+	if i := slices.IndexFunc(r.TurnList, hasTilde); i >= 0 {
+		_, number, _ := strings.Cut(r.TurnList[i], "~")
 		x.next = max(x.next, fromHex(number))
-		r.Queue[i] = mark
+		r.TurnList[i] = mark
 	}
 	if strings.HasPrefix(r.Owner, groupPrefix) && r.Holder != nil {
 		x.readers = unpackReaders(r.Holder.By.Label)
@@ -53,9 +54,9 @@ func pack(key string, r record, x extras) record {
 	if x.note != "" {
 		r.Retired = slices.Concat(newest(r.Retired, maxRetired-1), []string{string(x.note)})
 	}
-	if i := slices.Index(r.Queue, mark); i >= 0 {
-		r.Queue = slices.Clone(r.Queue)
-		r.Queue[i] = waiterName(key, x.next)
+	if i := slices.Index(r.TurnList, mark); i >= 0 {
+		r.TurnList = slices.Clone(r.TurnList)
+		r.TurnList[i] = waiterName(key, x.next)
 	}
 	return r
 }
@@ -83,7 +84,7 @@ func unpackReaders(text string) (all group) {
 	return all
 }
 
-// waiterName is what Turn returns when the key is reserved for a number of its line.
+// waiterName is what Turn returns when the key is reserved for a number of its queue.
 func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
@@ -107,20 +108,20 @@ func (n note) next() int64 {
 	return 0
 }
 
-// lineNote appends the turn that a waiter needs to its id, unless that is a full one. Clients that
+// queueNote appends the turn that a waiter needs to its id, unless that is a full one. Clients that
 // know no short turns state none, and keep the ids of others as they are.
-func lineNote(all []place) note {
+func queueNote(all []queueEntry) note {
 	text := []byte("~line")
-	for _, p := range all {
-		if p.needs < turnLength {
-			p.id += fmt.Sprintf(":%x", p.needs.Milliseconds())
+	for _, e := range all {
+		if e.needs < turnLength {
+			e.id += fmt.Sprintf(":%x", e.needs.Milliseconds())
 		}
-		text = fmt.Appendf(text, " %v %x", p.ticket, p.until.UnixMicro())
+		text = fmt.Appendf(text, " %v %x", e.ticket, e.until.UnixMicro())
 	}
 	return note(text)
 }
 
-func (n note) places() (all []place) {
+func (n note) entries() (all []queueEntry) {
 	for f := n.fields("line"); len(f) >= 3; f = f[3:] {
 		id, stated, _ := strings.Cut(f[0], ":")
 		needs := turnLength
@@ -128,21 +129,21 @@ func (n note) places() (all []place) {
 			needs = time.Duration(ms) * time.Millisecond
 		}
 		t := ticket{id: id, number: fromHex(f[1])}
-		all = append(all, place{ticket: t, until: time.UnixMicro(fromHex(f[2])), needs: needs})
+		all = append(all, queueEntry{ticket: t, until: time.UnixMicro(fromHex(f[2])), needs: needs})
 	}
 	return all
 }
 
-func gateNote(g gate) note {
-	return note(fmt.Sprintf("~gate %x %x", g.since.UnixMicro(), g.until.UnixMicro()))
+func barrierNote(b barrier) note {
+	return note(fmt.Sprintf("~gate %x %x", b.since.UnixMicro(), b.until.UnixMicro()))
 }
 
-func (n note) gate() (g gate) {
+func (n note) barrier() (b barrier) {
 	if f := n.fields("gate"); len(f) == 2 {
-		g.since = time.UnixMicro(fromHex(f[0]))
-		g.until = time.UnixMicro(fromHex(f[1]))
+		b.since = time.UnixMicro(fromHex(f[0]))
+		b.until = time.UnixMicro(fromHex(f[1]))
 	}
-	return g
+	return b
 }
 
 func (t ticket) String() string { return fmt.Sprintf("%s %x", t.id, t.number) }
@@ -160,7 +161,7 @@ func parseTicket(text string) (t ticket) {
 	return t
 }
 
-func hasTilde(entry string) bool { return strings.Contains(entry, "~") }
+func hasTilde(item string) bool { return strings.Contains(item, "~") }
 
 // fromHex returns zero for anything but a number in the range of tokens.
 func fromHex(text string) int64 {

@@ -44,7 +44,7 @@ func TestPauseDuringALongHold(t *testing.T) {
 				acquire(s.T, s.holder, lease(key, "holder", time.Hour))
 				go b.Wait(s.Context(), lease(key, "waiter", time.Minute))
 			}
-			// By now the pauses have grown. From 15 s on, a waiter also reads to renew its place.
+			// By now the pauses have grown. From 15 s on, a waiter also reads to renew its entry.
 			time.Sleep(8 * time.Second)
 
 			store.reads.Store(0)

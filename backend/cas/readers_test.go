@@ -115,7 +115,7 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 			if test.reads {
 				read(t, c, l.Owner, l.TTL)
 			}
-			// A writer has a place, but has not been able to set the mark.
+			// A writer has a queue entry, but has not been able to set the mark.
 			l.TTL = time.Hour
 			deliver := c.delay("k", "swap")
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -134,7 +134,7 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 	}
 }
 
-func TestRoomForReaders(t *testing.T) {
+func TestCapacityForReaders(t *testing.T) {
 	bubble(t, "48, and the next one waits", func(t *testing.T) {
 		s := newServer(exact)
 		c := checked(t, s)
@@ -184,8 +184,8 @@ func TestRoomForReaders(t *testing.T) {
 	})
 }
 
-// A renewal that loses its races has few tries left, and a visit to the gate costs half of one.
-func TestStuckRenewalSeldomReadsTheGate(t *testing.T) {
+// A renewal that loses its races has few tries left, and a visit to the barrier costs half of one.
+func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		const races = 20
 		s := newServer(exact)
@@ -204,37 +204,37 @@ func TestStuckRenewalSeldomReadsTheGate(t *testing.T) {
 		})
 		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
 		if visits < 2 || visits > races/3 {
-			t.Errorf("it has read the gate %d times in %d races, want 2 to %d", visits, lost, races/3)
+			t.Errorf("it has read the barrier %d times in %d races, want 2 to %d", visits, lost, races/3)
 		}
 	})
 }
 
-func TestGateIsClosedAgainAfterAFailedWrite(t *testing.T) {
+func TestBarrierIsClosedAgainAfterAFailedWrite(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
 		s := newServer(exact)
 		far, near := checked(t, s), checked(t, s)
 		stuck, rival := read(t, far, "stuck", time.Hour), read(t, near, "rival", time.Hour)
-		var gateWrites, lostBetween int
+		var barrierWrites, lostBetween int
 		far.setRoute(func(ctx context.Context, r request) error {
 			switch {
-			case r.op != "swap" || gateWrites == 2:
+			case r.op != "swap" || barrierWrites == 2:
 			case r.key == "k":
-				lostBetween += gateWrites
+				lostBetween += barrierWrites
 				is(t, "the rival's Renew", near.Renew(ctx, rival), nil)
 			default:
-				gateWrites++
+				barrierWrites++
 				return errReset
 			}
 			return distant(100*ms)(ctx, r)
 		})
 		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
 		if lostBetween != 1 {
-			t.Errorf("it has written the gate again after %d races, want 1", lostBetween)
+			t.Errorf("it has written the barrier again after %d races, want 1", lostBetween)
 		}
 	})
 }
 
-func TestRoomForReadersOfASlowStore(t *testing.T) {
+func TestCapacityForReadersOfASlowStore(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
 	for name, store := range map[string]struct{ roundTrip, commit time.Duration }{
 		"far":         {100 * ms, 0},
@@ -336,7 +336,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		is(t, "Release", c.Release(t.Context(), lease("k", "writer", time.Minute)), nil)
 		read(t, c, "b", time.Hour)
 	})
-	bubble(t, "without a line, the mark stops readers", func(t *testing.T) {
+	bubble(t, "without a queue, the mark stops readers", func(t *testing.T) {
 		s := newServer(exact)
 		reader, writer := checked(t, s), checked(t, s)
 		for _, c := range []*client{reader, writer} {

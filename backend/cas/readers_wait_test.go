@@ -26,8 +26,8 @@ func loseRaces(t *testing.T, s *server, c *client, d time.Duration) {
 	})
 }
 
-// keepGateClosed has a reader's renewal lose its races, until about d after it returns.
-func keepGateClosed(t *testing.T, s *server, _ *client, d time.Duration) {
+// keepBarrierClosed has a reader's renewal lose its races, until about d after it returns.
+func keepBarrierClosed(t *testing.T, s *server, _ *client, d time.Duration) {
 	stuck := checked(t, s)
 	held := read(t, stuck, "stuck", time.Hour)
 	loseRaces(t, s, stuck, 300*ms+d)
@@ -35,13 +35,13 @@ func keepGateClosed(t *testing.T, s *server, _ *client, d time.Duration) {
 	go func() { renewed <- stuck.Renew(context.Background(), held) }()
 	t.Cleanup(func() { is(t, "Renew", <-renewed, nil) })
 	time.Sleep(300 * ms)
-	if s.data(cas.GateKey("k")) == "" {
-		t.Error("the renewal has not closed the gate")
+	if s.data(cas.BarrierKey("k")) == "" {
+		t.Error("the renewal has not closed the barrier")
 	}
 }
 
 // obstacles are the ways in which other readers hold up the client of a new one, for a time.
-var obstacles = map[string]func(*testing.T, *server, *client, time.Duration){"races": loseRaces, "gate": keepGateClosed}
+var obstacles = map[string]func(*testing.T, *server, *client, time.Duration){"races": loseRaces, "barrier": keepBarrierClosed}
 
 func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 	for name, holdUp := range obstacles {
@@ -66,7 +66,7 @@ func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
 	}
 }
 
-func TestOtherReadersPutNoWaiterInLineWithinASecond(t *testing.T) {
+func TestOtherReadersPutNoWaiterInTheQueueWithinASecond(t *testing.T) {
 	for name, holdUp := range obstacles {
 		bubble(t, name, func(t *testing.T) {
 			s := newServer(exact)
@@ -77,29 +77,29 @@ func TestOtherReadersPutNoWaiterInLineWithinASecond(t *testing.T) {
 			if left := time.Until(got.Until()); left < 900*ms {
 				t.Errorf("only %v of the term are left", left)
 			}
-			if line := s.data(cas.LineKey("k")); line != "" {
-				t.Errorf("it has taken a place: %s", line)
+			if queue := s.data(cas.QueueKey("k")); queue != "" {
+				t.Errorf("it has taken a queue entry: %s", queue)
 			}
 		})
 	}
 }
 
-func TestReaderThatHasPassedTheGateGetsAPlace(t *testing.T) {
+func TestReaderThatHasPassedTheBarrierGetsAQueueEntry(t *testing.T) {
 	bubble(t, "although it stays closed", func(t *testing.T) {
 		s := newServer(exact)
 		c := checked(t, s)
-		keepGateClosed(t, s, c, 3*time.Second)
+		keepBarrierClosed(t, s, c, 3*time.Second)
 		loseRaces(t, s, c, 3*time.Second)
 		w := waitFor(t.Context(), c, reading("late", time.Hour))
 		time.Sleep(1500 * ms)
-		if s.data(cas.LineKey("k")) == "" {
-			t.Error("it has no place")
+		if s.data(cas.QueueKey("k")) == "" {
+			t.Error("it has no queue entry")
 		}
 		served(t, w, 2*time.Second)
 	})
 }
 
-// The near reader always finds the key free, so the gate does not stop it.
+// The near reader always finds the key free, so the barrier does not stop it.
 func TestFarReaderGetsInBesideOneBusyReader(t *testing.T) {
 	eachCrowd(t, "", func(t *testing.T, c *crowd) {
 		work := func(context.Context) error {
@@ -157,7 +157,7 @@ func TestReaderThatLosesToRenewalsKeepsNobodyOut(t *testing.T) {
 }
 
 func TestReaderThatLostItsFirstRacePollsOften(t *testing.T) {
-	bubble(t, "for the last room", func(t *testing.T) {
+	bubble(t, "for the last place in the group", func(t *testing.T) {
 		s := newServer(exact)
 		others, c := checked(t, s), connect(t, s, false, nil)
 		is(t, "Check", c.Check(t.Context()), nil)

@@ -21,9 +21,9 @@ const (
 	format = 1
 
 	// These keep a record below MaxRecord.
-	maxQueue   = 128
-	maxRetired = 16
-	maxHolder  = 8 << 10 // bytes of JSON
+	maxTurnList = 128
+	maxRetired  = 16
+	maxHolder   = 8 << 10 // bytes of JSON
 )
 
 // record is what is stored for a key. It is a released format: see doc/dev/record.md.
@@ -32,15 +32,17 @@ type record struct {
 	Nonce  string        `json:"nonce"` // new in each write
 	Token  backend.Token `json:"token"` // the largest so far
 
-	Owner  string        `json:"owner,omitempty"` // a digest, as in Queue and Retired
+	Owner  string        `json:"owner,omitempty"` // a digest, as in TurnList and Retired
 	First  backend.Token `json:"first,omitempty"`
 	Term   period        `json:"term,omitzero"`
 	Park   period        `json:"park,omitzero"`
 	Holder *description  `json:"holder,omitempty"`
 
-	Queue   []string `json:"queue,omitempty"`
-	Turn    period   `json:"turn,omitzero"`     // the free key is reserved for Queue[0]
-	Retired []string `json:"retired,omitempty"` // the last owners that were revoked or have transferred
+	// TurnList says who gets the next turns. It usually has at most the mark: the waiters are in a record
+	// of their own (queue.go).
+	TurnList []string `json:"queue,omitempty"`
+	Turn     period   `json:"turn,omitzero"`     // the free key is reserved for TurnList[0]
+	Retired  []string `json:"retired,omitempty"` // the last owners that were revoked or have transferred
 
 	Keep  int64  `json:"keep_us,omitempty"` // by the store's clock: the record counts as used until then
 	Sweep period `json:"sweep,omitzero"`    // of controlKey only: until the next sweep
@@ -78,14 +80,14 @@ func Turn(data []byte) string {
 		return ""
 	}
 	r, err := parse(data)
-	if err != nil || len(r.Queue) == 0 {
+	if err != nil || len(r.TurnList) == 0 {
 		return ""
 	}
-	mayJoin := strings.HasPrefix(r.Owner, groupPrefix) && hasTilde(r.Queue[0])
+	mayJoin := strings.HasPrefix(r.Owner, groupPrefix) && hasTilde(r.TurnList[0])
 	if !r.Turn.isSet() && !mayJoin {
 		return ""
 	}
-	return r.Queue[0]
+	return r.TurnList[0]
 }
 
 // parse decodes a record. Its errors quote nothing of data, which anybody may have written.
@@ -126,7 +128,7 @@ func inRecord(key string, err error) error { return fmt.Errorf("%q: %w", key, er
 func (r *record) flaw() string {
 	owned := r.Owner != ""
 	described := r.Holder != nil
-	needsTurn := !owned && len(r.Queue) > 0
+	needsTurn := !owned && len(r.TurnList) > 0
 	switch {
 	case r.Nonce == "":
 		return "it has no nonce"
@@ -140,9 +142,9 @@ func (r *record) flaw() string {
 		return "a period is out of range"
 	case owned != r.Term.isSet(), !owned && (r.Park.isSet() || described):
 		return "it has only a part of a lease"
-	case r.Turn.isSet() != needsTurn, slices.Contains(r.Queue, ""):
+	case r.Turn.isSet() != needsTurn, slices.Contains(r.TurnList, ""):
 		return "its queue is inconsistent"
-	case len(r.Queue) > maxQueue || len(r.Retired) > maxRetired:
+	case len(r.TurnList) > maxTurnList || len(r.Retired) > maxRetired:
 		return "a list is too long"
 	}
 	return ""

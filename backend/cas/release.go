@@ -34,7 +34,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		if err != nil || held.Token != 0 {
 			return err
 		}
-		// The lease was never granted, so its owner may have a place in the line.
+		// The lease was never granted, so its owner may have a queue entry.
 		if again := r.leave(ctx, last); !again {
 			return nil
 		}
@@ -112,12 +112,12 @@ func (r *release) decide(ctx context.Context, s *state) error {
 // passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
 // would then block the key for a whole term.
 //
-// The mark has the next number already, so that waiter need not wait for a read of the line:
+// The mark has the next number already, so that waiter need not wait for a read of the queue:
 // confirmTurn makes it afterwards. But if the waiter has left, that costs a second write.
 func (r *release) passOn(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writes.next(s.took) > 4*s.took
-	unconfirmed := !s.callsLine() // a client that knows no line comes first
+	unconfirmed := !s.callsQueue() // a client that predates the queue record comes first
 	if s.marked() && (readIsCheap || unconfirmed) {
 		r.callNext(ctx, s)
 	}

@@ -7,15 +7,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// mark is the entry of the queue that stands for the whole line (line.go). Any other entry is a
-// waiter of a client that knows no line.
+// mark is the item of the turn list that stands for the whole queue (queue.go). Any other item is a
+// waiter of a client that predates the queue record.
 const mark = "~"
 
 // state is the state machine of one lock, on a draft of its record. A key is in one of three states:
 //
 //	held      Owner is set, and its term or its park lasts; it is revoked if Owner is in Retired,
 //	          and shared if Owner stands for readers
-//	reserved  Owner is empty, and the turn of Queue[0] lasts
+//	reserved  Owner is empty, and the turn of TurnList[0] lasts
 //	free      otherwise; the record may still name an owner or a turn that has run out
 //
 // grant leads to held. free leads to reserved if somebody waits, and otherwise to free. Time leads to
@@ -96,7 +96,7 @@ func (s *state) free() {
 	s.Park, s.left.park = period{}, 0
 	s.Turn, s.left.turn = period{}, 0
 
-	s.newTurn = len(s.Queue) > 0
+	s.newTurn = len(s.TurnList) > 0
 	if s.newTurn {
 		s.beginTurn(turnLength)
 	}
@@ -150,10 +150,10 @@ func (s *state) describe(token backend.Token, by backend.Holder) {
 	s.Holder = &description{Token: token, By: by, Shown: s.begin(backend.DescribedFor)}
 }
 
-// inspection counts the whole line as one waiter.
+// inspection counts the whole queue as one waiter.
 func (s *state) inspection() backend.Inspection {
 	if !s.held() {
-		return backend.Inspection{Waiting: len(s.Queue)}
+		return backend.Inspection{Waiting: len(s.TurnList)}
 	}
 	seen := backend.Inspection{
 		Held:    true,
@@ -161,7 +161,7 @@ func (s *state) inspection() backend.Inspection {
 		Parked:  s.left.park > 0,
 		Token:   s.holdToken(),
 		Left:    max(s.left.term, s.left.park),
-		Waiting: len(s.Queue),
+		Waiting: len(s.TurnList),
 		Readers: len(s.readers.lasting()),
 	}
 	shown := seen.Parked || s.left.shown > 0
@@ -219,26 +219,26 @@ func (s *state) setReaders(g group) {
 	s.Holder = &description{Token: s.First, By: backend.Holder{Label: packReaders(g)}}
 }
 
-// The queue.
+// The turn list.
 
-func (s *state) marked() bool   { return slices.Contains(s.Queue, mark) }
+func (s *state) marked() bool   { return slices.Contains(s.TurnList, mark) }
 func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
 
-// callsLine reports whether the record has a turn, which is that of the number next.
-func (s *state) callsLine() bool { return s.Turn.isSet() && s.isFirst(s.next) }
+// callsQueue reports whether the record has a turn, and it belongs to the queue entry numbered next.
+func (s *state) callsQueue() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
-// isFirst reports whether the waiter with this number in the line is the first of all.
+// isFirst reports whether the waiter with this number in the queue is the first of all.
 func (s *state) isFirst(number int64) bool {
-	return len(s.Queue) > 0 && s.Queue[0] == mark && s.next == number
+	return len(s.TurnList) > 0 && s.TurnList[0] == mark && s.next == number
 }
 
 // setMark makes the mark stand for this number. If it is missing, it is added if there is room.
 func (s *state) setMark(number int64) {
 	if !s.marked() {
-		if len(s.Queue) >= maxQueue {
+		if len(s.TurnList) >= maxTurnList {
 			return
 		}
-		s.Queue = append(slices.Clip(s.Queue), mark)
+		s.TurnList = append(slices.Clip(s.TurnList), mark)
 	}
 	s.next = number
 	s.dirty = true
@@ -246,17 +246,17 @@ func (s *state) setMark(number int64) {
 
 // unmark removes the mark of a key that is not held.
 func (s *state) unmark() {
-	if i := slices.Index(s.Queue, mark); i >= 0 {
-		s.Queue = slices.Concat(s.Queue[:i], s.Queue[i+1:])
+	if i := slices.Index(s.TurnList, mark); i >= 0 {
+		s.TurnList = slices.Concat(s.TurnList[:i], s.TurnList[i+1:])
 		s.free()
 	}
 }
 
-// pop removes the first waiter. The mark goes to the end with the next number, so the line takes
-// turns with the other entries.
+// pop removes the first waiter. The mark goes to the end with the next number, so the queue takes
+// turns with the other items.
 func (s *state) pop() {
-	first := s.Queue[0]
-	s.Queue = s.Queue[1:]
+	first := s.TurnList[0]
+	s.TurnList = s.TurnList[1:]
 	if first == mark && s.next > 0 {
 		s.setMark(s.next + 1)
 	}
@@ -270,12 +270,12 @@ func (s *state) beginTurn(length time.Duration) {
 // moveOn starts the turn of the next waiter, after a lease or a turn has run out.
 func (s *state) moveOn() {
 	turnMissed := s.Turn.isSet()
-	lineMissed := turnMissed && s.Queue[0] == mark
+	queueMissed := turnMissed && s.TurnList[0] == mark
 	if turnMissed {
 		s.pop()
 	}
 	s.free()
-	if lineMissed {
-		s.unmark() // or a client that can't read the line would call numbers for ever
+	if queueMissed {
+		s.unmark() // or a client that can't read the queue would call numbers for ever
 	}
 }

@@ -26,7 +26,7 @@ const (
 	slowRound = 250 * time.Millisecond // beyond two round trips: the round delays the requests of locks
 )
 
-var errRelieved = errors.New("another client has taken over the sweep")
+var errTakenOver = errors.New("another client has taken over the sweep")
 
 // shift is one client's part of a pass.
 type shift struct {
@@ -110,7 +110,7 @@ func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
 			pause = min(2*pause, longestSave)
 			err := sh.save(ctx, func(c control) time.Time { return c.latest.Add(pause + saveSlack) })
 			// After any other error the next save may succeed, and two sweeps at once do no harm.
-			if err == errRelieved {
+			if err == errTakenOver {
 				stop()
 			}
 		case err := <-done:
@@ -140,7 +140,7 @@ func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 		}
 	}
 	saveErr := sh.save(ctx, until)
-	if saveErr == errRelieved {
+	if saveErr == errTakenOver {
 		saveErr = nil
 	}
 	return cmp.Or(err, sh.skipped, ignoreConflict(saveErr))
@@ -160,7 +160,7 @@ func (sh *shift) save(ctx context.Context, until func(control) time.Time) error 
 		ctl := control{&s.draft}
 		if stored, _ := ctl.pass(); stored.shift != p.shift {
 			sh.sweeps.delay(ctl.untilShift())
-			return errRelieved
+			return errTakenOver
 		}
 		p.until = until(ctl)
 		ctl.setPass(p, sh.opts.Retain)

@@ -33,7 +33,7 @@ type tracked struct {
 	claims                         []claim
 }
 
-// claim is a Swap without an answer, which takes the key or a place if it still arrives.
+// claim is a Swap without an answer, which takes the key or a queue entry if it still arrives.
 type claim struct {
 	version string        // its condition
 	term    time.Duration // of the lease that it writes

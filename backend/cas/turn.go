@@ -38,10 +38,10 @@ func (s *state) turnHasJustEnded() bool {
 
 // confirmTurn passes on the turn that this call has just written in s, if its waiter has gone.
 //
-// A waiter that leaves writes the line and then reads the lock. This call has written the lock, and
-// now reads the line. So at least one of them sees the other. After an error the turn runs out.
+// A waiter that leaves writes the queue and then reads the lock. This call has written the lock, and
+// now reads the queue. So at least one of them sees the other. After an error the turn runs out.
 func (c *call) confirmTurn(ctx context.Context, s state) {
-	for began := time.Now(); s.callsLine() && time.Since(began) < turnLength; {
+	for began := time.Now(); s.callsQueue() && time.Since(began) < turnLength; {
 		called, turn := s.next, s.Turn
 		c.callNext(ctx, &s)
 		if s.isFirst(called) {

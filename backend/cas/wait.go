@@ -28,12 +28,12 @@ type waiter struct {
 	keyRaces  races         // the last steps, as far as they tried to take the key and ended in a conflict
 }
 
-// Wait implements [backend.Waiter]. It joins the key's line, and returns with a grant. The first
+// Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
 // 128 waiters are served in the order in which they joined. One that has died in the last 30 s delays
 // the others by two seconds, and each further one right behind it by much less.
-// If the store refuses the line's record, Wait polls.
+// If the store refuses the queue's record, Wait polls.
 //
-// If a request fails while the caller has a place, Wait returns a hint whose Ticket keeps it.
+// If a request fails while the caller has a queue entry, Wait returns a hint whose Ticket keeps it.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -56,9 +56,9 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// After an error the caller would go to the end of the line, and leave a dead place behind.
-	hasPlace := w.last != nil && w.number > 0
-	if hasPlace && !isInvalid(err) && ctx.Err() == nil {
+	// After an error the caller would go to the end of the queue, and leave a dead entry behind.
+	hasEntry := w.last != nil && w.number > 0
+	if hasEntry && !isInvalid(err) && ctx.Err() == nil {
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
 	}
 	if w.contended {
@@ -69,7 +69,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 // step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
-	s, err := w.readAtGate(limit.WithClass(ctx, w.classOfRead()))
+	s, err := w.readAtBarrier(limit.WithClass(ctx, w.classOfRead()))
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	if err != nil && !conflict && s.newTurn { // only the mark is optional
 		return nil, err
 	}
-	joined := w.keepPlace(ctx, s)
+	joined := w.keepEntry(ctx, s)
 	owesMark := joined && !s.marked() // the next step sets it
 	if !conflict && !owesMark {
 		w.pause(ctx, s, joined, unchanged)
@@ -121,8 +121,8 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, the entry of
-// another counts too, since its own may be next.
+// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, another reader that
+// joins the group counts too, since it may be next.
 func (w *waiter) hasMoved(before, after *state) bool {
 	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
@@ -142,8 +142,8 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 		return nil, err
 	}
 	w.keyRaces.lose()
-	if w.number == 0 && w.needsPlace() {
-		w.keepPlace(ctx, s)
+	if w.number == 0 && w.needsEntry() {
+		w.keepEntry(ctx, s)
 	}
 	if s.wasShared && w.number == 0 { // renewals and releases don't pause, and so get ahead
 		sleep.For(ctx, backOff(s.took, min(w.keyRaces.losses, 5)))
@@ -151,9 +151,9 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	return nil, nil
 }
 
-// needsPlace reports whether lost races alone are a reason to join the line. A far waiter may never see the key held.
-func (w *waiter) needsPlace() bool {
-	if w.want.Reader { // its place puts all later readers in line, so the gate gets a chance first
+// needsEntry reports whether lost races alone are a reason to join the queue. A far waiter may never see the key held.
+func (w *waiter) needsEntry() bool {
+	if w.want.Reader { // its entry puts all later readers in the queue, so the barrier gets a chance first
 		return time.Since(w.keyRaces.firstLoss) > maxPause
 	}
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
@@ -161,15 +161,15 @@ func (w *waiter) needsPlace() bool {
 
 // announce writes what admit has changed, and the mark if it is missing. The mark is the only write
 // of waiters to a held key, and succeeds once in a hold for all of them. A waiter that is refused the
-// line sets it too, for Inspect. Such a writer also does so to stop new readers.
+// queue sets it too, for Inspect. Such a writer also does so to stop new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
-	placed := w.first > 0 && w.number >= max(s.next, 1)
+	queued := w.first > 0 && w.number >= max(s.next, 1)
 	refused := w.failures > 0 && s.next == 0
 	if s.shared() {
 		refused = w.failures > 0 && !w.want.Reader
 	}
-	if !s.marked() && (placed || refused) {
+	if !s.marked() && (queued || refused) {
 		changed.setMark(max(s.next, w.first))
 	}
 	if !changed.dirty {
@@ -183,7 +183,7 @@ func (w *waiter) announce(ctx context.Context, s *state) error {
 }
 
 // pause returns when the waiter should read the lock again. joined says that it has just written the
-// line, and unchanged that the last read found nothing new.
+// queue, and unchanged that the last read found nothing new.
 func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	began := time.Now()
 	limit := w.longestPause(s, joined)
@@ -204,7 +204,7 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	if s.reserved() {
 		limit = min(limit, pauseInTurn(s.Turn.length()))
 	}
-	if joined { // the holder may have found the line empty just before, and remove the mark
+	if joined { // the holder may have found the queue empty just before, and remove the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.took))
 	}
 	if w.due.After(s.asked) {
@@ -245,8 +245,8 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	switch {
 	case w.number > 0:
 		ahead = int(min(int64(w.ahead), w.number-s.next))
-	case s.next > 0 && len(s.Queue) > 0: // others have places, and all of them go first
-		ahead = maxPlaces
+	case s.next > 0 && len(s.TurnList) > 0: // others have entries, and all of them go first
+		ahead = maxQueueEntries
 	}
 	const crowd = 50 // more waiters share the reads of so many
 	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd

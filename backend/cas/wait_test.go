@@ -51,7 +51,7 @@ func served(t *testing.T, w <-chan outcome, limit time.Duration) backend.Lease {
 	}
 }
 
-// die leaves a place in the line, as a process does that is killed.
+// die leaves a queue entry, as a process does that is killed.
 func die(t *testing.T, c *client, owner string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -62,7 +62,7 @@ func die(t *testing.T, c *client, owner string) {
 
 func fails(context.Context, request) error { return errReset }
 
-// ticketAfterAFailure joins the line, and lets a read fail.
+// ticketAfterAFailure joins the queue, and lets a read fail.
 func ticketAfterAFailure(t *testing.T, c *client, owner string) string {
 	t.Helper()
 	w := wait(t.Context(), c, owner)
@@ -138,13 +138,13 @@ func TestWaitersWriteAHeldKeyOnce(t *testing.T) {
 		}
 		s.waiting(0)
 		if n := s.holder.count(s.release); n != 5 {
-			s.Errorf("Release took %d requests, want a write that meets the mark, and a read and a write each to call the line and to unmark it", n)
+			s.Errorf("Release took %d requests, want a write that meets the mark, and a read and a write each to call the queue and to unmark it", n)
 		}
 		acquire(s.T, c, lease("k", "next", time.Second))
 	})
 }
 
-func TestPlaceEndsByItself(t *testing.T) {
+func TestQueueEntryEndsByItself(t *testing.T) {
 	inScene(t, "after 30 s, unless it is renewed", func(s scene) {
 		die(s.T, s.client(), "dead")
 		first := s.waiter("first")
@@ -163,7 +163,7 @@ func TestPlaceEndsByItself(t *testing.T) {
 	})
 }
 
-// heldAfterAWait makes the hold of the scene one that has come from the line, and so has the mark.
+// heldAfterAWait makes the hold of the scene one that has come from the queue, and so has the mark.
 func (s *scene) heldAfterAWait() {
 	// One client might note its release after its grant, and would then have to read before the next.
 	next := s.client()
@@ -173,17 +173,17 @@ func (s *scene) heldAfterAWait() {
 	s.holder = next
 }
 
-func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
+func TestReleaseReadsTheQueueAfterItsWrite(t *testing.T) {
 	inScene(t, "so the waiter does not wait for that", func(s scene) {
 		s.heldAfterAWait()
 		w := s.waiter("next")
-		read := s.holder.intercept(cas.LineKey("k"), "get", 0, func(_ context.Context, r request) error {
+		read := s.holder.intercept(cas.QueueKey("k"), "get", 0, func(_ context.Context, r request) error {
 			served(s.T, w, 0)
 			r.apply()
 			return nil
 		})
 		if n := s.holder.count(s.release); n != 2 || !read() {
-			s.Errorf("Release took %d requests, want a write and a read of the line", n)
+			s.Errorf("Release took %d requests, want a write and a read of the queue", n)
 		}
 	})
 	inScene(t, "and passes over each waiter that has left meanwhile", func(s scene) {
@@ -201,9 +201,9 @@ func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
 		s.release()
 		served(s.T, next, 0)
 	})
-	inScene(t, "and frees the key at the end of the line, in spite of a conflict", func(s scene) {
+	inScene(t, "and frees the key at the end of the queue, in spite of a conflict", func(s scene) {
 		s.heldAfterAWait()
-		s.holder.intercept(cas.LineKey("k"), "get", 0, func(_ context.Context, r request) error {
+		s.holder.intercept(cas.QueueKey("k"), "get", 0, func(_ context.Context, r request) error {
 			s.with(func() { s.put("k", s.rows["k"].Data) })
 			r.apply()
 			return nil
@@ -213,7 +213,7 @@ func TestReleaseReadsTheLineAfterItsWrite(t *testing.T) {
 	})
 }
 
-func TestReleaseReadsTheLineBeforeASlowWrite(t *testing.T) {
+func TestReleaseReadsTheQueueBeforeASlowWrite(t *testing.T) {
 	inScene(t, "and so does not call a waiter that has left", func(s scene) {
 		const write = 10 * ms
 		s.heldAfterAWait()
@@ -251,7 +251,7 @@ func TestDeadWaiterCostsOneTurn(t *testing.T) {
 	})
 }
 
-// dieInARow leaves n places in the line.
+// dieInARow leaves n entries in the queue.
 func (s scene) dieInARow(name string, n int) {
 	c := s.client()
 	for i := range n {
@@ -348,7 +348,7 @@ func TestWaiterThatGivesUp(t *testing.T) {
 		c := s.client()
 		die(s.T, c, "gone")
 		next := s.waiter("next")
-		c.intercept(cas.LineKey("k"), "swap", 0, func(_ context.Context, r request) error { s.release(); r.apply(); return nil })
+		c.intercept(cas.QueueKey("k"), "swap", 0, func(_ context.Context, r request) error { s.release(); r.apply(); return nil })
 		leave(s, c)
 		served(s.T, next, 0)
 	})
@@ -365,9 +365,9 @@ func TestWaiterThatGivesUp(t *testing.T) {
 		leave(s, c)
 		served(s.T, next, 0)
 	})
-	inScene(t, "cancels a write of the line that got no answer", func(s scene) {
+	inScene(t, "cancels a write of the queue that got no answer", func(s scene) {
 		next, c := s.waiter("next"), s.client()
-		deliver := c.delay(cas.LineKey("k"), "swap")
+		deliver := c.delay(cas.QueueKey("k"), "swap")
 		die(s.T, c, "gone")
 		leave(s, c)
 		if !deliver() {
@@ -377,11 +377,11 @@ func TestWaiterThatGivesUp(t *testing.T) {
 		s.release()
 		served(s.T, next, 0)
 	})
-	inScene(t, "closes the gate if it is stuck", func(s scene) {
+	inScene(t, "closes the barrier if it is stuck", func(s scene) {
 		c := s.client()
 		die(s.T, c, "gone")
 		c.setRoute(func(_ context.Context, r request) error {
-			if r.op == "swap" && s.data(cas.GateKey("k")) == "" && r.key == cas.LineKey("k") {
+			if r.op == "swap" && s.data(cas.BarrierKey("k")) == "" && r.key == cas.QueueKey("k") {
 				s.with(func() { s.put(r.key, s.rows[r.key].Data) })
 			}
 			r.apply()
@@ -395,7 +395,7 @@ func TestWaiterThatGivesUp(t *testing.T) {
 	})
 }
 
-func TestPlaceSurvivesAFailedRequest(t *testing.T) {
+func TestQueueEntrySurvivesAFailedRequest(t *testing.T) {
 	inScene(t, "of the lock, under a new owner", func(s scene) {
 		c, want := s.client(), lease("k", "second attempt", time.Minute)
 		want.Ticket = ticketAfterAFailure(s.T, c, "first attempt")
@@ -411,10 +411,10 @@ func TestPlaceSurvivesAFailedRequest(t *testing.T) {
 		op  string
 		err error
 	}{{"get", errReset}, {"swap", errReset}, {"get", unmarked}, {"swap", unmarked}} {
-		inScene(t, fmt.Sprint("of the line: ", test.op, ", ", test.err), func(s scene) {
+		inScene(t, fmt.Sprint("of the queue: ", test.op, ", ", test.err), func(s scene) {
 			c := s.client()
 			w, later := wait(s.Context(), c, "first"), s.waiter("later")
-			failed := c.intercept(cas.LineKey("k"), test.op, 0, func(context.Context, request) error { return test.err })
+			failed := c.intercept(cas.QueueKey("k"), test.op, 0, func(context.Context, request) error { return test.err })
 			if time.Sleep(40 * time.Second); !failed() {
 				s.Fatal("no request has failed")
 			}
@@ -458,7 +458,7 @@ func TestServedWaiterIsNotCalledAgain(t *testing.T) {
 }
 
 func TestWaiterThatJoinsDuringAReleaseIsNotLeftAsleep(t *testing.T) {
-	inScene(t, "the holder has read an empty line", func(s scene) {
+	inScene(t, "the holder has read an empty queue", func(s scene) {
 		die(s.T, s.client(), "sets the mark")
 		time.Sleep(time.Minute)
 		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
@@ -469,11 +469,11 @@ func TestWaiterThatJoinsDuringAReleaseIsNotLeftAsleep(t *testing.T) {
 	})
 }
 
-func TestReleaseDoesNotWaitForASilentLine(t *testing.T) {
+func TestReleaseDoesNotWaitForASilentQueue(t *testing.T) {
 	inScene(t, "until its time is up", func(s scene) {
 		w := s.waiter("first")
 		is(s.T, "Renew", s.holder.Renew(s.Context(), s.held), nil)
-		s.holder.delay(cas.LineKey("k"), "get")
+		s.holder.delay(cas.QueueKey("k"), "get")
 		ctx, cancel := context.WithTimeout(s.Context(), time.Second)
 		defer cancel()
 		is(s.T, "Release", s.holder.Release(ctx, s.held), nil)
@@ -481,7 +481,7 @@ func TestReleaseDoesNotWaitForASilentLine(t *testing.T) {
 	})
 }
 
-func TestWaiterBeyondAFullLineGetsAPlace(t *testing.T) {
+func TestWaiterBeyondAFullQueueGetsAQueueEntry(t *testing.T) {
 	inScene(t, "when one is free", func(s scene) {
 		c := s.client()
 		first := wait(s.Context(), c, "first")
@@ -497,27 +497,27 @@ func TestWaiterBeyondAFullLineGetsAPlace(t *testing.T) {
 	})
 }
 
-// closeGate has a waiter lose its writes of the line until it has closed the gate.
-func (s scene) closeGate() <-chan outcome {
+// closeBarrier has a waiter lose its writes of the queue until it has closed the barrier.
+func (s scene) closeBarrier() <-chan outcome {
 	c := s.client()
 	c.setRoute(func(_ context.Context, r request) error {
-		if r.op == "swap" && r.key == cas.LineKey("k") && s.data(cas.GateKey("k")) == "" {
+		if r.op == "swap" && r.key == cas.QueueKey("k") && s.data(cas.BarrierKey("k")) == "" {
 			s.with(func() { s.put(r.key, []byte(freeRecord)) })
 		}
 		r.apply()
 		return nil
 	})
 	w := wait(s.Context(), c, "stuck")
-	for s.data(cas.GateKey("k")) == "" {
+	for s.data(cas.BarrierKey("k")) == "" {
 		time.Sleep(ms)
 		synctest.Wait()
 	}
 	return w
 }
 
-func TestGate(t *testing.T) {
+func TestBarrier(t *testing.T) {
 	inScene(t, "stops later arrivals, and opens by itself", func(s scene) {
-		stuck := s.closeGate()
+		stuck := s.closeBarrier()
 		time.Sleep(ms)
 		later := s.waiter("later")
 		time.Sleep(90 * ms)
@@ -529,7 +529,7 @@ func TestGate(t *testing.T) {
 		served(s.T, later, 0)
 	})
 	inScene(t, "is open after the clock was set back", func(s scene) {
-		s.closeGate()
+		s.closeBarrier()
 		c := s.client()
 		s.with(func() { s.offset = -time.Hour })
 		wait(s.Context(), c, "later")
@@ -537,7 +537,7 @@ func TestGate(t *testing.T) {
 	})
 }
 
-func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
+func TestWaitersPollIfTheQueueIsRefused(t *testing.T) {
 	forbidden := errors.New("forbidden")
 	for name, test := range map[string]struct {
 		op   string // the request that fails for any other key than the lock's
@@ -576,8 +576,8 @@ func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
 			c.setRoute(nil)
 			time.Sleep(time.Minute)
 			acquire(s.T, c, lease("k", "again", time.Hour))
-			if wait(s.Context(), c, "joins"); s.data(cas.LineKey("k")) == "" {
-				s.Error("the client does not try the line again")
+			if wait(s.Context(), c, "joins"); s.data(cas.QueueKey("k")) == "" {
+				s.Error("the client does not try the queue again")
 			}
 		})
 	}
@@ -606,9 +606,9 @@ func TestWaitersPollIfTheLineIsRefused(t *testing.T) {
 	})
 }
 
-func TestLineIsInvisible(t *testing.T) {
+func TestQueueIsInvisible(t *testing.T) {
 	inScene(t, "to List, which writes nothing, and it is swept", func(s scene) {
-		first := s.closeGate()
+		first := s.closeBarrier()
 		time.Sleep(2 * time.Second)
 		second, c := s.waiter("second"), s.client()
 		before := s.writes
@@ -622,8 +622,8 @@ func TestLineIsInvisible(t *testing.T) {
 		time.Sleep(time.Hour)
 		s.unlock(acquire(s.T, s.holder, lease("other", "a", time.Second)))
 		time.Sleep(time.Minute)
-		if s.data(cas.GateKey("k")) != "" {
-			s.Error("the gate was not swept")
+		if s.data(cas.BarrierKey("k")) != "" {
+			s.Error("the barrier was not swept")
 		}
 	})
 }
@@ -654,9 +654,9 @@ func TestConflictWithAnUnchangedVersionEnds(t *testing.T) {
 	})
 }
 
-// What clients without a line do to a record is written out here, as they would store it.
-func TestLineTakesTurnsWithOtherEntries(t *testing.T) {
-	inScene(t, "of the queue", func(s scene) {
+// What clients that predate the queue record do to a record is written out here, as they would store it.
+func TestQueueTakesTurnsWithOtherEntries(t *testing.T) {
+	inScene(t, "of the turn list", func(s scene) {
 		edit := func(old, new string) {
 			data := s.data("k")
 			if !strings.Contains(data, old) {
@@ -679,10 +679,10 @@ func TestLineTakesTurnsWithOtherEntries(t *testing.T) {
 	})
 }
 
-func TestMarkDoesNotOverfillTheQueue(t *testing.T) {
+func TestMarkDoesNotOverfillTheTurnList(t *testing.T) {
 	inScene(t, "when the lease runs out", func(s scene) {
-		queue := `,"queue":["old"` + strings.Repeat(`,"old"`, 127) + `]}`
-		data := strings.TrimSuffix(s.data("k"), "}") + queue
+		turnList := `,"queue":["old"` + strings.Repeat(`,"old"`, 127) + `]}`
+		data := strings.TrimSuffix(s.data("k"), "}") + turnList
 		s.with(func() { s.put("k", []byte(data)) })
 		s.waiter("new")
 		s.with(func() { s.offset += time.Hour - 10*time.Second })
@@ -725,7 +725,7 @@ func TestOnlyTheMarkIsOptional(t *testing.T) {
 }
 
 func TestWaiterThatFindsNoMarkKeepsTheOrder(t *testing.T) {
-	inScene(t, "of the line", func(s scene) {
+	inScene(t, "of the queue", func(s scene) {
 		unmarked, c := s.data("k"), s.client()
 		first := wait(s.Context(), c, "first")
 		second := s.waiter("second")
@@ -740,13 +740,13 @@ func TestWaiterThatFindsNoMarkKeepsTheOrder(t *testing.T) {
 	})
 }
 
-func TestQuotaSparesLinesThatExist(t *testing.T) {
+func TestQuotaSparesQueuesThatExist(t *testing.T) {
 	inScene(t, "of other keys", func(s scene) {
 		c := s.client()
-		s.waiter("creates the line")
+		s.waiter("creates the queue")
 		acquire(s.T, s.holder, lease("new", "holder", time.Hour))
 		c.setRoute(func(_ context.Context, r request) error {
-			if r.op == "swap" && r.key == cas.LineKey("new") {
+			if r.op == "swap" && r.key == cas.QueueKey("new") {
 				return backend.ErrFull
 			}
 			r.apply()
@@ -759,15 +759,15 @@ func TestQuotaSparesLinesThatExist(t *testing.T) {
 	})
 }
 
-func TestBriefContentionLeavesTheGateOpen(t *testing.T) {
+func TestBriefContentionLeavesTheBarrierOpen(t *testing.T) {
 	inScene(t, "so it has no record", func(s scene) {
 		s.waiter("first")
 		c := s.client()
 		conflict(c, 5)
 		wait(s.Context(), c, "second")
 		time.Sleep(time.Second)
-		if s.waiting(2); s.data(cas.GateKey("k")) != "" {
-			s.Error("five quick conflicts closed the gate")
+		if s.waiting(2); s.data(cas.BarrierKey("k")) != "" {
+			s.Error("five quick conflicts closed the barrier")
 		}
 	})
 }

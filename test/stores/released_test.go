@@ -20,8 +20,8 @@ import (
 // queue in the lock's own record.
 const firstWithAllStores = "dd2b8bc"
 
-// firstWithLine is the first released commit whose waiters on cas have a record of their own.
-const firstWithLine = "8b9103b"
+// firstWithQueueRecord is the first released commit whose waiters on cas have a record of their own.
+const firstWithQueueRecord = "8b9103b"
 
 func init() {
 	situations = append(situations, &situation{"beside released clients", 0, testBesideReleased})
@@ -104,7 +104,7 @@ func testBesideReleased(t *testing.T, s *site) {
 		for _, start := range versions {
 			prints(start, "held", "status", key)
 			if out := prints(start, key, "list"); strings.Contains(out, "distmutex-line") {
-				t.Errorf("the list has a line:\n%s", out)
+				t.Errorf("the list has a queue record:\n%s", out)
 			}
 		}
 		h.write("go-"+key, "")
@@ -131,8 +131,8 @@ func TestReleasedCasInVirtualTime(t *testing.T) {
 	long(t)
 	t.Parallel()
 	t.Run(firstWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
-	t.Run(firstWithLine, func(t *testing.T) {
-		dir, err := exec.Command("../../scripts/released.sh", firstWithLine).Output()
+	t.Run(firstWithQueueRecord, func(t *testing.T) {
+		dir, err := exec.Command("../../scripts/released.sh", firstWithQueueRecord).Output()
 		if err != nil {
 			t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
 		}

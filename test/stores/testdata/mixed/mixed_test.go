@@ -280,7 +280,7 @@ func testFleet(t *testing.T, nReleased, nCurrent, nReaders int) {
 
 	time.Sleep(time.Hour)
 	if len(db.rows) < 3 {
-		t.Errorf("no line among %d records", len(db.rows))
+		t.Errorf("no queue among %d records", len(db.rows))
 	}
 	must(t, session(t, openReleased()).Mutex("other").Do(t.Context(), func(context.Context) error { return nil }))
 	time.Sleep(time.Minute)

@@ -1,0 +1,160 @@
+package cas
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// The queue of a key is a record of its own, so that waiters don't compete with the holder
+// for the lock's record. Exclusion does not depend on the queue: its errors reach no caller, and a
+// waiter without a queue entry polls. doc/dev/record.md has the rules.
+const (
+	queuePrefix = "distmutex-line/"
+
+	maxQueueEntries = 128
+	idLength        = 10
+)
+
+// ticket identifies a waiter over all its attempts.
+type ticket struct {
+	id     string
+	number int64 // rises with each waiter that joins; zero if it has no entry
+}
+
+// ticketOf returns the ticket of l, or a new one without a number.
+func ticketOf(l backend.Lease) ticket {
+	if t := parseTicket(l.Ticket); t.id != "" {
+		return t
+	}
+	if l.Reader {
+		return ticket{id: readerSign + digest(l.Owner)[1:idLength]}
+	}
+	return ticket{id: digest(l.Owner)[:idLength]}
+}
+
+// queueEntry is one waiter in the queue.
+type queueEntry struct {
+	ticket
+	until time.Time     // by reading.now: the waiter is not called later
+	needs time.Duration // see turnNeeded
+}
+
+// queue is the record of a queue as one call has read it. Its Token is the last number given out.
+type queue struct {
+	*state
+	entries []queueEntry // by number, without those that have ended, were served or were passed over
+}
+
+// find returns the index of a waiter's entry, or -1.
+func (q *queue) find(id string) int {
+	return slices.IndexFunc(q.entries, func(e queueEntry) bool { return e.id == id })
+}
+
+// findOrAdd returns the index of a waiter's entry. A new entry comes last, with a number of at least
+// next, unless the waiter has a former number that was not called yet. It returns false if the queue is full.
+func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
+	if i := q.find(id); i >= 0 {
+		return i, true
+	}
+	if len(q.entries) >= maxQueueEntries {
+		return 0, false
+	}
+	stillToCome := former >= max(next, 1) && former <= int64(q.Token)
+	if stillToCome {
+		i, stillThere := slices.BinarySearchFunc(q.entries, former, func(e queueEntry, n int64) int { return cmp.Compare(e.number, n) })
+		if !stillThere { // otherwise its release is on its way, and will find nothing
+			q.entries = slices.Insert(q.entries, i, queueEntry{})
+		}
+		q.entries[i].ticket = ticket{id, former}
+		return i, true
+	}
+	number := max(int64(q.Token)+1, next)
+	q.Token = min(backend.Token(number), backend.MaxToken)
+	q.entries = append(q.entries, queueEntry{ticket: ticket{id, int64(q.Token)}})
+	return len(q.entries) - 1, true
+}
+
+// around returns the number of a waiter's entry, and the entries before and after it, from
+// the number next on. A waiter without a queue entry has the number zero, and comes last.
+func (q *queue) around(id string, next int64) (ahead []queueEntry, own int64, behind []queueEntry) {
+	for _, e := range q.entries {
+		switch {
+		case e.number < next: // it was served or passed over
+		case e.id == id:
+			own = e.number
+		case own == 0:
+			ahead = append(ahead, e)
+		default:
+			behind = append(behind, e)
+		}
+	}
+	return ahead, own, behind
+}
+
+// remove takes a waiter's entry out, if it has one.
+func (q *queue) remove(id string) {
+	q.entries = slices.DeleteFunc(q.entries, func(e queueEntry) bool { return e.id == id })
+}
+
+// queueCall returns the call through which c reads and writes the queue of its key.
+func (c *call) queueCall() *call {
+	if c.queue == nil {
+		c.queue = c.call(c.op, queuePrefix+digest(c.key))
+	}
+	return c.queue
+}
+
+// readQueue returns the queue of the lock whose state is given.
+func (c *call) readQueue(ctx context.Context, lock *state) (*queue, error) {
+	s, err := c.queueCall().readOptional(ctx)
+	if err != nil {
+		return nil, err
+	}
+	entries := slices.DeleteFunc(s.note.entries(), func(e queueEntry) bool {
+		// The lock's record keeps the next number, so a waiter that was served need not leave the queue.
+		served := e.number < lock.next
+		ended := !e.until.After(s.now)
+		return served || ended
+	})
+	return &queue{state: s, entries: entries}, nil
+}
+
+func (c *call) writeQueue(ctx context.Context, q *queue) error {
+	q.note = queueNote(q.entries)
+	q.keep(queueEntryLife)
+	return c.queueCall().writeOptional(ctx, q.state)
+}
+
+// callNext reads the queue, and points the mark of a key without an owner at the first waiter, whose
+// entry it returns. If there is none, it removes the mark. If the queue can't be read, the number of
+// the mark is called unseen.
+func (c *call) callNext(ctx context.Context, s *state) (called queueEntry, ok bool) {
+	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	q, err := c.readQueue(ctx, s)
+	if err == nil {
+		return q.callFirst(s)
+	}
+	if s.next == 0 { // nobody has ever had a queue entry
+		s.unmark()
+	}
+	return queueEntry{}, false
+}
+
+// callFirst is callNext for a queue that was read already.
+func (q *queue) callFirst(lock *state) (called queueEntry, ok bool) {
+	if len(q.entries) == 0 {
+		lock.unmark()
+		return queueEntry{}, false
+	}
+	lock.setMark(q.entries[0].number)
+	lock.free()
+	return q.entries[0], true
+}
