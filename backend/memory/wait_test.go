@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// line starts n waiters for k, one after the other, and tells of their grants.
-func line(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
+// enqueue starts n waiters for k, one after the other, and tells of their grants.
+func enqueue(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
 	grants := make(chan backend.Lease, n)
 	for i := range n {
 		go func() {
@@ -30,7 +30,7 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		held := acquire(t, b, want("k", "first"))
-		grants := line(t, b, 10)
+		grants := enqueue(t, b, 10)
 		for i := range 10 {
 			time.Sleep(10 * time.Millisecond)
 			if err := b.Release(t.Context(), held); err != nil {
@@ -39,7 +39,7 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			released, token := time.Now(), held.Token
 			// The key has been handed over: whoever comes now is too late.
 			if _, err := b.Acquire(t.Context(), want("k", "barger")); !errors.Is(err, backend.ErrHeld) {
-				t.Fatalf("Acquire of a key with a line: %v, want ErrHeld", err)
+				t.Fatalf("Acquire of a key with a queue: %v, want ErrHeld", err)
 			}
 			held = <-grants
 			if wanted := fmt.Sprint("waiter ", i); held.Owner != wanted {
@@ -57,7 +57,7 @@ func TestExpiryHandsTheKeyOnAtOnce(t *testing.T) {
 		b := memory.New(nil)
 		acquire(t, b, want("k", "dead"))
 		start := time.Now()
-		grants := line(t, b, 2) // the first of which is not heard of again either
+		grants := enqueue(t, b, 2) // the first of which is not heard of again either
 		for i := range 2 {
 			got := <-grants
 			if passed, wanted := time.Since(start), term*time.Duration(i+1); passed != wanted || got.Start != time.Now() {
@@ -73,7 +73,7 @@ func TestAWaiterWithAShortTermAfterALongHoldEndsOnTime(t *testing.T) {
 		long := want("k", "long")
 		long.TTL = backend.MaxTTL
 		held := acquire(t, b, long)
-		grants := line(t, b, 1)
+		grants := enqueue(t, b, 1)
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Fatalf("Release: %v", err)
 		}
@@ -97,7 +97,7 @@ func TestACancelledWaiterLeavesTheQueueAtOnce(t *testing.T) {
 			left <- err
 		}()
 		synctest.Wait()
-		grants := line(t, b, 1)
+		grants := enqueue(t, b, 1)
 
 		start := time.Now()
 		cancel()
