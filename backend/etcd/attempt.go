@@ -22,10 +22,10 @@ import (
 // So it is repeated until it is answered, before the owner asks for an entry again.
 type attempt struct {
 	lock
-	lease   lease  // for the owner's term
-	entry   *entry // as last seen; nil if there was none
-	granted int64  // the revision of creation of the entry whose token the caller was told
-	reading *elder // that grant, if it is a reader's
+	lease   lease        // for the owner's term
+	entry   *entry       // as last seen; nil if there was none
+	granted int64        // the revision of creation of the entry whose token the caller was told
+	reading *readerGrant // that grant, if it is a reader's
 
 	// clock is a floor for the next new token: the time before the entry was made, or zero. Revisions
 	// pass more slowly than microseconds, so the offset that it leads to keeps tokens behind the clock.
@@ -91,7 +91,7 @@ func (a *attempt) end(l backend.Lease) {
 
 // stopReading keeps later readers from asking for the owner's token.
 func (a *attempt) stopReading() {
-	a.b.elders.remove(a.keys, a.reading)
+	a.b.readers.remove(a.keys, a.reading)
 	a.reading = nil
 }
 

@@ -84,7 +84,7 @@ func (c *cluster) askLeader(ctx context.Context, send request) error {
 	})
 }
 
-// inSlot calls ask. The requests of Wait get the room that their session's renewals leave.
+// inSlot calls ask. The requests of Wait wait in their session's limiter, behind its renewals.
 func inSlot(ctx context.Context, ask func() error) error {
 	slot, err := limit.EnterPoll(ctx)
 	if err != nil {

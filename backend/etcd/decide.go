@@ -147,7 +147,7 @@ func (q queue) readersFor(token backend.Token, begun bool) queue {
 	return nil
 }
 
-// keysAhead returns place.ahead from the answer to lookAhead. That begins with e itself, unless e is a
+// keysAhead returns queueView.ahead from the answer to lookAhead. That begins with e itself, unless e is a
 // reader's. The result is nil if it begins with a later entry, and so may be incomplete.
 func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	switch {
@@ -163,30 +163,30 @@ func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	return keys
 }
 
-// apply follows the deletions that a watch has reported. It returns false if the place has to be read.
-func (p *place) apply(events []*mvccpb.Event) bool {
+// apply follows the deletions that a watch has reported. It returns false if the queue has to be read again.
+func (qv *queueView) apply(events []*mvccpb.Event) bool {
 	for _, event := range events {
 		key := string(event.Kv.Key)
-		i := slices.Index(p.ahead, key)
+		i := slices.Index(qv.ahead, key)
 		switch {
-		case event.Kv.ModRevision <= p.revision:
-		case key == p.own.key, !p.atFront():
+		case event.Kv.ModRevision <= qv.revision:
+		case key == qv.own.key, !qv.atFront():
 			return false
 		case i < 0:
 		default:
 			e, _ := decodeEntry(event.PrevKv)
-			if e == nil || e.created > p.own.created {
+			if e == nil || e.created > qv.own.created {
 				return false
 			}
-			p.oldOffset = p.oldOffset || p.offsetFor(e) != 0
-			p.ahead = slices.Delete(p.ahead, i, i+1)
+			qv.oldOffset = qv.oldOffset || qv.offsetFor(e) != 0
+			qv.ahead = slices.Delete(qv.ahead, i, i+1)
 		}
 	}
-	if p.oldOffset && len(p.ahead) <= 1 { // not earlier, or the whole front would read after each raise
+	if qv.oldOffset && len(qv.ahead) <= 1 { // not earlier, or the whole front would read after each raise
 		return false
 	}
-	if len(p.ahead) == 0 {
-		p.first = p.own
+	if len(qv.ahead) == 0 {
+		qv.first = qv.own
 	}
 	return true
 }

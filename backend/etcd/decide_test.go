@@ -133,7 +133,7 @@ func TestWaiterFollowsEvents(t *testing.T) {
 	for name, c := range map[string]struct {
 		ahead  []string
 		events []*mvccpb.Event
-		left   int // the number of entries ahead, or -1 if the place has to be read
+		left   int // the number of entries ahead, or -1 if the queue has to be read again
 	}{
 		"one leaves":                  {two, events(deleted("a", 21, 1, 0)), 1},
 		"both leave":                  {two, events(deleted("a", 21, 1, 0), deleted("b", 22, 2, 102)), 0},
@@ -149,7 +149,7 @@ func TestWaiterFollowsEvents(t *testing.T) {
 		"the last place of the front": {behind(front), events(deleted("a", 21, 1, 0)), front - 1},
 		"behind the front":            {behind(front + 1), events(deleted("a", 21, 1, 0)), -1},
 	} {
-		p := place{view: &view{revision: 20, offset: 100, own: &entry{key: "own", created: 10}}, ahead: slices.Clone(c.ahead)}
+		p := queueView{view: &view{revision: 20, offset: 100, own: &entry{key: "own", created: 10}}, ahead: slices.Clone(c.ahead)}
 		left := -1
 		if p.apply(c.events) {
 			left = len(p.ahead)
@@ -161,7 +161,7 @@ func TestWaiterFollowsEvents(t *testing.T) {
 }
 
 func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
-	w := waiter{at: place{view: &view{own: &entry{key: "own"}}}}
+	w := waiter{at: queueView{view: &view{own: &entry{key: "own"}}}}
 	for i := range front + 1 {
 		w.at.ahead = append(w.at.ahead, string(rune('a'+i)))
 	}

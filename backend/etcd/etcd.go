@@ -63,7 +63,7 @@ type Backend struct {
 	cluster  *cluster
 	spare    spareLeases
 	slots    slots
-	elders   elders
+	readers  readerGrants
 	attempts attempts
 	offset   lastOffset
 
@@ -115,10 +115,10 @@ func New(client *clientv3.Client, o *Options) (*Backend, error) {
 // Name returns Options.Name or its default.
 func (b *Backend) Name() string { return b.name }
 
-// Check returns nil if the cluster has a leader and room, the user may read and write below the
+// Check returns nil if the cluster has a leader and free space, the user may read and write below the
 // prefix, and no later format is in use there. It changes nothing.
 func (b *Backend) Check(ctx context.Context) error {
-	// etcd checks rights and room for both branches, and a request without conditions takes the
+	// etcd checks rights and free space for both branches, and a request without conditions takes the
 	// first.
 	resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{
 		Success: ops(get(b.layout.offset())),

@@ -135,8 +135,8 @@ func TestKeysAhead(t *testing.T) {
 }
 
 // A reader's watch does not report the end of its own entry, so an event alone must not let it in.
-func TestReaderReadsItsPlaceAfterEachEvent(t *testing.T) {
-	p := place{view: &view{revision: 2, own: queueOf("wr")[1]}, ahead: []string{"w"}}
+func TestReaderReadsTheQueueAfterEachEvent(t *testing.T) {
+	p := queueView{view: &view{revision: 2, own: queueOf("wr")[1]}, ahead: []string{"w"}}
 	gone := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("w"), ModRevision: 3}, PrevKv: &mvccpb.KeyValue{CreateRevision: 1, Value: record{}.encode()}}
 	if p.apply([]*mvccpb.Event{gone}) || p.holds() {
 		t.Error("the reader has followed the event")

@@ -44,16 +44,16 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 // enter gives the owner an entry, unless it has one or is spent. Without join it does so only if
 // the lock is free. renewed is a time before the entry's lease last began, or zero if that is not
 // known.
-func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (p place, renewed time.Time, err error) {
+func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (qv queueView, renewed time.Time, err error) {
 	if err := a.settleRevocation(ctx); err != nil {
-		return p, time.Time{}, err
+		return qv, time.Time{}, err
 	}
 	if a.entry != nil {
-		if p.view, err = a.read(ctx); err != nil {
-			return p, time.Time{}, err
+		if qv.view, err = a.read(ctx); err != nil {
+			return qv, time.Time{}, err
 		}
-		if a.entry = p.own; p.own != nil {
-			return p, time.Time{}, nil
+		if a.entry = qv.own; qv.own != nil {
+			return qv, time.Time{}, nil
 		}
 	}
 	if a.b.wantsClock.Load() {
@@ -64,32 +64,32 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (p p
 		a.lease = a.b.spare.take(ttl)
 	}
 	if a.lease.id != 0 {
-		p, renewed, err = a.createWithOldLease(ctx, want.TTL, join)
+		qv, renewed, err = a.createWithOldLease(ctx, want.TTL, join)
 	}
 	if a.lease.id == 0 || isLeaseGone(err) || errors.Is(err, errNoKeepAlive) {
 		if err := a.newLease(ctx, ttl); err != nil {
-			return place{}, time.Time{}, err
+			return queueView{}, time.Time{}, err
 		}
 		renewed = a.lease.renewed
-		if p, err = a.create(ctx, join); isLeaseGone(err) {
+		if qv, err = a.create(ctx, join); isLeaseGone(err) {
 			err = errUnsettled
 		}
 	}
-	if err != nil || !a.isOnLease(p.own) {
-		return p, time.Time{}, err
+	if err != nil || !a.isOnLease(qv.own) {
+		return qv, time.Time{}, err
 	}
-	return p, renewed, nil
+	return qv, renewed, nil
 }
 
 // createWithOldLease keeps the lease alive while the entry is written, unless it has just begun.
-func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, join bool) (p place, renewed time.Time, err error) {
+func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, join bool) (qv queueView, renewed time.Time, err error) {
 	began := time.Now()
 	if age := a.lease.age(began); age < min(ttl/50, time.Second) {
-		p, err = a.create(ctx, join)
-		return p, began.Add(-age), err
+		qv, err = a.create(ctx, join)
+		return qv, began.Add(-age), err
 	}
 	if !a.b.cluster.keepsAlive() {
-		return p, time.Time{}, errNoKeepAlive
+		return qv, time.Time{}, errNoKeepAlive
 	}
 	var raftTerm uint64
 	kept := make(chan error, 1)
@@ -98,32 +98,32 @@ func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, joi
 		raftTerm, err = a.b.cluster.keepAlive(ctx, id, 0)
 		kept <- err
 	}(a.lease.id)
-	p, err = a.create(ctx, join)
+	qv, err = a.create(ctx, join)
 	switch keepErr := <-kept; {
 	case err != nil:
-		return p, time.Time{}, err
+		return qv, time.Time{}, err
 	case isLeaseGone(keepErr):
-		return p, time.Time{}, keepErr
-	case keepErr != nil || raftTerm < p.raftTerm:
-		return p, time.Time{}, nil
+		return qv, time.Time{}, keepErr
+	case keepErr != nil || raftTerm < qv.raftTerm:
+		return qv, time.Time{}, nil
 	}
 	a.lease.renewed = began
-	return p, began, nil
+	return qv, began, nil
 }
 
 func (a *attempt) isOnLease(e *entry) bool { return e != nil && e.lease == a.lease.id }
 
 // create writes the owner's entry with a.lease.
-func (a *attempt) create(ctx context.Context, join bool) (place, error) {
+func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	if (join || a.reader) && a.slot == "" {
 		a.slot = a.b.slots.take()
 	}
 	r := record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Offset: a.b.offset.Load()}
 	key, conditions := a.admission(join)
 	write := put(key, r.encode(), a.lease.id)
-	var older *elder
+	var older *readerGrant
 	if a.reader {
-		older = a.b.elders.oldest(a.keys)
+		older = a.b.readers.oldest(a.keys)
 	}
 	if older != nil {
 		r.Token = older.token
@@ -142,24 +142,24 @@ func (a *attempt) create(ctx context.Context, join bool) (place, error) {
 		a.distrustLease()
 	}
 	if err != nil {
-		return place{}, err
+		return queueView{}, err
 	}
-	p, err := a.place(resp, join)
+	qv, err := a.queueView(resp, join)
 	if err != nil {
 		if resp.Succeeded { // a Release could not read the lock either
 			a.distrustLease()
 			_ = a.finish(ctx, nil)
 		}
-		return place{}, err
+		return queueView{}, err
 	}
-	if resp.Succeeded && p.own != nil && p.own.key != key { // the holder has joined its own queue
+	if resp.Succeeded && qv.own != nil && qv.own.key != key { // the holder has joined its own queue
 		a.distrustLease()
 	}
-	if resp.Succeeded && p.holds() && p.own.Token == 0 { // no writer is the reason, so that reader is gone or revoked
-		a.b.elders.remove(a.keys, older)
+	if resp.Succeeded && qv.holds() && qv.own.Token == 0 { // no writer is the reason, so that reader is gone or revoked
+		a.b.readers.remove(a.keys, older)
 	}
-	a.entry = p.own
-	return p, nil
+	a.entry = qv.own
+	return qv, nil
 }
 
 // admission returns the key for a new entry of the owner, and the conditions for writing it.
@@ -176,19 +176,19 @@ func (l lock) admission(join bool) (key string, conditions []*pb.Compare) {
 
 // inheritance returns the conditions on which a new reader gets the token of older: it holds the lock
 // at once, and older still does. So no writer comes between two grants with the same token.
-func (l lock) inheritance(older *elder) []*pb.Compare {
+func (l lock) inheritance(older *readerGrant) []*pb.Compare {
 	return []*pb.Compare{empty(l.rivals()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
 
 // refuse ends the attempt of an owner that is not the holder.
-func (a *attempt) refuse(ctx context.Context, p place, want backend.Lease) (backend.Lease, error) {
-	if _, err := a.leave(ctx, p.own, p.first); err != nil {
+func (a *attempt) refuse(ctx context.Context, qv queueView, want backend.Lease) (backend.Lease, error) {
+	if _, err := a.leave(ctx, qv.own, qv.first); err != nil {
 		return backend.Lease{}, err
 	}
-	if p.first == nil || a.reader { // the owner is spent, or may have seen a waiter
+	if qv.first == nil || a.reader { // the owner is spent, or may have seen a waiter
 		return backend.Lease{}, backend.ErrHeld
 	}
-	return backend.Lease{Key: want.Key, Token: p.first.token(), Shared: p.first.isReader() && !p.first.Revoked}, backend.ErrHeld
+	return backend.Lease{Key: want.Key, Token: qv.first.token(), Shared: qv.first.isReader() && !qv.first.Revoked}, backend.ErrHeld
 }
 
 // grant returns the lease of the holder in v, with the term that is left of it at start. renewed is
@@ -205,8 +205,8 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 	}
 	if a.reader && a.granted != e.created {
 		a.stopReading()
-		a.reading = &elder{key: e.key, created: e.created, since: v.revision, token: after.token()}
-		a.b.elders.add(a.keys, a.reading)
+		a.reading = &readerGrant{key: e.key, created: e.created, since: v.revision, token: after.token()}
+		a.b.readers.add(a.keys, a.reading)
 	}
 	if a.granted = e.created; a.clock != 0 && after.token() >= a.clock {
 		a.b.wantsClock.Store(false)

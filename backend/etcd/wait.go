@@ -12,35 +12,35 @@ import (
 )
 
 // front is how many waiters watch the whole queue. They learn of their turn from its events, so a
-// hand-over needs no request. Each of the others watches a single entry, and reads its place when
+// hand-over needs no request. Each of the others watches a single entry, and reads the queue when
 // that is deleted. That bounds the events that a release causes.
 //
 // A reader is never at the front, since any number of them may wait for the same entry.
 const front = 8
 
-// place is a view with the entries before the owner's that it has to wait for.
-type place struct {
+// queueView is a view with the entries before the owner's that it has to wait for.
+type queueView struct {
 	*view
 	ahead []string // their keys, the nearest first, and at most front+2; nil if they were not read
 
 	oldOffset bool // an entry that was ahead has raised the offset since the view was read
 }
 
-func (p place) atFront() bool { return len(p.ahead) <= front && !p.own.isReader() }
+func (qv queueView) atFront() bool { return len(qv.ahead) <= front && !qv.own.isReader() }
 
 // lookAhead lists the entries up to one with that revision of creation, or up to the newest.
 func (a *attempt) lookAhead(created int64) *pb.RequestOp {
 	return getNewest(a.rivals(), front+2, created)
 }
 
-// place decodes a response that ends with the answers to look, perhaps after that to lookAhead.
-func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
+// queueView decodes a response that ends with the answers to look, perhaps after that to lookAhead.
+func (a *attempt) queueView(resp *pb.TxnResponse, lookedAhead bool) (queueView, error) {
 	v, err := a.view(resp)
 	if err != nil || !lookedAhead || v.own == nil {
-		return place{view: v}, err
+		return queueView{view: v}, err
 	}
 	listed := resp.Responses[len(resp.Responses)-lookOps-1].GetResponseRange().GetKvs()
-	return place{view: v, ahead: v.own.keysAhead(listed)}, nil
+	return queueView{view: v, ahead: v.own.keysAhead(listed)}, nil
 }
 
 // Wait joins the queue, and returns the grant when the entries before its own are gone; a reader
@@ -48,7 +48,7 @@ func (a *attempt) place(resp *pb.TxnResponse, lookedAhead bool) (place, error) {
 // the waiter's own entry expires, as when its process is paused, Wait returns a hint.
 //
 // A waiter keeps its place through an election, and through an outage of up to twice
-// Options.Timeout. If it can't watch the queue, it finds its turn when it renews its place.
+// Options.Timeout. If it can't watch the queue, it finds its turn when it renews its entry.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -60,16 +60,16 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 }
 
 func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	p, renewed, err := a.enter(ctx, want, true)
+	qv, renewed, err := a.enter(ctx, want, true)
 	switch {
 	case err != nil:
 		return backend.Lease{}, err
-	case p.own == nil:
-		return a.refuse(ctx, p, want)
+	case qv.own == nil:
+		return a.refuse(ctx, qv, want)
 	}
-	w := waiter{attempt: a, at: p, ttl: want.TTL, renewed: renewed}
+	w := waiter{attempt: a, at: qv, ttl: want.TTL, renewed: renewed}
 	var hint backend.Lease
-	if !p.holds() {
+	if !qv.holds() {
 		hint.Key = want.Key
 		if err := w.awaitTurn(ctx); err != nil || w.at.own == nil {
 			return hint, err
@@ -99,7 +99,7 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 // waiter follows the queue until the owner's entry is the first.
 type waiter struct {
 	*attempt
-	at      place
+	at      queueView
 	ttl     time.Duration
 	renewed time.Time // before the entry's lease was last kept alive
 	watch   *watch    // nil if there is none
@@ -204,7 +204,7 @@ func (w *waiter) stopWatch() {
 	}
 }
 
-// refresh reads the place.
+// refresh reads the queue again.
 func (w *waiter) refresh(ctx context.Context) error {
 	resp, _, err := w.b.cluster.txn(ctx, &pb.TxnRequest{Success: w.lookAround()})
 	if err != nil {
@@ -224,18 +224,18 @@ func (w *waiter) lookAround() []*pb.RequestOp {
 	return append(ops(w.lookAhead(w.at.own.created)), look...)
 }
 
-// moveTo takes the place from a response that ends with the answers to lookAround.
+// moveTo takes the view from a response that ends with the answers to lookAround.
 func (w *waiter) moveTo(resp *pb.TxnResponse) error {
-	p, err := w.place(resp, true)
+	qv, err := w.queueView(resp, true)
 	switch {
 	case err != nil:
 		return err
-	case p.own != nil && p.own.created != w.at.own.created: // a late request has made it, after the first had expired
-		p.own = nil
-	case p.ahead != nil && len(p.ahead) == 0:
-		p.first = p.own
+	case qv.own != nil && qv.own.created != w.at.own.created: // a late request has made it, after the first had expired
+		qv.own = nil
+	case qv.ahead != nil && len(qv.ahead) == 0:
+		qv.first = qv.own
 	}
-	w.at = p
+	w.at = qv
 	return nil
 }
 

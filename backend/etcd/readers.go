@@ -1,0 +1,55 @@
+package etcd
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// readerGrant identifies a reader that holds a lock. Later readers of the same backend get its
+// token meanwhile, so a session can put all its readers under one lease.
+type readerGrant struct {
+	key     string // of its entry
+	created int64  // the entry's revision of creation
+	since   int64  // the revision at which it was seen to hold the lock
+	token   backend.Token
+}
+
+// readerGrants has the readers that one backend has granted and not seen leave, the oldest of a lock first.
+// They are only candidates: the transaction that writes a new entry decides.
+type readerGrants struct {
+	mu  sync.Mutex
+	all map[lockKeys][]*readerGrant
+}
+
+// oldest returns nil if the lock has none. A newer one is often about to be released.
+func (s *readerGrants) oldest(lock lockKeys) *readerGrant {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if all := s.all[lock]; len(all) > 0 {
+		return all[0]
+	}
+	return nil
+}
+
+func (s *readerGrants) add(lock lockKeys, g *readerGrant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = make(map[lockKeys][]*readerGrant)
+	}
+	s.all[lock] = append(s.all[lock], g)
+}
+
+// remove does nothing if g is nil, or was removed before.
+func (s *readerGrants) remove(lock lockKeys, g *readerGrant) {
+	if g == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all[lock] = slices.DeleteFunc(s.all[lock], func(other *readerGrant) bool { return other == g }); len(s.all[lock]) == 0 {
+		delete(s.all, lock)
+	}
+}
