@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// ballot is one attempt to acquire a lease. It acts on what its standing decides. Only the
+// ballot is one attempt to acquire a lease. It acts on what its vote count decides. Only the
 // collecting goroutine changes it.
 type ballot struct {
 	q      *Backend
@@ -17,7 +17,7 @@ type ballot struct {
 	ticket string        // the caller's
 	votes  *votes[backend.Lease]
 	held   backend.Lease // the grant; set before the round is won
-	standing
+	voteCount
 }
 
 // finish collects the votes, and returns the result of Acquire.

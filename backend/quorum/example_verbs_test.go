@@ -111,8 +111,8 @@ func ExampleBackend_Close() {
 func ExampleUncountedError() {
 	err := error(&quorum.UncountedError{Reason: quorum.Recovering, Left: 12 * time.Second})
 	fmt.Println(err)
-	var uncounted *quorum.UncountedError
-	fmt.Println(errors.As(err, &uncounted), uncounted.ErrorType())
+	var quarantined *quorum.UncountedError
+	fmt.Println(errors.As(err, &quarantined), quarantined.ErrorType())
 	// Output:
 	// quarantined for another 12s: it may have forgotten locks
 	// true recovering

@@ -212,14 +212,14 @@ func TestTermIsThatOfTheMajority(t *testing.T) {
 			t.Errorf("got a term of %v, want that of the third longest of those that counted", got.TTL)
 		}
 		time.Sleep(time.Second)
-		standing := 0
+		holding := 0
 		for _, ttl := range terms {
 			if ttl*time.Second >= got.TTL {
-				standing++
+				holding++
 			}
 		}
-		if standing < 3 {
-			t.Errorf("only %d nodes hold the key to the end of %v", standing, got.TTL)
+		if holding < 3 {
+			t.Errorf("only %d nodes hold the key to the end of %v", holding, got.TTL)
 		}
 		if err := q.Close(t.Context()); err != nil {
 			t.Error(err)

@@ -124,10 +124,10 @@ func mayYetGrant(r *grant) bool { return r.has(isOpen) && !r.has(isOK) }
 func isSharedGrant(r *grant) bool      { return r.has(isOK) && r.value.Shared }
 func isRefusalByReaders(r *grant) bool { return r.has(isHeld) && r.value.Shared }
 
-// standing is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
+// voteCount is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
 // same token. A node is at the token that it last granted or confirmed to this owner. For a shared
 // lease, any majority will do.
-type standing struct {
+type voteCount struct {
 	*tally[backend.Lease]
 	aside         []int // the nodes that are set aside
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
@@ -151,7 +151,7 @@ const (
 //
 // A caller that was granted the lease before is refused only by a majority, since the nodes that did
 // not answer may still hold the key for it.
-func (s *standing) verdict() verdict {
+func (s *voteCount) verdict() verdict {
 	if s.hasMajority() {
 		return agreed
 	}
@@ -173,19 +173,19 @@ func (s *standing) verdict() verdict {
 }
 
 // hasMajority reports whether the attempt has succeeded.
-func (s *standing) hasMajority() bool {
+func (s *voteCount) hasMajority() bool {
 	if s.shared {
 		return s.count(isOK) >= s.need
 	}
 	return s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need
 }
 
-func (s *standing) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Token == s.token }
+func (s *voteCount) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Token == s.token }
 
 // stillPossible returns how many nodes may still reach the token, once a majority has answered. It
 // leaves out nodes that are set aside, even during a ping. Otherwise clients that split the other
 // nodes among them would all wait for the time-out.
-func (s *standing) stillPossible() (n int) {
+func (s *voteCount) stillPossible() (n int) {
 	for i, r := range s.replies {
 		var possible bool
 		switch {
@@ -210,7 +210,7 @@ func (s *standing) stillPossible() (n int) {
 // granted the key.
 //
 // Readers have no common token, so a majority that has readers counts as a holder too.
-func (s *standing) seesHolder() bool {
+func (s *voteCount) seesHolder() bool {
 	if s.countFunc(isRefusalByReaders) >= s.need {
 		return true
 	}
@@ -229,7 +229,7 @@ func (s *standing) seesHolder() bool {
 
 // choose decides, once a majority has granted, whether the lease is shared, and what its token is.
 // That of a shared lease is one that a majority has reached, so every later writer gets a larger one.
-func (s *standing) choose() {
+func (s *voteCount) choose() {
 	if s.choice == fixed {
 		return
 	}
@@ -253,7 +253,7 @@ func (s *standing) choose() {
 //
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
-func (s *standing) nextToken() (top backend.Token) {
+func (s *voteCount) nextToken() (top backend.Token) {
 	mayAgree := s.countFunc(func(r *grant) bool {
 		notAbove := r.has(isOK) && r.value.Token <= s.token
 		return notAbove || mayYetGrant(r)
@@ -272,7 +272,7 @@ func (s *standing) nextToken() (top backend.Token) {
 // lease returns the grant of want. It ends when fewer than a majority of the nodes that are at the
 // token still hold the key. Its First is the largest of theirs: the token of any other hold was on a
 // majority, and so on one of these nodes, where it is smaller than that node's first token.
-func (s *standing) lease(want backend.Lease) backend.Lease {
+func (s *voteCount) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
 		counts := s.isAtToken(&r) || s.shared && r.has(isOK)

@@ -65,31 +65,31 @@ func TestVerdictOnAHeldLease(t *testing.T) {
 }
 
 func TestVerdictOnAnAcquire(t *testing.T) {
-	at5 := standing{choice: chosen, token: 5}
-	repeated := standing{choice: fixed, token: 5, grantedBefore: true}
+	at5 := voteCount{choice: chosen, token: 5}
+	repeated := voteCount{choice: fixed, token: 5, grantedBefore: true}
 	for name, c := range map[string]struct {
 		nodes string
-		standing
+		voteCount
 		want verdict
 	}{
 		"a majority at the token":           {"+5 +5 ?", at5, agreed},
-		"no token was chosen":               {"+0 +0 ?", standing{}, undecided},
+		"no token was chosen":               {"+0 +0 ?", voteCount{}, undecided},
 		"a raise is under way":              {"+5 ^4 h", at5, undecided},
 		"a grant above the token":           {"+5 +6 ?", at5, undecided},
-		"the last node decides":             {"+5 h4 ?", standing{}, undecided},
-		"it may still turn out held":        {"! h4 ?", standing{}, undecided},
-		"too few can answer":                {"! ! ?", standing{}, unknown},
-		"one refusal is no answer":          {"! ! h4", standing{}, unknown},
-		"a holder":                          {"h4 h4 ?", standing{}, refused},
-		"a holder on a bare majority":       {"h4 h4 +7", standing{}, refused},
-		"a holder without tokens":           {"h h !", standing{}, refused},
-		"no tokens, and a grant":            {"h h +7", standing{}, split},
-		"equal counters":                    {"h4 h4 +4", standing{}, split},
-		"rivals of the same microsecond":    {"h4 h4 ?", standing{proposed: 4}, split},
-		"a holder of the same microsecond":  {"h4 h4 h4", standing{proposed: 4}, refused},
-		"two other clients":                 {"h4 h5 !", standing{}, split},
-		"the last node is set aside":        {"+5 h4 ?", standing{aside: []int{2}}, split},
-		"a repeat waits for that node":      {"+5 h4 ?", standing{aside: []int{2}, grantedBefore: true}, undecided},
+		"the last node decides":             {"+5 h4 ?", voteCount{}, undecided},
+		"it may still turn out held":        {"! h4 ?", voteCount{}, undecided},
+		"too few can answer":                {"! ! ?", voteCount{}, unknown},
+		"one refusal is no answer":          {"! ! h4", voteCount{}, unknown},
+		"a holder":                          {"h4 h4 ?", voteCount{}, refused},
+		"a holder on a bare majority":       {"h4 h4 +7", voteCount{}, refused},
+		"a holder without tokens":           {"h h !", voteCount{}, refused},
+		"no tokens, and a grant":            {"h h +7", voteCount{}, split},
+		"equal counters":                    {"h4 h4 +4", voteCount{}, split},
+		"rivals of the same microsecond":    {"h4 h4 ?", voteCount{proposed: 4}, split},
+		"a holder of the same microsecond":  {"h4 h4 h4", voteCount{proposed: 4}, refused},
+		"two other clients":                 {"h4 h5 !", voteCount{}, split},
+		"the last node is set aside":        {"+5 h4 ?", voteCount{aside: []int{2}}, split},
+		"a repeat waits for that node":      {"+5 h4 ?", voteCount{aside: []int{2}, grantedBefore: true}, undecided},
 		"a repeat with one refusal":         {"+5 h4 !", repeated, unknown},
 		"a repeat that a majority refuses":  {"h6 h6 !", repeated, refused},
 		"a repeat whose token is overtaken": {"+5 +6 +6", repeated, unknown},
@@ -113,7 +113,7 @@ func TestNextToken(t *testing.T) {
 		{"+5 ! +7", chosen, 7},
 		{"+5 ! +7", fixed, 5},
 	} {
-		s := standing{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
+		s := voteCount{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
 		if s.choose(); s.token != c.want {
 			t.Errorf("%q, choice %d: token %d, want %d", c.nodes, c.choice, s.token, c.want)
 		}
@@ -122,7 +122,7 @@ func TestNextToken(t *testing.T) {
 
 func TestLeaseLastsWhileAMajorityAtTheTokenHasIt(t *testing.T) {
 	start := time.Now()
-	s := standing{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}
+	s := voteCount{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}
 	for i, l := range []backend.Lease{
 		{TTL: time.Second, First: 2},
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s
