@@ -176,10 +176,11 @@ const (
 // keeps new readers out while it waits for others to leave.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	var seen backend.Lease // has the key once it was found held
-	door, closed := doorOf(b.path(want.Key)), false
+	turnstile := turnstileOf(b.path(want.Key))
+	closed := false
 	defer func() {
 		if closed {
-			door.closeUntil(time.Time{}) // another writer that waits closes it again
+			turnstile.closeUntil(time.Time{}) // another writer that waits closes it again
 		}
 	}()
 	for poll := firstPoll; ; poll = min(2*poll, lastPoll) {
@@ -191,7 +192,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 			return seen, err
 		}
 		if seen.Key = want.Key; got.Shared {
-			door.closeUntil(time.Now().Add(closedFor))
+			turnstile.closeUntil(time.Now().Add(closedFor))
 			closed = true
 		}
 		sleep.For(ctx, poll-rand.N(poll/2))

@@ -12,7 +12,7 @@ import (
 )
 
 // A reader has a shared lock on the key's file, and that alone excludes writers. Its own file only
-// tells others of it, and the doors only let writers have their turn.
+// tells others of it, and the turnstiles only let writers have their turn.
 
 // readerFile returns the name of the nth file for the readers of the lock in path. The files are
 // used again and never deleted, so the first one that is missing is the end.
@@ -50,7 +50,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 			h.about.Run, h.about.First = other.Run, false
 		}
 	}
-	if doorOf(path).isClosed(now) {
+	if turnstileOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
 	if h.stopWatch, err = b.makeWay(ctx, path, others, now.Sub(h.about.Run)); err != nil {
@@ -95,29 +95,29 @@ func freeReaderFile(path string) (*record, error) {
 	}
 }
 
-// door is the path of a file with the time until which new readers stay out. Exclusion does not
-// depend on it, so a door that can't be read or written is open.
-type door string
+// turnstile is the path of a file with the time until which new readers stay out. Exclusion does not
+// depend on it, so a turnstile that can't be read or written is open.
+type turnstile string
 
-// closedFor is the time for which the door stays closed after a writer has died or stopped. It is
+// closedFor is the time for which the turnstile stays closed after a writer has died or stopped. It is
 // several times the longest pause between two tries of a writer.
 const closedFor = time.Second
 
-// doorOf returns the door that waiting writers close.
-func doorOf(path string) door { return door(path + ".v1.door") }
+// turnstileOf returns the turnstile that waiting writers close. Its stored name is "door".
+func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// gapOf returns the door that readers close for writers that can't.
-func gapOf(path string) door { return door(path + ".v1.gap") }
+// gapOf returns the turnstile that readers close for writers that can't.
+func gapOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
-func (d door) closeUntil(t time.Time) {
-	if f, err := openOrCreate(string(d)); err == nil {
-		_ = (&record{f}).write(state{ends: t})
+func (t turnstile) closeUntil(end time.Time) {
+	if f, err := openOrCreate(string(t)); err == nil {
+		_ = (&record{f}).write(state{ends: end})
 		f.Close()
 	}
 }
 
-func (d door) isClosed(now time.Time) bool {
-	f, err := os.Open(string(d))
+func (t turnstile) isClosed(now time.Time) bool {
+	f, err := os.Open(string(t))
 	if err != nil {
 		return false
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// A version of dmutex without readers closes no door while it waits. It only opens the key's file for
+// A version of dmutex without readers closes no turnstile while it waits. It only opens the key's file for
 // writing, at least four times a second. This file gives such a writer its turn.
 
 // watchAfter is the time for which readers overlap before they watch for such a writer. Most runs end
@@ -43,9 +43,9 @@ func (b *Backend) makeWay(ctx context.Context, path string, others []holder, run
 	return func() {}, nil
 }
 
-// closeWhileTried closes a door at each try of a writer, until stop is called or the tries end. A writer
+// closeWhileTried closes a turnstile at each try of a writer, until stop is called or the tries end. A writer
 // that comes later is noticed by the next reader, and without a next reader it needs no help.
-func closeWhileTried(d door, w writerWatch) (stop func()) {
+func closeWhileTried(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -55,7 +55,7 @@ func closeWhileTried(d door, w writerWatch) (stop func()) {
 			reading = sleep.For(ctx, lastPoll)
 			if w.tried() {
 				lastTry = time.Now()
-				d.closeUntil(lastTry.Add(closedFor))
+				t.closeUntil(lastTry.Add(closedFor))
 			}
 		}
 	})
