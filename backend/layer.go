@@ -26,7 +26,8 @@ func Wrap(b Backend, ms ...Middleware) Backend {
 func NewLayer(h Hooks) Middleware {
 	return func(b Backend) Backend {
 		s := Resolve(b)
-		if s.hooks = h; s.waiter.found {
+		s.hooks = h
+		if s.waiter.found {
 			return waiting{Stack: s}
 		}
 		return s
@@ -112,9 +113,11 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 		return Reply{}, errors.New("Call.Next was called after Hooks.Around had returned")
 	}
 	r := c.pass(ctx)
-	if r.trip = t; r.err != nil && before == sent {
+	r.trip = t
+	switch {
+	case r.err != nil && before == sent:
 		r.err = errmask.Repeated(r.err)
-	} else if r.err == nil || !IsDefinite(r.err) && !Unsent(r.err) {
+	case r.err == nil, !IsDefinite(r.err) && !Unsent(r.err): // it may have had an effect
 		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
 	}
 	if r.err != nil {
@@ -127,11 +130,14 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 func (c Call) pass(ctx context.Context) (r Reply) {
 	key := c.lease.Key
 	if c.s.hooks.Key == nil || c.Batch || c.Op == OpList {
-		r = c.send(ctx, c)
-	} else if c.lease.Key, r.err = c.s.hooks.stored(key); r.err == nil {
-		r = c.send(ctx, c)
-		r.lease, r.err = restore(r.lease, r.err, c.lease.Key, key)
+		return c.send(ctx, c)
 	}
+	c.lease.Key, r.err = c.s.hooks.stored(key)
+	if r.err != nil {
+		return r
+	}
+	r = c.send(ctx, c)
+	r.lease, r.err = restore(r.lease, r.err, c.lease.Key, key)
 	return r
 }
 
@@ -172,7 +178,9 @@ func (r Reply) Results() []Result { return r.results }
 
 // do takes a call through the hooks to send.
 func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
-	if c.s, c.send = s, send; s.hooks.Around == nil {
+	c.s = s
+	c.send = send
+	if s.hooks.Around == nil {
 		r := c.pass(ctx)
 		return r, r.err
 	}
@@ -186,7 +194,8 @@ func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call)
 		r = *failure // the lease that comes with an error describes the holder
 	}
 	if r.trip != c.trip {
-		r, err = Reply{}, cmp.Or(err, errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next"))
+		r = Reply{}
+		err = cmp.Or(err, errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next"))
 	}
 	if refused {
 		err = &Error{Op: string(c.Op), Key: c.Keys()[0], Err: err, Unsent: true, For: UnavailableFor(err)}

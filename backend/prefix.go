@@ -142,9 +142,10 @@ func (e *renamedError) As(target any) bool {
 // asCopy is errors.As for a target of type **E, which gets a changed copy.
 func asCopy[E any](err error, target any, change func(*E)) bool {
 	found, ok := target.(**E)
-	if ok = ok && errors.As(err, target); ok {
-		*found = new(**found)
-		change(*found)
+	if !ok || !errors.As(err, target) {
+		return false
 	}
-	return ok
+	*found = new(**found)
+	change(*found)
+	return true
 }

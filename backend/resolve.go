@@ -93,21 +93,32 @@ type route[T any] struct {
 
 // find looks for the outermost T, but not below a layer for which stop is true.
 func (r *route[T]) find(b Backend, stop func(Backend) bool) {
-	for skipped := false; b != nil; b = unwrap(b) {
+	skipped := false
+	for ; b != nil; b = unwrap(b) {
 		to, has := b.(T)
 		if !r.found {
-			if r.to, r.found = to, has; !has && stop != nil && stop(b) {
+			r.to = to
+			r.found = has
+			if !has && stop != nil && stop(b) {
 				return
 			}
 		}
-		r.skips, skipped = r.skips || has && skipped, skipped || !has && !bypass.IsSafe(b)
+		switch {
+		case has && skipped:
+			r.skips = true
+		case !has && !skipped:
+			skipped = !bypass.IsSafe(b) // this matters only if a lower layer has the call
+		}
 	}
 }
 
 // audit follows the call down to a layer that does its own checks. It goes on below a foreign layer
 // that has the method, since that layer may find the next one by As.
 func (r *route[T]) audit(b Backend) {
-	for _, ok := As[T](b); ok; _, ok = As[T](b) {
+	for {
+		if _, ok := As[T](b); !ok {
+			return
+		}
 		_, has := b.(T)
 		from, inherits := bypass.Inherited[T](b)
 		switch safe := bypass.IsSafe(b); {
@@ -115,10 +126,13 @@ func (r *route[T]) audit(b Backend) {
 			return
 		case has && inherits:
 			b, _ = from.(Backend)
-			r.doubtful, r.arrival = true, b
+			r.doubtful = true
+			r.arrival = b
 		default:
-			if b = unwrap(b); !has && !safe {
-				r.doubtful, r.arrival = true, b
+			b = unwrap(b)
+			if !has && !safe {
+				r.doubtful = true
+				r.arrival = b
 			}
 		}
 	}
@@ -140,17 +154,24 @@ func (r *route[T]) refusal(s *Stack, op Op, key string) error {
 // layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
 func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
 	granted := answer.err == nil && answer.lease.TTL > 0
-	if !r.doubtful || !granted && !errors.Is(answer.err, ErrLost) || bypass.Trusted(ctx) {
+	needsCheck := r.doubtful && (granted || errors.Is(answer.err, ErrLost))
+	if !needsCheck || bypass.Trusted(ctx) {
 		return answer
 	}
-	if got := answer.lease; granted {
-		l.TTL, l.Token, l.Start = got.TTL, got.Token, cmp.Or(got.Start, l.Started().Start)
+	if granted {
+		got := answer.lease
+		l.TTL = got.TTL
+		l.Token = got.Token
+		l.Start = cmp.Or(got.Start, l.Started().Start)
 	}
 	renewal := l
 	renewal.Start = time.Now()
 	err := s.top.Renew(ctx, renewal)
-	switch lost := errors.Is(err, ErrLost); {
-	case err != nil && !lost, lost && granted && !time.Now().Before(l.Until()):
+	lost := errors.Is(err, ErrLost)
+	unanswered := err != nil && !lost
+	expired := lost && granted && !time.Now().Before(l.Until())
+	switch {
+	case unanswered, expired:
 		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err) // neither definite nor Unsent
 		if errors.Is(err, ErrUnavailable) {
 			unknown = Unavailable(unknown)

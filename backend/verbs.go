@@ -49,14 +49,19 @@ func (s waiting) Wait(ctx context.Context, want Lease) (Lease, error) {
 
 // Transfer implements [Transferrer].
 func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
-	if err := ValidateTransfer(from, to); !s.transferrer.open(s) || err != nil && !s.CanTransfer() {
+	if !s.transferrer.open(s) {
 		return Lease{}, unsupported(OpTransfer, to.Key)
-	} else if err != nil {
+	}
+	if err := ValidateTransfer(from, to); err != nil {
+		if !s.CanTransfer() { // CanTransfer of an outer layer asks with invalid leases
+			return Lease{}, unsupported(OpTransfer, to.Key)
+		}
 		return Lease{}, err
 	}
 	r, err := s.do(ctx, Call{Op: OpTransfer, lease: to}, func(ctx context.Context, c Call) (r Reply) {
 		from.Key = c.lease.Key
-		if r.lease, r.err = s.transferrer.to.Transfer(ctx, from, c.lease); r.err != nil {
+		r.lease, r.err = s.transferrer.to.Transfer(ctx, from, c.lease)
+		if r.err != nil {
 			return s.transferrer.check(ctx, s, c.Op, from, r)
 		}
 		return s.transferrer.check(ctx, s, c.Op, c.lease, r)
@@ -70,7 +75,8 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 		return err
 	}
 	return s.tell(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
-		if r.err = s.parker.refusal(s, c.Op, c.lease.Key); r.err == nil {
+		r.err = s.parker.refusal(s, c.Op, c.lease.Key)
+		if r.err == nil {
 			r.err = s.parker.to.Park(ctx, c.lease, d, by) // a park of another key would be ErrLost
 		}
 		return s.parker.check(ctx, s, c.Op, c.lease, r)
