@@ -116,7 +116,8 @@ func (a *attempt) distrustLease() {
 // is the lock's first entry, if that is known.
 func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	left := a.leftovers(holder)
-	a.entry, a.mustWrite = nil, false
+	a.entry = nil
+	a.mustWrite = false
 	a.stopReading()
 	if !left.spareTerm {
 		a.lease = lease{}
@@ -124,7 +125,8 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	if err := a.settleRevocation(ctx); err != nil { // before the loop replaces it
 		return err
 	}
-	for _, a.revoking = range left.revoke {
+	for _, id := range left.revoke {
+		a.revoking = id
 		if err := a.settleRevocation(ctx); err != nil {
 			return err
 		}
@@ -136,7 +138,9 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	if left.spareSlot {
 		a.b.slots.giveBack(a.slot)
 	}
-	a.lease, a.slot, a.mustRevoke = lease{}, "", nil
+	a.lease = lease{}
+	a.slot = ""
+	a.mustRevoke = nil
 	return nil
 }
 

@@ -108,9 +108,11 @@ func (c *cluster) askMembers(ctx context.Context, by answerer, send request) err
 		return errClosed
 	}
 	ctx = clientv3.WithRequireLeader(ctx) // a member that is cut off refuses at once
-	tries, limit := 1, c.timeout
+	tries := 1
+	limit := c.timeout
 	if n := len(c.client.Endpoints()); n > 1 {
-		tries, limit = 2*n, c.timeout/10
+		tries = 2 * n
+		limit = c.timeout / 10
 	}
 	var refusal error // it counts only if no other member serves the request
 	for deadline := time.Now().Add(c.timeout); ; tries-- {
@@ -143,7 +145,8 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, sen
 	if c.client.Username != "" {
 		conn = loginConn{conn, c.logins}
 	}
-	began, answers := time.Now(), l.answers.Load()
+	began := time.Now()
+	answers := l.answers.Load()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	err = classify(send(ctx, conn))
@@ -246,7 +249,8 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 		})
 		resp := new(pb.LeaseKeepAliveResponse)
 		err := conn.Invoke(call, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp, stopRepeats)
-		switch answered = resp.GetHeader().GetRaftTerm(); {
+		answered = resp.GetHeader().GetRaftTerm()
+		switch {
 		case errors.Is(context.Cause(call), errNoKeepAlive):
 			c.proxySeen.Store(new(time.Now()))
 			return errNoKeepAlive

@@ -69,7 +69,8 @@ func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
 		e.lease = term
 	}
 	if term != e.Term {
-		e.Term, e.TTL = term, ttl
+		e.Term = term
+		e.TTL = ttl
 	}
 	return e
 }
@@ -77,7 +78,8 @@ func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
 // parkedFor returns e with park, a new etcd lease for d. left is the rest of the lease that e is
 // bound to. The entry stays on its term if that outlasts the park.
 func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
-	if e.Park = park; left < d {
+	e.Park = park
+	if left < d {
 		e.lease = park
 	}
 	return e
@@ -85,7 +87,10 @@ func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
 
 // revoked returns e after a Revoke: without its park, and bound to the term that its owner relies on.
 func (e entry) revoked() entry {
-	e.Revoked, e.Holder, e.Park, e.lease = true, nil, 0, e.Term
+	e.Revoked = true
+	e.Holder = nil
+	e.Park = 0
+	e.lease = e.Term
 	return e
 }
 
@@ -141,7 +146,14 @@ func (q queue) unrevoked() queue {
 // have left, but a revoked one shows that no other hold has come in between.
 func (q queue) readersFor(token backend.Token, begun bool) queue {
 	holders := q.holders()
-	if slices.ContainsFunc(holders, func(e *entry) bool { return e.isReader() && (e.shownToken() == token || begun && e.Revoked) }) {
+	isMeant := func(e *entry) bool {
+		if !e.isReader() {
+			return false
+		}
+		revokedHere := begun && e.Revoked
+		return e.shownToken() == token || revokedHere
+	}
+	if slices.ContainsFunc(holders, isMeant) {
 		return holders
 	}
 	return nil

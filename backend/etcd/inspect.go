@@ -23,7 +23,8 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 }
 
 func (l lock) inspect(ctx context.Context) (backend.Inspection, error) {
-	switch v, err := l.read(ctx); {
+	v, err := l.read(ctx)
+	switch {
 	case err != nil || v.first == nil:
 		return backend.Inspection{}, err
 	case !v.first.isReader():
@@ -109,7 +110,8 @@ func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holde
 			return backend.ErrLost
 		}
 		next := *v.own
-		next.Shown, next.Holder = held.Token, &by
+		next.Shown = held.Token
+		next.Holder = &by
 		if slices.Equal(next.encode(), v.own.encode()) {
 			return nil
 		}
@@ -167,7 +169,8 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
 			return scanned{}, err
 		}
 		if all.revision == 0 {
-			all.revision, all.raftTerm = resp.Header.Revision, resp.Header.RaftTerm
+			all.revision = resp.Header.Revision
+			all.raftTerm = resp.Header.RaftTerm
 		}
 		page := resp.Responses[0].GetResponseRange()
 		for _, kv := range page.Kvs {

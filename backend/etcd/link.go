@@ -62,7 +62,10 @@ func (s *links) redial(silent *link) {
 	next := s.shared
 	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil { // it does not block
 		stop := context.AfterFunc(s.client.Ctx(), func() { conn.Close() })
-		next = &link{conn: conn, close: func() { stop(); conn.Close() }}
+		next = &link{conn: conn, close: func() {
+			stop()
+			conn.Close()
+		}}
 	}
 	s.dials++
 	s.use(next)

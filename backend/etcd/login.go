@@ -48,7 +48,8 @@ func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, op
 			if leads || !needsLogin(err) {
 				return
 			}
-			if leads = !l.begun.Swap(true); !leads {
+			leads = !l.begun.Swap(true)
+			if !leads {
 				follows = true
 				cancel()
 			}

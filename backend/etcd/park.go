@@ -30,9 +30,12 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 		if made != 0 && e.Park == made { // a copy of the write has taken effect without an answer
 			return nil
 		}
-		e.Token, e.Shown, e.Holder = max(e.token(), held.Token), held.Token, &by
+		e.Token = max(e.token(), held.Token)
+		e.Shown = held.Token
+		e.Holder = &by
 		left, err := a.b.cluster.left(ctx, e.lease, raftTerm)
-		if err != nil || left >= d && e.lease == e.Park {
+		parkSuffices := left >= d && e.lease == e.Park
+		if err != nil || parkSuffices {
 			return err
 		}
 		if left >= d && e.Park != 0 { // the term outlasts both parks

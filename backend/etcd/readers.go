@@ -49,7 +49,8 @@ func (s *readerGrants) remove(lock lockKeys, g *readerGrant) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all[lock] = slices.DeleteFunc(s.all[lock], func(other *readerGrant) bool { return other == g }); len(s.all[lock]) == 0 {
+	s.all[lock] = slices.DeleteFunc(s.all[lock], func(other *readerGrant) bool { return other == g })
+	if len(s.all[lock]) == 0 {
 		delete(s.all, lock)
 	}
 }

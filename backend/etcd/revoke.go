@@ -112,7 +112,10 @@ func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ er
 		if err != nil {
 			return false, err
 		}
-		marked = marked || inFlight || slices.ContainsFunc(resp.Responses, func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() })
+		succeeded := func(r *pb.ResponseOp) bool { return r.GetResponseTxn().GetSucceeded() }
+		if inFlight || slices.ContainsFunc(resp.Responses, succeeded) {
+			marked = true
+		}
 	}
 	return marked, nil
 }

@@ -29,7 +29,8 @@ func (s *slots) take() slot {
 		s.free = s.free[:last]
 		return taken
 	}
-	if s.made++; s.prefix == "" {
+	s.made++
+	if s.prefix == "" {
 		s.prefix = rand.Text() + "-"
 	}
 	return slot(s.prefix + strconv.Itoa(s.made))

@@ -64,6 +64,7 @@ func (s *spareLeases) close() []lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := s.all
-	s.all, s.closed = nil, true
+	s.all = nil
+	s.closed = true
 	return all
 }

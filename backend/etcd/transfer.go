@@ -18,7 +18,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err != nil {
 		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, err)
 	}
-	to.Token, to.First = e.token(), e.token()
+	to.Token = e.token()
+	to.First = e.token()
 	return to, nil
 }
 
@@ -44,7 +45,8 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 			return nil, err
 		}
 		next := *e
-		next.record, next.lease = record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Token: token}, a.lease.id
+		next.record = record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Token: token}
+		next.lease = a.lease.id
 		out, err := a.write(ctx, e, append(a.store(&next, v), mark)...)
 		if out.inFlight {
 			a.distrustLease()
@@ -55,7 +57,8 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		if err != nil {
 			return nil, err
 		}
-		if v = out.view; v.holds() {
+		v = out.view
+		if v.holds() {
 			a.b.discard(ctx, e.Park)
 		}
 		if out.done {

@@ -34,7 +34,8 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		if !v.holds() {
 			return a.refuse(ctx, v, want)
 		}
-		if got, err := a.grant(ctx, v.view, want, began, renewed); !errors.Is(err, backend.ErrLost) {
+		got, err := a.grant(ctx, v.view, want, began, renewed)
+		if !errors.Is(err, backend.ErrLost) {
 			return got, err
 		}
 	}
@@ -52,7 +53,8 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (qv 
 		if qv.view, err = a.read(ctx); err != nil {
 			return qv, time.Time{}, err
 		}
-		if a.entry = qv.own; qv.own != nil {
+		a.entry = qv.own
+		if qv.own != nil {
 			return qv, time.Time{}, nil
 		}
 	}
@@ -71,7 +73,8 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (qv 
 			return queueView{}, time.Time{}, err
 		}
 		renewed = a.lease.renewed
-		if qv, err = a.create(ctx, join); isLeaseGone(err) {
+		qv, err = a.create(ctx, join)
+		if isLeaseGone(err) {
 			err = errUnsettled
 		}
 	}
@@ -99,7 +102,8 @@ func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, joi
 		kept <- err
 	}(a.lease.id)
 	qv, err = a.create(ctx, join)
-	switch keepErr := <-kept; {
+	keepErr := <-kept
+	switch {
 	case err != nil:
 		return qv, time.Time{}, err
 	case isLeaseGone(keepErr):
@@ -165,7 +169,8 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 // admission returns the key for a new entry of the owner, and the conditions for writing it.
 func (l lock) admission(join bool) (key string, conditions []*pb.Compare) {
 	unspent := absent(l.keys.spent(l.owner))
-	switch key = l.slotKey(); {
+	key = l.slotKey()
+	switch {
 	case join:
 		return key, []*pb.Compare{absent(key), unspent}
 	case l.reader:
@@ -208,13 +213,15 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 		a.reading = &readerGrant{key: e.key, created: e.created, since: v.revision, token: after.token()}
 		a.b.readers.add(a.keys, a.reading)
 	}
-	if a.granted = e.created; a.clock != 0 && after.token() >= a.clock {
+	a.granted = e.created
+	if a.clock != 0 && after.token() >= a.clock {
 		a.b.wantsClock.Store(false)
 	}
 	if !renewed.IsZero() {
 		want.TTL = e.termAt(start.Sub(renewed), want.TTL)
 	}
-	want.Token, want.First = after.token(), firstToken(e, told, after.token())
+	want.Token = after.token()
+	want.First = firstToken(e, told, after.token())
 	want.Shared = a.reader
 	return want, nil
 }
@@ -260,10 +267,11 @@ func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTe
 		}
 	}
 	term := e.Term
-	switch lasts, err := a.prolong(ctx, e, ttl, raftTerm); {
-	case err != nil:
+	lasts, err := a.prolong(ctx, e, ttl, raftTerm)
+	if err != nil {
 		return err
-	case !lasts:
+	}
+	if !lasts {
 		if err := a.newLease(ctx, ttl); err != nil {
 			return err
 		}
@@ -295,7 +303,8 @@ func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm u
 // v was read during this verb. The error is ErrLost if the owner is not the holder.
 func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftTerm uint64) error) (*entry, error) {
 	for range maxRounds {
-		if a.entry = v.own; !v.holds() {
+		a.entry = v.own
+		if !v.holds() {
 			_, err := a.leave(ctx, v.own, v.first)
 			return nil, cmp.Or(err, backend.ErrLost)
 		}
@@ -307,13 +316,15 @@ func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftT
 			return v.own, nil
 		}
 		out, err := a.write(ctx, v.own, a.store(&next, v)...)
-		if a.noteWrite(err, out.inFlight); isLeaseGone(err) {
+		a.noteWrite(err, out.inFlight)
+		if isLeaseGone(err) {
 			out.view, err = a.read(ctx)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if v = out.view; out.done {
+		v = out.view
+		if out.done {
 			a.entry = v.own
 			return &next, nil
 		}
@@ -335,7 +346,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 
 func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	found := backend.BeginRelease(ctx)
-	own, first := a.entry, (*entry)(nil)
+	own := a.entry
+	var first *entry
 	if own == nil {
 		v, err := a.read(ctx)
 		if isLasting(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
@@ -344,7 +356,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 		if err != nil {
 			return err
 		}
-		own, first = v.own, v.first
+		own = v.own
+		first = v.first
 	}
 	d, err := a.leave(ctx, own, first)
 	if err != nil || d.deleted {
@@ -360,7 +373,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if !d.perhapsDeleted {
 		found.NoteGone()
 	}
-	if err = backend.ReleaseAnswer(held, d.taken); err != nil && d.perhapsDeleted {
+	err = backend.ReleaseAnswer(held, d.taken)
+	if err != nil && d.perhapsDeleted {
 		return sentAgain{err}
 	}
 	return err
@@ -381,13 +395,15 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 		if round == maxRounds {
 			return d, errUnsettled
 		}
-		a.entry, park = own, own.Park // so that the attempt is remembered after an error
+		a.entry = own // so that the attempt is remembered after an error
+		park = own.Park
 		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unchanged(own), Success: ops(deleteKey(own.key)), Failure: a.look()})
 		if err != nil {
 			a.noteWrite(err, inFlight)
 			return d, err
 		}
-		if d.deleted = resp.Succeeded; d.deleted {
+		if resp.Succeeded {
+			d.deleted = true
 			first = nil
 			break
 		}
@@ -398,7 +414,8 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 		if err != nil {
 			return d, err
 		}
-		own, first = v.own, v.first
+		own = v.own
+		first = v.first
 	}
 	if err := a.finish(ctx, first); err != nil {
 		return d, err

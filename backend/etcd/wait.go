@@ -82,7 +82,8 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	v := w.at.view
 	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUp(want.TTL) {
 		w.renewed = time.Time{}
-		if v, err = a.read(ctx); err != nil || !v.holds() {
+		v, err = a.read(ctx)
+		if err != nil || !v.holds() {
 			return hint, err
 		}
 	}
@@ -240,7 +241,8 @@ func (w *waiter) moveTo(resp *pb.TxnResponse) error {
 }
 
 func (w *waiter) renew(ctx context.Context) error {
-	began, before := time.Now(), w.at.ahead
+	began := time.Now()
+	before := w.at.ahead
 	if err := w.refresh(ctx); err != nil || w.at.own == nil {
 		return err
 	}
@@ -277,13 +279,15 @@ func (w *waiter) rebind(ctx context.Context) error {
 	resp, inFlight, err := w.b.cluster.txn(ctx, &pb.TxnRequest{
 		Compare: unchanged(own), Success: append(ops(put(own.key, next.encode(), next.lease)), w.lookAround()...), Failure: w.lookAround(),
 	})
-	if w.noteWrite(err, inFlight); err != nil {
+	w.noteWrite(err, inFlight)
+	if err != nil {
 		return err
 	}
 	if err := w.moveTo(resp); err != nil || w.at.own == nil {
 		return err
 	}
-	if w.entry = w.at.own; !w.isOnLease(w.at.own) { // an earlier rebind has arrived first
+	w.entry = w.at.own
+	if !w.isOnLease(w.at.own) { // an earlier rebind has arrived first
 		return errUnsettled
 	}
 	return nil

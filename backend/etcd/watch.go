@@ -90,7 +90,8 @@ func (w *watcher) signal() {
 // close ends the stream for good. Later watches stay silent.
 func (w *watcher) close() {
 	w.mu.Lock()
-	if w.closed = true; w.cancel != nil {
+	w.closed = true
+	if w.cancel != nil {
 		w.cancel()
 	}
 	w.mu.Unlock()
@@ -119,7 +120,8 @@ func (w *watcher) goesOn(may bool) bool {
 		return true
 	}
 	w.cancel()
-	w.cancel, w.removed = nil, nil
+	w.cancel = nil
+	w.removed = nil
 	return false
 }
 
@@ -131,7 +133,8 @@ func (w *watcher) changes(takeNext bool) (next *watch, removed []*watch) {
 		next = w.added[0]
 		w.added = slices.Delete(w.added, 0, 1)
 	}
-	removed, w.removed = w.removed, nil
+	removed = w.removed
+	w.removed = nil
 	return next, removed
 }
 
@@ -200,9 +203,11 @@ type watchStream struct {
 func (s *watchStream) create(x *watch) {
 	req := &pb.WatchCreateRequest{Key: []byte(x.key), Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}}
 	if x.isPrefix {
-		req.RangeEnd, req.PrevKv = rangeEnd(x.key), true
+		req.RangeEnd = rangeEnd(x.key)
+		req.PrevKv = true
 	}
-	s.creating, s.unwanted = x, false
+	s.creating = x
+	s.unwanted = false
 	_ = s.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}})
 }
 
@@ -224,7 +229,9 @@ func (s *watchStream) deliver(resp *pb.WatchResponse) bool {
 		if x == nil || resp.Canceled {
 			return false
 		}
-		x.id, s.watches[resp.WatchId], s.creating = resp.WatchId, x, nil
+		x.id = resp.WatchId
+		s.watches[resp.WatchId] = x
+		s.creating = nil
 		if s.unwanted {
 			s.cancel(x)
 		}
