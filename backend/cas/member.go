@@ -57,7 +57,8 @@ func (m *member) keepEntry(ctx context.Context, lock *state) bool {
 	i, ok := q.findOrAdd(m.id, lock.next, m.rank)
 	if !ok {
 		m.number = 0
-		m.full, m.fullAt = true, lock.next
+		m.full = true
+		m.fullAt = lock.next
 		m.due = began.Add(queueEntryLife / 3)
 		return false
 	}

@@ -42,7 +42,8 @@ func (s *state) turnHasJustEnded() bool {
 // now reads the queue. So at least one of them sees the other. After an error the turn runs out.
 func (c *call) confirmTurn(ctx context.Context, s state) {
 	for began := time.Now(); s.callsQueue() && time.Since(began) < turnLength; {
-		called, turn := s.next, s.Turn
+		called := s.next
+		turn := s.Turn
 		c.callNext(ctx, &s)
 		if s.isFirst(called) {
 			return

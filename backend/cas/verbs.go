@@ -40,7 +40,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 		return backend.Lease{}, err
 	}
 	to = to.Started()
-	giver, taker := digest(from.Owner), digest(to.Owner)
+	giver := digest(from.Owner)
+	taker := digest(to.Owner)
 	err = b.urgentCall("transfer", to.Key).update(ctx, func(s *state) (err error) {
 		switch {
 		case s.heldBy(giver) && !s.isRetired(taker):
