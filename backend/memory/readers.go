@@ -31,8 +31,11 @@ func (h *hold) share(want backend.Lease, r reader) backend.Lease {
 	}
 	old := h.readers[want.Owner]
 	h.readers[want.Owner] = reader{max(old.until, r.until), old.repeated || r.repeated}
-	h.owner, h.until = nobody, max(h.until, r.until)
-	want.Token, want.First, want.Shared = h.token, h.token, true
+	h.owner = nobody
+	h.until = max(h.until, r.until)
+	want.Token = h.token
+	want.First = h.token
+	want.Shared = true
 	return want
 }
 

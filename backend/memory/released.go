@@ -69,7 +69,8 @@ func (b *Backend) sweep(s *shard) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sweeps = 0
-	now, first := b.now(), backend.MaxTTL+b.now()
+	now := b.now()
+	first := backend.MaxTTL + b.now()
 	for a, r := range s.released {
 		if r.until <= now {
 			delete(s.released, a)

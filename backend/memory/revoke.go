@@ -33,7 +33,10 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		for owner := range h.readers {
 			b.refuse(s, attempt{key, owner}, forGood, now)
 		}
-		h.owner, h.token, h.by, h.revoked = crand.Text(), token, nil, true
+		h.owner = crand.Text()
+		h.token = token
+		h.by = nil
+		h.revoked = true
 		h.park = 0
 		if left == 0 {
 			b.pass(s, h) // only the park had kept the key
