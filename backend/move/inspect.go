@@ -52,7 +52,8 @@ func merge(a, b backend.Inspection) backend.Inspection {
 // rank is larger for a state that says more about the holder.
 func rank(s backend.Inspection) (n int) {
 	for _, has := range []bool{s.Held, !s.Revoked, s.Holder != nil, !s.Parked, s.Leftovers > 0} {
-		if n *= 2; has {
+		n *= 2
+		if has {
 			n++
 		}
 	}

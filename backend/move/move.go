@@ -74,7 +74,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	var got [2]backend.Lease
 	first := b.survey(ctx, want.Key).obstacle()
 	for _, i := range [2]int{first, 1 - first} {
-		s, other := b.sides[i], b.sides[1-i]
+		s := b.sides[i]
+		other := b.sides[1-i]
 		var err error
 		got[i], err = s.Acquire(ctx, s.own(want))
 		if err == nil {
@@ -142,7 +143,9 @@ func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.
 			return got[low], b.sides[1-low].undo(ctx, want, err)
 		}
 	}
-	want.TTL, want.Token, want.First = min(got[0].TTL, got[1].TTL), min(got[0].Token, got[1].Token), 0
+	want.TTL = min(got[0].TTL, got[1].TTL)
+	want.Token = min(got[0].Token, got[1].Token)
+	want.First = 0
 	if want.Token != 0 && got[0].First != 0 && got[1].First != 0 {
 		want.First = max(got[0].First, got[1].First)
 	}

@@ -61,7 +61,8 @@ func (b *Backend) look(ctx context.Context, store int, key string) view {
 //
 // For a free key it is the old store, so that two callers can't get one store each.
 func (s survey) obstacle() int {
-	from, to := s[oldStore], s[newStore]
+	from := s[oldStore]
+	to := s[newStore]
 	switch {
 	case from.down:
 		return oldStore

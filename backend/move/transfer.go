@@ -25,7 +25,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	}
 	to = to.Started()
-	from.Ticket, to.Ticket = "", ""
+	from.Ticket = ""
+	to.Ticket = ""
 
 	// A Transfer that fails spends its new owner, so look first for a store that lacks the lease.
 	seen, errs := b.inspect(ctx, to.Key)
@@ -70,9 +71,12 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 // the same in both. If the stores differ, the old one shows a process that the new one is about to
 // refuse, or an importer that has not yet asked the new one.
 func lacksLease(seen [2]backend.Inspection, i int) bool {
-	old, next := seen[0], seen[1]
-	differ := next.Parked && !old.Parked || old.Token != next.Token && min(old.Token, next.Token) != 0
-	return seen[1-i].Held && (!seen[i].Held || i == 0 && differ)
+	old := seen[0]
+	next := seen[1]
+	onlyNewIsParked := next.Parked && !old.Parked
+	tokensDiffer := old.Token != next.Token && min(old.Token, next.Token) != 0
+	showsAnother := i == 0 && (onlyNewIsParked || tokensDiffer)
+	return seen[1-i].Held && (!seen[i].Held || showsAnother)
 }
 
 // notHeld returns the error of a Transfer that has one store, and whose Acquire in the other has failed.
