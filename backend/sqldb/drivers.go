@@ -140,7 +140,8 @@ func call(v reflect.Value, methods ...string) reflect.Value {
 }
 
 func field(v reflect.Value, name string) reflect.Value {
-	if v = reflect.Indirect(v); v.Kind() == reflect.Struct {
+	v = reflect.Indirect(v)
+	if v.Kind() == reflect.Struct {
 		return v.FieldByName(name)
 	}
 	return reflect.Value{}

@@ -20,7 +20,8 @@ var _ cas.EntrySwapper = entryStore{}
 // SwapEntry makes the checks of read in the write itself. It leaves a missing table and a refused
 // statement to Get and Swap, which create the one and explain the other.
 func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
-	db, next := dialects[s.dialect], rand.Text()
+	db := dialects[s.dialect]
+	next := rand.Text()
 	var args []any
 	for _, part := range parts {
 		args = append(args, string(part))
@@ -30,13 +31,15 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 
 	var text string
 	if old.Version == "" {
-		text, args = "INSERT INTO {table} (record, version, name) SELECT "+record+", ?, ?", append(args, []byte(key))
+		text = "INSERT INTO {table} (record, version, name) SELECT " + record + ", ?, ?"
+		args = append(args, []byte(key))
 	} else {
 		text = "UPDATE {table} SET record = " + record + ", version = ?"
 	}
 	now := db.clock
 	if s.dialect == SQLite { // within its millisecond, the client's clock chooses
-		now, args = "max("+now+", min(?, "+now+" + 1000))", append(args, time.Now().UnixMicro())
+		now = "max(" + now + ", min(?, " + now + " + 1000))"
+		args = append(args, time.Now().UnixMicro())
 	}
 	text += " FROM (SELECT " + now + " AS micros) c WHERE c.micros BETWEEN ? AND ?"
 	args = append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
@@ -47,11 +50,14 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 	if old.Version == "" {
 		text += db.ifAbsent
 	} else {
-		text, args = text+" AND name = ? AND version = ? AND record = ?", append(args, []byte(key), old.Version, string(old.Data))
+		text += " AND name = ? AND version = ? AND record = ?"
+		args = append(args, []byte(key), old.Version, string(old.Data))
 	}
 
 	written, err := query(ctx, s.store, firstColumn, text+returning, args...)
-	if _, refused := errors.AsType[refusal](err); refused || errors.Is(err, ErrNoTable) || err == nil && len(written) == 0 {
+	_, refused := errors.AsType[refusal](err)
+	wrongGuess := err == nil && len(written) == 0
+	if refused || wrongGuess || errors.Is(err, ErrNoTable) {
 		return cas.Entry{}, cas.ErrConflict
 	}
 	if err != nil {

@@ -79,10 +79,14 @@ func (r refusal) As(target any) bool {
 }
 
 func isBrokenConnection(err error) bool {
+	if errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone) {
+		return true
+	}
+	if err.Error() == "invalid connection" { // go-sql-driver/mysql hides the cause
+		return true
+	}
 	var pgx interface{ SafeToRetry() bool }
-	return errors.Is(err, driver.ErrBadConn) || errors.Is(err, sql.ErrConnDone) ||
-		err.Error() == "invalid connection" || // go-sql-driver/mysql hides the cause
-		errors.As(err, &pgx) && strings.HasSuffix(err.Error(), "conn closed")
+	return errors.As(err, &pgx) && strings.HasSuffix(err.Error(), "conn closed")
 }
 
 // isClosedPool reports whether the program has closed its *sql.DB, for which there is no sentinel.

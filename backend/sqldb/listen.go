@@ -97,7 +97,8 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 
 // run is one listener, from its start until it fails.
 func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
-	test, heard := rand.Text(), make(chan struct{})
+	test := rand.Text()
+	heard := make(chan struct{})
 	hear := sync.OnceFunc(func() { close(heard) })
 	verdict := make(chan error, 1)
 	go func() {
@@ -123,7 +124,9 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	}
 
 	l.mu.Lock()
-	l.stop, l.ready, l.retryAt = nil, false, time.Now().Add(retryAfter)
+	l.stop = nil
+	l.ready = false
+	l.retryAt = time.Now().Add(retryAfter)
 	if err == errMute {
 		l.retryAt = time.Now().Add(retryAfterMute)
 	}
@@ -179,7 +182,8 @@ func (l *listeningStore) wake(waiter string) {
 		delete(l.waiters, waiter)
 		return
 	}
-	l.recent[l.next], l.next = waiter, (l.next+1)%len(l.recent)
+	l.recent[l.next] = waiter
+	l.next = (l.next + 1) % len(l.recent)
 }
 
 // Close ends the listener, and then closes the store.

@@ -82,7 +82,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 			leave()
 		}
 	}
-	began, done := time.Now(), make(chan error, 1)
+	began := time.Now()
+	done := make(chan error, 1)
 	started := p.start(func() {
 		defer leave()
 		p.withTag(func(t tag) (unanswered bool) {
@@ -195,7 +196,9 @@ func (p *pool) retire(generation int, age time.Duration) bool {
 	}
 	drained := make(chan struct{})
 	if p.start(func() { p.drain(drained) }) {
-		p.generation, p.refreshed, p.drained = generation+1, time.Now(), drained
+		p.generation = generation + 1
+		p.refreshed = time.Now()
+		p.drained = drained
 	}
 	return generation != p.generation
 }
@@ -232,7 +235,8 @@ func (p *pool) start(f func()) bool {
 
 // close refuses further statements, and waits for those that are running.
 func (p *pool) close(ctx context.Context) error {
-	if p.running.Close(); p.running.Wait(ctx) > 0 {
+	p.running.Close()
+	if p.running.Wait(ctx) > 0 {
 		return ctx.Err()
 	}
 	return nil

@@ -48,7 +48,8 @@ func explore(ctx context.Context, conn *sql.Conn) (*route, error) {
 	var known bool
 	err := conn.Raw(func(raw any) error {
 		if mode := execMode(raw); mode != nil {
-			r.binding, r.options = numbered, []any{mode}
+			r.binding = numbered
+			r.options = []any{mode}
 		}
 		greeted, known = greetingPID(raw)
 		return nil
@@ -60,7 +61,8 @@ func explore(ctx context.Context, conn *sql.Conn) (*route, error) {
 	if err := conn.QueryRowContext(ctx, "SELECT pg_catalog.pg_backend_pid()", r.options...).Scan(&actual); err != nil {
 		return nil, err
 	}
-	if r.pooled = actual != greeted; !r.pooled {
+	r.pooled = actual != greeted
+	if !r.pooled {
 		r.options = nil // every mode is safe, and prepared statements are faster
 	}
 	return r, nil

@@ -38,8 +38,10 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 
 func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err error) {
 	// No key has a NUL, or is as long as end. Some drivers would send an empty start as NULL.
-	start, end := max(q.Prefix, q.Cursor, "\x00"), q.Prefix+strings.Repeat("\xff", backend.MaxKey+1-len(q.Prefix))
-	db, where := dialects[s.dialect], "l.name >= ? AND l.name < ?"
+	start := max(q.Prefix, q.Cursor, "\x00")
+	end := q.Prefix + strings.Repeat("\xff", backend.MaxKey+1-len(q.Prefix))
+	db := dialects[s.dialect]
+	where := "l.name >= ? AND l.name < ?"
 	if q.Owned {
 		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexName, where, filterSpan),
 			[]byte(start), []byte(end))
@@ -47,7 +49,8 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 			return cas.Page{}, err
 		}
 		if len(beyond) > 0 {
-			end, page.Next = beyond[0], beyond[0]
+			end = beyond[0]
+			page.Next = beyond[0]
 		}
 		where += " AND " + mayBeOwned
 	}
@@ -108,7 +111,8 @@ func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (de
 		args := make([]any, 2*n)
 		for i := range n {
 			key := keys[min(i, len(keys)-1)]
-			args[i], args[n+i] = []byte(key), versions[key]
+			args[i] = []byte(key)
+			args[n+i] = versions[key]
 		}
 		list := "(?" + strings.Repeat(", ?", n-1) + ")"
 		result, err := s.exec(ctx, "DELETE FROM {table} WHERE name IN "+list+" AND version IN "+list, args...)

@@ -99,7 +99,8 @@ type ListenFunc func(ctx context.Context, channel string, notify func(payload st
 // Close the backend after its sessions. That does not close db.
 func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	opts := *cmp.Or(o, &Options{})
-	opts.Name, opts.Timeout = cmp.Or(opts.Name, d.String()), cmp.Or(opts.Timeout, 5*time.Second)
+	opts.Name = cmp.Or(opts.Name, d.String())
+	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
 	s, err := newStore(db, d, opts)
 	if err != nil {
 		return nil, err

@@ -34,7 +34,8 @@ func (b binding) render(text, table string, args []any) (string, []any) {
 	for i, arg := range args {
 		before, after, _ := strings.Cut(text, "?")
 		out.WriteString(before)
-		switch text = after; b {
+		text = after
+		switch b {
 		case positional:
 			out.WriteByte('?')
 		case numbered:

@@ -131,7 +131,8 @@ func (s *store) insert(ctx context.Context, args ...any) error {
 	}
 	// PostgreSQL may refuse a CREATE that races with another. The table exists then.
 	createErr := s.createTable(ctx)
-	if err = s.changeRow(ctx, text, args...); createErr != nil && (errors.Is(err, ErrNoTable) || ctx.Err() != nil) {
+	err = s.changeRow(ctx, text, args...)
+	if createErr != nil && (errors.Is(err, ErrNoTable) || ctx.Err() != nil) {
 		return fmt.Errorf("%w: creating the table of locks (see sqldb.Schema): %w", ErrNoTable, createErr)
 	}
 	return err
@@ -145,7 +146,9 @@ const updateRow = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND
 // update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
 // commits wait for each other, so none is sent without a waiter.
 func (s *store) update(ctx context.Context, waiter string, args ...any) error {
-	if failed := s.notifyFailed.Load(); waiter == "" || failed != nil && time.Since(*failed) < notifyPause {
+	failed := s.notifyFailed.Load()
+	paused := failed != nil && time.Since(*failed) < notifyPause
+	if waiter == "" || paused {
 		return s.changeRow(ctx, updateRow+s.returning(), args...)
 	}
 	notifyErr := s.changeRow(ctx, updateRow+s.returning("pg_notify('"+channel+"', ?)"), append(args, waiter)...)

@@ -72,7 +72,8 @@ func onTable[T any](ctx context.Context, s *store, send func(table string) (T, e
 
 // createTable creates the table unless it exists.
 func (s *store) createTable(ctx context.Context) error {
-	t, create := s.table, dialects[s.dialect].create()
+	t := s.table
+	create := dialects[s.dialect].create()
 	if !t.search {
 		_, err := s.execOn(ctx, t.quoted, create, nil)
 		return err
