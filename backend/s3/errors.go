@@ -28,7 +28,8 @@ import (
 // package cas finds its own change when it reads again.
 func newRetryer() aws.Retryer {
 	return retry.NewStandard(func(o *retry.StandardOptions) {
-		o.MaxAttempts, o.RateLimiter = 5, ratelimit.None
+		o.MaxAttempts = 5
+		o.RateLimiter = ratelimit.None
 		o.Backoff = retry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) {
 			return rand.N(25 * time.Millisecond << attempt), nil
 		})
@@ -52,7 +53,8 @@ type reply struct {
 
 func replyOf(err error) (r reply) {
 	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
-		r.status, r.header = e.Response.StatusCode, e.Response.Header
+		r.status = e.Response.StatusCode
+		r.header = e.Response.Header
 		r.toSession = e.Response.Request != nil && e.Response.Request.Header.Get("X-Amz-Security-Token") != ""
 	}
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
@@ -103,7 +105,8 @@ func isRefusedHandshake(err error) bool {
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	op, ok := errors.AsType[*net.OpError](err)
-	return untrusted || notTLS || errors.Is(err, http.ErrSchemeMismatch) || ok && op.Op == "remote error"
+	alert := ok && op.Op == "remote error"
+	return untrusted || notTLS || alert || errors.Is(err, http.ErrSchemeMismatch)
 }
 
 // mark adds to an error of the SDK what callers of the backend look for, and what to do about it.

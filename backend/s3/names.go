@@ -56,7 +56,9 @@ func (f folder) object(key string) string {
 func (f folder) start(prefix string) string {
 	label := []byte(prefix[:min(len(prefix), maxLabel)])
 	for i, c := range label {
-		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-') {
+		switch {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '-':
+		default:
 			label[i] = '_'
 		}
 	}

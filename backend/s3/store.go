@@ -53,7 +53,8 @@ var (
 
 // configure changes the client's options for one request.
 func (s *store) configure(o *awss3.Options) {
-	o.Retryer, o.HTTPClient = s.retryer, watchedClient{o.HTTPClient, &s.conns}
+	o.Retryer = s.retryer
+	o.HTTPClient = watchedClient{o.HTTPClient, &s.conns}
 	// Some servers refuse the SDK's optional checksums, and it logs each reply that has none.
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
@@ -83,7 +84,8 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	if err != nil {
 		return cas.Entry{}, nil, err
 	}
-	if e.Version = aws.ToString(out.ETag); e.Version == "" {
+	e.Version = aws.ToString(out.ETag)
+	if e.Version == "" {
 		return cas.Entry{}, nil, errNoETag
 	}
 	// One more byte lets package cas recognize a record that is too large.
