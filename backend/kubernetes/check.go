@@ -50,8 +50,9 @@ func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	}
 	allow := func(verb, name string) bool {
 		return slices.ContainsFunc(rules, func(r authorizationv1.ResourceRule) bool {
-			return has(r.APIGroups, coordinationv1.GroupName) && has(r.Resources, "leases") && has(r.Verbs, verb) &&
-				(len(r.ResourceNames) == 0 || slices.Contains(r.ResourceNames, name))
+			coversLeases := has(r.APIGroups, coordinationv1.GroupName) && has(r.Resources, "leases")
+			coversName := len(r.ResourceNames) == 0 || slices.Contains(r.ResourceNames, name)
+			return coversLeases && coversName && has(r.Verbs, verb)
 		})
 	}
 	return slices.ContainsFunc(rules, func(r authorizationv1.ResourceRule) bool {

@@ -58,7 +58,9 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 		GroupVersion: &coordinationv1.SchemeGroupVersion, ContentType: runtime.ContentTypeJSON, AcceptContentTypes: runtime.ContentTypeJSON,
 		NegotiatedSerializer: serializer.NewCodecFactory(scheme).WithoutConversion(),
 	}
-	own.QPS, own.RateLimiter, own.Timeout = -1, nil, 0
+	own.QPS = -1
+	own.RateLimiter = nil
+	own.Timeout = 0
 	if own.UserAgent == "" {
 		own.UserAgent = rest.DefaultKubernetesUserAgent()
 	}
@@ -174,7 +176,8 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 func (c *client) noteRequest() (sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if sent = time.Now(); c.silentSince.IsZero() {
+	sent = time.Now()
+	if c.silentSince.IsZero() {
 		c.silentSince = sent
 	}
 	return sent
@@ -183,7 +186,8 @@ func (c *client) noteRequest() (sent time.Time) {
 func (c *client) noteReply() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.silentSince, c.lastReply = time.Time{}, time.Now()
+	c.silentSince = time.Time{}
+	c.lastReply = time.Now()
 }
 
 // noteSilence closes the connections if no request has had a reply for deadAfter. HTTP/2 sends all
@@ -197,7 +201,8 @@ func (c *client) noteSilence(sent time.Time) {
 		since = c.lastReply
 	}
 	if !since.IsZero() && time.Since(since) >= c.deadAfter {
-		c.silentSince, c.lastReply = time.Time{}, time.Now()
+		c.silentSince = time.Time{}
+		c.lastReply = time.Now()
 		c.conns.CloseAll()
 	}
 }

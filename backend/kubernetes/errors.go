@@ -32,7 +32,10 @@ func statusOf(err error) metav1.Status {
 // names the kind, and other replies the resource.
 func aboutLease(err error) bool {
 	details := statusOf(err).Details
-	return details != nil && (details.Kind == "leases" || details.Kind == "Lease") && !apierrors.IsUnexpectedServerError(err)
+	if details == nil || apierrors.IsUnexpectedServerError(err) {
+		return false
+	}
+	return details.Kind == "leases" || details.Kind == "Lease"
 }
 
 func isMissing(err error) bool { return apierrors.IsNotFound(err) && aboutLease(err) }
@@ -59,8 +62,9 @@ func mark(err error) error {
 	}
 	status := statusOf(err)
 	// These two have no reason of their own.
-	if status.Code == http.StatusForbidden && strings.Contains(status.Message, "exceeded quota") ||
-		status.Code == http.StatusInternalServerError && strings.Contains(status.Message, "database space exceeded") {
+	overQuota := status.Code == http.StatusForbidden && strings.Contains(status.Message, "exceeded quota")
+	outOfSpace := status.Code == http.StatusInternalServerError && strings.Contains(status.Message, "database space exceeded")
+	if overQuota || outOfSpace {
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)
 	}
 	switch status.Code {
@@ -102,7 +106,8 @@ func (d *denials) mark(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.accepted = d.accepted || err == nil || isMissing(err)
-	if d.accepted && err != nil && (apierrors.IsUnauthorized(err) || strings.Contains(err.Error(), "getting credentials: ")) {
+	badCredentials := err != nil && (apierrors.IsUnauthorized(err) || strings.Contains(err.Error(), "getting credentials: "))
+	if d.accepted && badCredentials {
 		return backend.Unavailable(mark(err))
 	}
 	return mark(err)

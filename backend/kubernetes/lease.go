@@ -141,9 +141,11 @@ func change(key string, old version, record []byte, term cas.Term, o *Options) *
 		// The write is a waiter's or a description. To leader election, a new spec would be a renewal.
 	default:
 		now := metav1.NowMicro()
-		l.Spec.RenewTime, l.Spec.LeaseDurationSeconds = &now, new(leaseSeconds(term, o.Skew))
+		l.Spec.RenewTime = &now
+		l.Spec.LeaseDurationSeconds = new(leaseSeconds(term, o.Skew))
 		if old.Shown != term.Owner {
-			l.Spec.HolderIdentity, l.Spec.AcquireTime = new(o.Identity+"_"+term.Owner), &now
+			l.Spec.HolderIdentity = new(o.Identity + "_" + term.Owner)
+			l.Spec.AcquireTime = &now
 			l.Spec.LeaseTransitions = new(max(old.Transitions+1, 0)) // it may overflow
 			if created {
 				l.Spec.LeaseTransitions = new(int32(0))

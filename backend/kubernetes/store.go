@@ -44,7 +44,8 @@ const pageSize = "100"
 // dated adds the server's clock to e. The Date header is rounded down to a second.
 func (s *store) dated(e cas.Entry, date time.Time) cas.Entry {
 	if s.opts.Skew >= 0 && !date.IsZero() {
-		e.Earliest, e.Latest = date, date.Add(time.Second-time.Microsecond+s.opts.Skew)
+		e.Earliest = date
+		e.Latest = date.Add(time.Second - time.Microsecond + s.opts.Skew)
 	}
 	return e
 }
@@ -55,7 +56,8 @@ func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	if s.denials.mayPass(key, err) {
 		return cas.Entry{}, backend.Unavailable(mark(err))
 	}
-	if err = s.denials.mark(err); isMissing(err) {
+	err = s.denials.mark(err)
+	if isMissing(err) {
 		return s.dated(cas.Entry{}, date), nil
 	} else if err != nil {
 		return cas.Entry{}, err

@@ -56,7 +56,8 @@ func (t *throttle) holds(key string, term time.Duration) {
 		held := make(map[string]*heldKey)
 		maps.DeleteFunc(t.held, func(_ string, k *heldKey) bool { return !now.Before(k.ends) })
 		maps.Copy(held, t.held)
-		t.held, t.pruneAt = held, max(64, 2*len(held))
+		t.held = held
+		t.pruneAt = max(64, 2*len(held))
 	}
 	t.held[key] = &heldKey{ends: now.Add(term)}
 }

@@ -73,7 +73,8 @@ func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
 	defer s.leave(w)
 	for {
 		s.mu.Lock()
-		last, changed := state.last, state.changed
+		last := state.last
+		changed := state.changed
 		s.mu.Unlock()
 		if last.version != version && (last.vacated || last.turn == waiter) {
 			return nil
@@ -117,7 +118,8 @@ func (s *store) join(key string) (*leaseWatch, *leaseState, error) {
 func (s *store) leave(w *leaseWatch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if w.waiters--; w.waiters == 0 && w.err == nil {
+	w.waiters--
+	if w.waiters == 0 && w.err == nil {
 		w.idle.Reset(watchLinger)
 	}
 }
@@ -128,7 +130,8 @@ func (s *store) publish(w *leaseWatch, kind watch.EventType, l *coordinationv1.L
 	defer s.mu.Unlock()
 	state := w.stateOf(l.Name)
 	close(state.changed)
-	state.last, state.changed = last, make(chan struct{})
+	state.last = last
+	state.changed = make(chan struct{})
 	if kind == watch.Deleted {
 		delete(w.leases, l.Name) // its waiters return, and look again
 	}
