@@ -92,7 +92,8 @@ func (b *Backend) free(key, owner string) {
 	h := b.held[key][owner]
 	h.timer.Stop()
 	h.unlock()
-	if delete(b.held[key], owner); len(b.held[key]) == 0 {
+	delete(b.held[key], owner)
+	if len(b.held[key]) == 0 {
 		delete(b.held, key)
 	}
 }
@@ -141,7 +142,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			})
 		}
 		err = h.extend(want, h.ends)
-		want.Token, want.Shared = h.token, h.shared != nil
+		want.Token = h.token
+		want.Shared = h.shared != nil
 		return err
 	})
 	if errors.Is(err, backend.ErrHeld) {
@@ -191,7 +193,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		} else if !errors.Is(err, backend.ErrHeld) {
 			return seen, err
 		}
-		if seen.Key = want.Key; got.Shared {
+		seen.Key = want.Key
+		if got.Shared {
 			turnstile.closeUntil(time.Now().Add(closedFor))
 			closed = true
 		}
@@ -211,7 +214,8 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 
 // extend starts the term of l, which ends no sooner than least. It raises a writer's token to that of l.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
-	now, to := time.Now(), state{h.token, least}
+	now := time.Now()
+	to := state{h.token, least}
 	if h.shared == nil {
 		to.token = max(l.Token, h.token)
 	}

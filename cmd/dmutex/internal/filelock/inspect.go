@@ -32,7 +32,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		if h == nil {
 			return backend.ErrLost
 		}
-		h.about.Holder, h.about.Key = by, []byte(held.Key)
+		h.about.Holder = by
+		h.about.Key = []byte(held.Key)
 		return h.describe()
 	})
 }
@@ -104,9 +105,14 @@ func inspect(path string) (seen backend.Inspection, key string, err error) {
 		return backend.Inspection{}, "", err
 	}
 	for _, h := range all {
-		seen.Held, seen.Waiting = true, -1
-		seen.Token, seen.Left = max(seen.Token, h.token), max(seen.Left, time.Until(h.ends))
-		if key = cmp.Or(key, string(h.Key)); h.Holder != (backend.Holder{}) && (seen.Holder == nil || h.Since.Before(seen.Holder.Since)) {
+		seen.Held = true
+		seen.Waiting = -1
+		seen.Token = max(seen.Token, h.token)
+		seen.Left = max(seen.Left, time.Until(h.ends))
+		key = cmp.Or(key, string(h.Key))
+		described := h.Holder != backend.Holder{}
+		oldest := seen.Holder == nil || h.Since.Before(seen.Holder.Since)
+		if described && oldest {
 			seen.Holder = &h.Holder
 		}
 	}

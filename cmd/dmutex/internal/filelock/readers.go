@@ -47,7 +47,8 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	h := &hold{about: description{Key: []byte(key), Run: now, First: true}}
 	for _, other := range others {
 		if !other.Run.IsZero() { // else it is about to write that
-			h.about.Run, h.about.First = other.Run, false
+			h.about.Run = other.Run
+			h.about.First = false
 		}
 	}
 	if turnstileOf(path).isClosed(now) {
@@ -89,7 +90,8 @@ func freeReaderFile(path string) (*record, error) {
 		if err = tryLock(f, exclusive); err == nil {
 			return &record{f}, nil
 		}
-		if f.Close(); !errors.Is(err, backend.ErrHeld) {
+		f.Close()
+		if !errors.Is(err, backend.ErrHeld) {
 			return nil, err
 		}
 	}

@@ -21,7 +21,8 @@ const watchAfter = 3 * time.Second
 // makeWay returns ErrHeld if a new reader should leave a gap. Otherwise the reader calls stop when it
 // leaves. The others have overlapped for the time run.
 func (b *Backend) makeWay(ctx context.Context, path string, others []holder, run time.Duration) (stop func(), err error) {
-	gap, now := gapOf(path), time.Now()
+	gap := gapOf(path)
+	now := time.Now()
 	limit, limited := ctx.Value(gapLimit{}).(time.Time)
 	patient := !limited || now.Before(limit)
 	refused := patient && gap.isClosed(now)
