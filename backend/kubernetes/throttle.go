@@ -24,7 +24,7 @@ const (
 // throttle makes requests pause after a 429, for as long as its Retry-After says.
 //
 // The pause applies to all requests except those for keys that this client holds. The server counts
-// a user's requests together, so that leaves the room to renewals. A held key pauses only after a
+// a user's requests together, so the pause lets renewals through. A held key pauses only after a
 // 429 of its own, and for at most half of the rest of its term.
 type throttle struct {
 	mu      sync.Mutex
