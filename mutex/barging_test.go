@@ -46,8 +46,8 @@ func TestNobodyIsOvertakenForLong(t *testing.T) {
 	})
 }
 
-// Who is called to the gate and gives up at that moment leaves it, and the lease, to the
-// next in line, or the key to others.
+// A waiter that gives up just as it is woken leaves the local lock, and the lease, to the
+// next waiter, or the key to others.
 func TestWhoIsCalledAndGivesUpHoldsNobodyUp(t *testing.T) {
 	for _, others := range []int{0, 1} {
 		bubble(t, func(t *testing.T) {

@@ -29,7 +29,7 @@ type batcher struct {
 	onProbe  func(context.Context) error
 
 	mu    sync.Mutex
-	calls map[string]int // by verb, without the notice boards of semaphores
+	calls map[string]int // by verb, without the markers of semaphores
 }
 
 func newBatcher(b *memory.Backend) *batcher { return &batcher{Backend: b, calls: map[string]int{}} }
@@ -274,8 +274,8 @@ func TestUnansweredBatchLeavesNothing(t *testing.T) {
 			}
 			time.Sleep(10 * ms)
 			wantLocked(t, b)
-			if s.Gates() != 0 {
-				t.Errorf("%s: %d gates are left", how, s.Gates())
+			if s.LocalLocks() != 0 {
+				t.Errorf("%s: %d local locks are left", how, s.LocalLocks())
 			}
 		})
 	}
@@ -442,7 +442,7 @@ func (b *movingSlot) Acquire(ctx context.Context, want backend.Lease) (backend.L
 	return b.batcher.Acquire(ctx, want)
 }
 
-// The door admits far fewer callers than these slots serve, so most have to get by without it.
+// The queue lock admits far fewer callers than these slots serve, so most have to get by without it.
 func TestSlotsAreNotIdleBesideAQueue(t *testing.T) {
 	const slots, job, run = 32, 25 * ms, time.Second
 	for _, workers := range []int{28, 64} {

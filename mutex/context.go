@@ -53,11 +53,11 @@ func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFu
 		l.Ended = func(why error) { end(firstLoss(why)) }
 	}
 	for _, h := range sc.parts {
-		h.section.Listen(l)
+		h.inner.Listen(l)
 	}
 	return hctx, func() {
 		for _, h := range sc.parts {
-			h.section.StopListening(l)
+			h.inner.StopListening(l)
 		}
 		end(nil)
 	}

@@ -113,8 +113,8 @@ func TestDoRepeatsAReleaseThatFailed(t *testing.T) {
 		n.OnRelease(nil)
 		time.Sleep(time.Second)
 		free(t, n.Inner)
-		if err := m.Session().Close(t.Context()); err != nil || m.Session().Gates() != 0 {
-			t.Errorf("Close = %v, and %d gates are left", err, m.Session().Gates())
+		if err := m.Session().Close(t.Context()); err != nil || m.Session().LocalLocks() != 0 {
+			t.Errorf("Close = %v, and %d local locks are left", err, m.Session().LocalLocks())
 		}
 	})
 }

@@ -77,6 +77,6 @@ package mutex
 
 // To read the code, begin with lock.go. It joins three parts, each of which can be read alone:
 //
-//	gate.go           queues the goroutines of a session that want the same key
+//	locallock.go      queues the goroutines of a session that want the same key
 //	internal/acquire  gets a lease from the backend
 //	internal/lease    keeps that lease until it ends: renewals, loss, Unlock

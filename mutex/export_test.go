@@ -9,11 +9,11 @@ import (
 // SetSlept makes the session believe that the machine has been suspended for as long as read says.
 func (l *Leased) SetSlept(read func() time.Duration) { l.s.clock.Simulate(read) }
 
-// Gates is how many keys the session keeps in mind.
-func (s *Session) Gates() int {
-	s.gates.mu.Lock()
-	defer s.gates.mu.Unlock()
-	return len(s.gates.byKey)
+// LocalLocks is how many keys the session keeps in mind.
+func (s *Session) LocalLocks() int {
+	s.locals.mu.Lock()
+	defer s.locals.mu.Unlock()
+	return len(s.locals.byKey)
 }
 
 func (l *Leased) Session() *Session { return l.s }

@@ -48,7 +48,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
 		// Wait with empty hands until the overdue holders have unlocked.
-		for c.blockedBy(s.gates.overdueKeys()) && !s.closed() {
+		for c.blockedBy(s.locals.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheck) {
 				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
 			}
@@ -86,7 +86,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 // watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.
 func (s *Session) watchOverdue(ctx context.Context, c collector, interrupt context.CancelCauseFunc) {
 	for sleep.For(ctx, overdueCheck) {
-		if c.blockedBy(s.gates.overdueKeys()) {
+		if c.blockedBy(s.locals.overdueKeys()) {
 			interrupt(errInterrupted)
 		}
 	}
@@ -119,12 +119,12 @@ func (g *gathering) add(h *Hold) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()
-	h.section.Listen(&g.hs.onEnd)
+	h.inner.Listen(&g.hs.onEnd)
 }
 
 // remove undoes add. The caller has to release the lock.
 func (g *gathering) remove(h *Hold) {
-	h.section.StopListening(&g.hs.onEnd)
+	h.inner.StopListening(&g.hs.onEnd)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.holds, h)

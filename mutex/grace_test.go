@@ -104,7 +104,7 @@ func TestGraceEnds(t *testing.T) {
 				wantInQueue(t, w.Inner, 0)
 				time.Sleep(time.Second)
 				if got := w.Calls("release"); len(got) != 4 {
-					t.Errorf("got %v; want a release of each place", got)
+					t.Errorf("got %v; want a release of each queue entry", got)
 				}
 			})
 		})
@@ -198,8 +198,8 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 	}
 }
 
-// A backend that knows no ranks must never get a ticket whose place it was told to give up.
-func TestOnlyARankOutlivesItsPlace(t *testing.T) {
+// A backend that knows no ranks must never get the ticket of a queue entry that it was told to give up.
+func TestOnlyARankOutlivesItsQueueEntry(t *testing.T) {
 	rank := backend.RankTicket(7)
 	for returned, want := range map[string]string{"7": "", rank: rank} {
 		bubble(t, func(t *testing.T) {

@@ -168,7 +168,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 }
 
 // nextBatch returns the keys that can be tried in one request. It stops before a key that another goroutine
-// of the session has or wants, since the gate would refuse that one.
+// of the session has or wants, since the local lock would refuse that one.
 func (c *groupCall) nextBatch() []string {
 	if c.singly || !c.s.stack.CanBatch() {
 		return nil
@@ -176,7 +176,7 @@ func (c *groupCall) nextBatch() []string {
 	rest := c.keys[len(c.parts):]
 	batch := rest[:min(c.size, len(rest))]
 	for i, key := range batch {
-		if c.s.gates.state(key).inUse {
+		if c.s.locals.state(key).inUse {
 			return batch[:i]
 		}
 	}

@@ -27,7 +27,7 @@ func TestUnlockDoesNotEndAHandle(t *testing.T) {
 	})
 }
 
-// By the handle, and then again while the next one has passed the gate and asks.
+// By the handle, and then again while the next one has got the local lock and asks.
 func TestUnlockOfWhatItsHandleUnlockedIsNone(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()
@@ -54,7 +54,7 @@ func TestUnlockOfWhatItsHandleUnlockedIsNone(t *testing.T) {
 }
 
 // Whichever Unlock returns first, others can have the lock then.
-func TestEachUnlockThatReturnsHasOpenedTheGate(t *testing.T) {
+func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
@@ -72,7 +72,7 @@ func TestEachUnlockThatReturnsHasOpenedTheGate(t *testing.T) {
 	})
 }
 
-// The gate of a key may become another's: it has to be open by then.
+// Another goroutine may want the local lock of a key: it has to be free by then.
 func TestUnlocksAtOneTimeLeaveOtherKeysAlone(t *testing.T) {
 	for range 20 {
 		bubble(t, func(t *testing.T) {

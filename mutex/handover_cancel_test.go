@@ -26,8 +26,8 @@ func (g *gone) Err() error {
 	return nil
 }
 
-// inLine has a goroutine for each context lock m and unlock it, one behind the other.
-func inLine(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.Context) {
+// queueUp has a goroutine for each context lock m and unlock it, one behind the other.
+func queueUp(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.Context) {
 	for _, ctx := range ctxs {
 		all.Go(func() {
 			h, err := m.Hold(ctx)
@@ -42,20 +42,20 @@ func inLine(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.
 	}
 }
 
-// The heir goes away after the lease was left to it, and before it saw that: the
+// The next caller goes away after the lease was left to it, and before it saw that: the
 // next has it at once, and if there is none it is released.
-func TestLeaseIsLeftToTheNextIfItsHeirGoesAway(t *testing.T) {
+func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 	for _, alone := range []bool{false, true} {
 		bubble(t, func(t *testing.T) {
 			n := newNetwork()
 			m := newMutex(t, n, nil)
-			h, heir := hold(t, m), &gone{Context: t.Context()}
+			h, nextCaller := hold(t, m), &gone{Context: t.Context()}
 			var wg sync.WaitGroup
-			inLine(t, m, &wg, heir)
+			queueUp(t, m, &wg, nextCaller)
 			if !alone {
-				inLine(t, m, &wg, t.Context())
+				queueUp(t, m, &wg, t.Context())
 			}
-			heir.ended.Store(true)
+			nextCaller.ended.Store(true)
 			begin := time.Now()
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Error(err)
@@ -66,17 +66,17 @@ func TestLeaseIsLeftToTheNextIfItsHeirGoesAway(t *testing.T) {
 			if got := len(n.Calls("release")); got != 1 {
 				t.Errorf("%d releases; want the last one's", got)
 			}
-			if got := m.Session().Gates(); got != 0 {
-				t.Errorf("%d gates are left", got)
+			if got := m.Session().LocalLocks(); got != 0 {
+				t.Errorf("%d local locks are left", got)
 			}
 			free(t, n.Inner)
 		})
 	}
 }
 
-// The heir goes away at any moment: if that is while it gets more tokens for the
+// The next caller goes away at any moment: if that is while it gets more tokens for the
 // lease, the lease is given up, and the next one gets another.
-func TestEachLeaseIsReleasedOnceWheneverItsHeirGoesAway(t *testing.T) {
+func TestEachLeaseIsReleasedOnceWheneverTheNextCallerGoesAway(t *testing.T) {
 	for seed := range 50 {
 		bubble(t, func(t *testing.T) {
 			n := newNetwork()
@@ -85,7 +85,7 @@ func TestEachLeaseIsReleasedOnceWheneverItsHeirGoesAway(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var wg sync.WaitGroup
-			inLine(t, m, &wg, ctx, t.Context())
+			queueUp(t, m, &wg, ctx, t.Context())
 			if seed%2 == 0 {
 				go cancel()
 			}
@@ -103,8 +103,8 @@ func TestEachLeaseIsReleasedOnceWheneverItsHeirGoesAway(t *testing.T) {
 				released[c.Lease.Owner] = true
 			}
 			free(t, n.Inner)
-			if got := m.Session().Gates(); got != 0 {
-				t.Errorf("%d gates are left", got)
+			if got := m.Session().LocalLocks(); got != 0 {
+				t.Errorf("%d local locks are left", got)
 			}
 		})
 	}

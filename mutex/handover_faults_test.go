@@ -41,8 +41,8 @@ func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 				t.Fatal(err)
 			}
 			other.Unlock(t.Context())
-			if got := m.Session().Gates(); got != 0 {
-				t.Errorf("%d gates are left", got)
+			if got := m.Session().LocalLocks(); got != 0 {
+				t.Errorf("%d local locks are left", got)
 			}
 			cancel()
 		})
@@ -113,7 +113,7 @@ func TestLeaseWithLittleLeftIsNotPassedOn(t *testing.T) {
 	})
 }
 
-// A session that closes leaves no lease at its gates.
+// A session that closes leaves no lease in its local locks.
 func TestClosedSessionPassesNothingOn(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()

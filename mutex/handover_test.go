@@ -30,9 +30,9 @@ func TestHandOverCostsTheSameHoweverManyGoroutinesWait(t *testing.T) {
 	}
 }
 
-// Among processes, where the backend keeps the line (memory does): what
+// Among processes, where the backend keeps the queue (memory does): what
 // a waiter asks for does not depend on how many others there are.
-func TestHandOverCostsTheSameHoweverManyProcessesStandInLine(t *testing.T) {
+func TestHandOverCostsTheSameHoweverManyProcessesQueue(t *testing.T) {
 	for _, waiters := range []int{3, 30, 300} {
 		bubble(t, func(t *testing.T) {
 			inner := memory.New(nil)
@@ -85,8 +85,8 @@ func TestMemoryIsBoundedOverManyNames(t *testing.T) {
 		return m.HeapAlloc
 	}
 	few, many := names(1000), names(20_000)
-	if s.Gates() != 0 || many > few+1<<20 {
-		t.Errorf("%d bytes after 1,000 names, %d after 20,000, and %d keys are remembered", few, many, s.Gates())
+	if s.LocalLocks() != 0 || many > few+1<<20 {
+		t.Errorf("%d bytes after 1,000 names, %d after 20,000, and %d keys are remembered", few, many, s.LocalLocks())
 	}
 	if err := s.Close(t.Context()); err != nil {
 		t.Error(err)

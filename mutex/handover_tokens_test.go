@@ -29,7 +29,7 @@ func queue(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend
 				return
 			}
 			if i == 0 {
-				ready.Wait() // until all others stand in line
+				ready.Wait() // until all others are queued
 			}
 			tokens = append(tokens, h.Token())
 			time.Sleep(length)
@@ -109,7 +109,7 @@ func TestPassingOnIsBounded(t *testing.T) {
 	})
 }
 
-// Where nobody stands in line, others have a moment to get the key.
+// Where nobody is queued, others have a moment to get the key.
 func TestSessionKeepsOffTheKeyAfterItsTime(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()

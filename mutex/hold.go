@@ -21,18 +21,18 @@ type Hold struct {
 
 // holdState is shared by the session's own Hold and the one that handOut gives to the program.
 type holdState struct {
-	own     Hold          // a field, to save an allocation
-	section lease.Section // does the work: validity, loss and release
-	s       *Session
+	own   Hold       // a field, to save an allocation
+	inner lease.Hold // does the work: validity, loss and release
+	s     *Session
 
-	// gate is guarded by gateTable.mu. It is nil for readers, and once Leased.Unlock can't refer to this hold.
-	gate *gate
+	// localLock is guarded by localLockTable.mu. It is nil for readers, and once Leased.Unlock can't refer to this hold.
+	localLock *localLock
 
-	current bool // Lock or TryLock began it, so the gate keeps it for Leased.Unlock
-	reader  bool // it belongs to a cohort
+	current bool // Lock or TryLock began it, so the local lock keeps it for Leased.Unlock
+	reader  bool // it belongs to a reader group
 }
 
-// newHold returns the session's own Hold for a section that is about to begin.
+// newHold returns the session's own Hold for a hold that is about to begin.
 func newHold(s *Session) *Hold {
 	state := &holdState{s: s}
 	state.own.holdState = state
@@ -46,12 +46,12 @@ func handOut(own *Hold, err error) (*Hold, error) {
 		return nil, err
 	}
 	h := &Hold{holdState: own.holdState}
-	h.section.Watch(&h.handle)
+	h.inner.Watch(&h.handle)
 	return h, nil
 }
 
 // Key returns the key that is locked.
-func (h *Hold) Key() string { return h.section.Key() }
+func (h *Hold) Key() string { return h.inner.Key() }
 
 // Token orders the holds of a key: a later one has a larger token. Zero means that the backend
 // does not fence, that the hold is a reader's, or that there is no hold: h may be nil, as from
@@ -60,21 +60,21 @@ func (h *Hold) Token() backend.Token {
 	if h == nil || h.holdState == nil {
 		return 0
 	}
-	return h.section.Token()
+	return h.inner.Token()
 }
 
 // Until returns the end of the hold's validity: the holder may rely on the lock before that time,
 // and not after it. Renewals move it, up to the end of MaxHold. After the hold has ended, Until
 // returns when it did.
-func (h *Hold) Until() time.Time { return h.section.Status().Until }
+func (h *Hold) Until() time.Time { return h.inner.Status().Until }
 
 // Err returns nil while the hold lasts, and after an Unlock in time. Once the hold is lost, it
 // returns a *LostError, which is ErrLost.
-func (h *Hold) Err() error { return h.section.Status().Loss }
+func (h *Hold) Err() error { return h.inner.Status().Loss }
 
 // Lost returns a channel that is closed when the hold is lost, about a millisecond before Until.
 // Unlock closes it only if it finds a loss.
-func (h *Hold) Lost() <-chan struct{} { return h.section.Lost() }
+func (h *Hold) Lost() <-chan struct{} { return h.inner.Lost() }
 
 // Context returns a copy of ctx that ends with the hold: with the *LostError as its cause if the
 // hold is lost, and with context.Canceled when it is unlocked. It carries the token, for
@@ -89,7 +89,7 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 //
 // The error is a *LostError if the hold is lost, and ErrNotLocked after Unlock or Export. After any other
 // error the hold goes on as before.
-func (h *Hold) Renew(ctx context.Context) error { return h.section.Renew(ctx) }
+func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 
 // Unlock ends the hold and releases the lock, or passes it to another goroutine of the session
 // that waits for it (Options.HandOver).
@@ -109,7 +109,7 @@ func (h *Hold) Renew(ctx context.Context) error { return h.section.Renew(ctx) }
 // goroutines of the session can have the lock when Unlock returns.
 func (h *Hold) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(h) // or it could count as dropped while this call begins
-	return h.section.Unlock(ctx, time.Now())
+	return h.inner.Unlock(ctx, time.Now())
 }
 
 // Export gives the hold to another process, which takes it with Session.Import: from a web request
@@ -132,7 +132,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, 
 	if !h.s.stack.CanTransfer() {
 		return "", until, fail.WithKey("export", h.Key(), errors.ErrUnsupported)
 	}
-	exported, until, err := h.section.Export(ctx, travel.Truncate(time.Millisecond))
+	exported, until, err := h.inner.Export(ctx, travel.Truncate(time.Millisecond))
 	if err != nil {
 		return "", until, err
 	}
@@ -147,10 +147,10 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, 
 // waiter may give up. The error is errors.ErrUnsupported if the backend does not know who waits,
 // and ErrLost or ErrNotLocked if the hold has ended.
 func (h *Hold) Wanted(ctx context.Context) (bool, error) {
-	if status := h.section.Status(); status.Over {
+	if status := h.inner.Status(); status.Over {
 		return false, cmp.Or(status.Loss, fail.WithKey("inspect", h.Key(), ErrNotLocked))
 	}
-	if h.s.gates.state(h.Key()).waiters > 0 {
+	if h.s.locals.state(h.Key()).waiters > 0 {
 		return true, nil
 	}
 	seen, err := h.s.Inspect(ctx, h.Key())
@@ -164,7 +164,7 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 }
 
 // retryInBackground has the session repeat a release that got no answer, since the caller will not.
-func (h *Hold) retryInBackground(ctx context.Context) { h.section.RetryRelease(ctx) }
+func (h *Hold) retryInBackground(ctx context.Context) { h.inner.RetryRelease(ctx) }
 
 // announce tells the observer that the hold has begun. ctx is that of the OpLock.
-func (h *Hold) announce(ctx context.Context) { h.section.Announce(ctx) }
+func (h *Hold) announce(ctx context.Context) { h.inner.Announce(ctx) }

@@ -216,7 +216,7 @@ func TestContextCarriesTheTokenAndEndsWithUnlock(t *testing.T) {
 	})
 }
 
-// The gate stays shut until the holder of the lost lease has unlocked.
+// The local lock stays locked until the holder of the lost lease has unlocked.
 func TestMutexCanBeLockedAgainAfterALossAndUnlock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := memory.New(nil)

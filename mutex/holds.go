@@ -42,15 +42,15 @@ func newHolds() *Holds {
 // begin gives provisional holds to the caller, unless one of the locks was lost.
 func (hs *Holds) begin(parts []*Hold) bool {
 	hs.parts = slices.SortedFunc(slices.Values(parts), byKey)
-	// Err notices what has expired by now. lost also covers locks that are no parts, such as a semaphore's door.
+	// Err notices what has expired by now. lost also covers locks that are no parts, such as a semaphore's queue lock.
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
 	}
 	for _, h := range hs.parts[1:] {
-		h.section.Mute() // one report is enough, however many keys there are
+		h.inner.Mute() // one report is enough, however many keys there are
 	}
 	for _, h := range hs.parts {
-		h.section.Deliver()
+		h.inner.Deliver()
 	}
 	context.AfterFunc(hs.lost, hs.loseAll)
 	return true
@@ -59,7 +59,7 @@ func (hs *Holds) begin(parts []*Hold) bool {
 // handOut returns a copy to which the session does not refer, so it can notice when the program drops that.
 func (hs *Holds) handOut() *Holds {
 	out := *hs
-	out.parts[0].section.Watch(&out.handle)
+	out.parts[0].inner.Watch(&out.handle)
 	return &out
 }
 
@@ -119,7 +119,7 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 func (hs *Holds) Renew(ctx context.Context) error {
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
-		errs[i] = hs.parts[i].section.Renew(ctx)
+		errs[i] = hs.parts[i].inner.Renew(ctx)
 	})
 	return cmp.Or(hs.Err(), fail.Summarize(errs))
 }
@@ -130,7 +130,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now() // one time-out for all parts, however many there are
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
-		errs[i] = hs.parts[i].section.Unlock(ctx, begun)
+		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
 	})
 
 	// One loss stands for all, but each unknown outcome is about a key of its own.
@@ -164,7 +164,7 @@ func (hs *Holds) retryInBackground(ctx context.Context) {
 // loseAll ends the other holds when one was lost.
 func (hs *Holds) loseAll() {
 	for _, h := range hs.parts {
-		h.section.Lose(lease.Reason(Together), context.Cause(hs.lost))
+		h.inner.Lose(lease.Reason(Together), context.Cause(hs.lost))
 	}
 }
 

@@ -77,10 +77,10 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	}
 	r := request{key: from.Key, opts: s.opts, waits: acquire.ForNothing}
 	h, err := s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
-		// At the gate of the key it would wait for the hold that it takes over. No key has a NUL byte.
-		ownGate := "\x00" + acquire.NewOwner()
+		// With the key's own local lock it would wait for the hold that it takes over. No key has a NUL byte.
+		localKey := "\x00" + acquire.NewOwner()
 		c := lockCall{request: r, s: s, ctx: ctx}
-		return c.run(ownGate, func() (*Hold, error) {
+		return c.run(localKey, func() (*Hold, error) {
 			err := c.call.Transfer(from, &acquire.Hooks{Context: c.backendContext, Begin: c.begin})
 			return c.hold, err
 		})

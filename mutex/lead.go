@@ -101,9 +101,9 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 			timeout := min(time.Second, time.Until(h.Until())/4) // a slow description must not hold up the leader
 			naming, cancel := context.WithTimeout(ctx, timeout)
 			defer cancel()
-			h.section.Describe(naming)
+			h.inner.Describe(naming)
 		}
-		h.section.Deliver()
+		h.inner.Deliver()
 		if h.Err() != nil {
 			lost = true
 			return nil

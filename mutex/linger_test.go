@@ -49,8 +49,8 @@ func TestLingeringLeaseIsTakenWithoutACall(t *testing.T) {
 		if got := len(n.Calls("release")); got != 1 {
 			t.Errorf("%d releases; want 1, after Linger", got)
 		}
-		if got := m.Session().Gates(); got != 0 {
-			t.Errorf("%d gates are left", got)
+		if got := m.Session().LocalLocks(); got != 0 {
+			t.Errorf("%d local locks are left", got)
 		}
 	})
 }
@@ -190,8 +190,8 @@ func TestCloseReleasesWhatLingers(t *testing.T) {
 			if err := newMutex(t, n.Inner, nil).TryLock(t.Context()); err != nil {
 				t.Errorf("closed after %v: %v", when, err)
 			}
-			if got := m.Session().Gates(); got != 0 {
-				t.Errorf("%d gates are left", got)
+			if got := m.Session().LocalLocks(); got != 0 {
+				t.Errorf("%d local locks are left", got)
 			}
 		})
 	}

@@ -120,7 +120,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	}
 	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
 	if err == nil {
-		h.section.ReportLoss() // the caller can't ask for it
+		h.inner.ReportLoss() // the caller can't ask for it
 	}
 	return err
 }
@@ -138,7 +138,7 @@ func (l *locker) Unlock() {
 	switch {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
-		h.section.ReportLoss() // unless it was reported when it happened
+		h.inner.ReportLoss() // unless it was reported when it happened
 	case errors.Is(err, ErrNotLocked) || misused(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:
@@ -152,9 +152,9 @@ func (l *locker) unlock() (*Hold, error) {
 	if !ok {
 		return nil, l.m.Unlock(l.ctx)
 	}
-	take := m.s.gates.takeCurrent
+	take := m.s.locals.takeCurrent
 	if m.opts.Reader {
-		take = m.s.gates.takeCurrentReader
+		take = m.s.locals.takeCurrentReader
 	}
 	h := take(m.key)
 	if h == nil {

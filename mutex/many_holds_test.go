@@ -47,14 +47,14 @@ func TestTenThousandHoldsAtOnce(t *testing.T) {
 		if err := s.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.Gates(); got != many {
-			t.Errorf("%d gates; want them shut until Unlock", got)
+		if got := s.LocalLocks(); got != many {
+			t.Errorf("%d local locks; want them locked until Unlock", got)
 		}
 		for _, h := range holds {
 			wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		}
-		if got := s.Gates(); got != 0 {
-			t.Errorf("%d gates; want none", got)
+		if got := s.LocalLocks(); got != 0 {
+			t.Errorf("%d local locks; want none", got)
 		}
 	})
 }

@@ -117,13 +117,13 @@ func (l *Leased) Unlock(ctx context.Context) error {
 	if l.opts.Reader {
 		return l.unlockReader(ctx)
 	}
-	h := l.s.gates.takeCurrent(l.key)
+	h := l.s.locals.takeCurrent(l.key)
 	if h == nil {
 		return fail.WithKey("unlock", l.key, ErrNotLocked)
 	}
 	err := h.Unlock(ctx)
 	if err != nil {
-		l.s.gates.restoreCurrent(h)
+		l.s.locals.restoreCurrent(h)
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
 // Current returns the hold that Lock or TryLock began, for its token and its
 // loss. It returns nil if the key is not locked, or was locked by Hold or Do. The
 // next Lock begins another hold, so Current is for the goroutine that has the lock.
-func (l *Leased) Current() *Hold { return l.s.gates.state(l.key).current }
+func (l *Leased) Current() *Hold { return l.s.locals.state(l.key).current }
 
 // Do calls f while the lock is held. The context of f ends when ctx does, and
 // when the hold is lost, with the *LostError as its cause; it carries the token,

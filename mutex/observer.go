@@ -29,7 +29,7 @@ type Op string
 
 const (
 	// OpLock is a whole call of Lock, TryLock, Hold, TryHold, or the first part of
-	// Do, from the wait at the session's gate to the answer. The calls of the
+	// Do, from the wait for other goroutines to the answer. The calls of the
 	// backend meanwhile have its context. A Semaphore's Acquire is one OpLock, with the
 	// semaphore's key; each slot that the caller gets then has its own OpAcquired.
 	OpLock Op = "lock"
@@ -127,8 +127,8 @@ func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(c
 	return locks, err
 }
 
-// observeSection passes an event of package lease on to the observer.
-func (s *Session) observeSection(ctx context.Context, e lease.Event) (context.Context, func(error)) {
+// observeHold passes an event of package lease on to the observer.
+func (s *Session) observeHold(ctx context.Context, e lease.Event) (context.Context, func(error)) {
 	public := Event{
 		Op: Op(e.Op), Key: e.Key, Token: e.Token, Reader: e.Reader, Link: e.Link,
 		Held: e.Held, Left: e.Left, Term: e.Term, LeaseToken: e.LeaseToken,

@@ -11,7 +11,7 @@ import (
 
 // Whoever recovers from a panic of the backend, as net/http does, can go on: the
 // session can lock the key again. So does a fake that calls t.Fatal end its test only.
-func TestBackendThatPanicsLeavesTheGateOpen(t *testing.T) {
+func TestBackendThatPanicsLeavesTheLocalLockFree(t *testing.T) {
 	for name, end := range map[string]func(){
 		"panic":  func() { panic("the backend") },
 		"Goexit": runtime.Goexit,
@@ -39,8 +39,8 @@ func TestBackendThatPanicsLeavesTheGateOpen(t *testing.T) {
 					n.OnRelease(func(ctx context.Context, l backend.Lease) error { n.Inner.Release(ctx, l); end(); return nil })
 					apart(m.Unlock)
 				}
-				if got := m.Session().Gates(); got != 0 {
-					t.Errorf("%d gates are left", got)
+				if got := m.Session().LocalLocks(); got != 0 {
+					t.Errorf("%d local locks are left", got)
 				}
 			})
 		})

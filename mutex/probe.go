@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// fewSlots is the number of slots up to which the holder of the door queues for each. For more it polls.
+	// fewSlots is the number of slots up to which the holder of the queue lock queues for each. For more it polls.
 	fewSlots = 32
 
-	// probePage is the number of slots in one probe. It leaves room for the door.
+	// probePage is the number of slots in one probe. It leaves room for the queue lock.
 	probePage = backend.MaxProbe - 1
 
 	// probeEvery is the longest pause between the probes of a waiter, for each page of slots.
@@ -27,7 +27,7 @@ type prober struct {
 
 	state proberState
 
-	// The holder of the door compares stamps, to find out whether others get slots before it does.
+	// The holder of the queue lock compares stamps, to find out whether others get slots before it does.
 	stamps    map[int]backend.Stamp // the last one of each slot that was not zero; nil for other callers
 	overtaken bool                  // a slot has changed hands between two probes
 }
@@ -53,14 +53,14 @@ func newProber(m *Semaphore, size *sizeWatch) prober {
 // without a request.
 func (p *prober) allLocal() bool {
 	for i := range p.n {
-		if !p.s.gates.state(p.slot(i)).inUse {
+		if !p.s.locals.state(p.slot(i)).inUse {
 			return false
 		}
 	}
 	return true
 }
 
-// probe returns those of the slots that look free, in the same order, and whether the door is held.
+// probe returns those of the slots that look free, in the same order, and whether the queue lock is held.
 // If ok is false the caller tries the slots themselves, which also tells it what is wrong.
 func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {
 	if p.state == probesOff {
@@ -70,7 +70,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	for j, i := range slots {
 		keys[j] = p.slot(i)
 	}
-	keys = append(keys, p.door())
+	keys = append(keys, p.queueLock())
 	stamps, err := p.s.probe(ctx, keys)
 	if err != nil || len(stamps) != len(keys) {
 		p.state = probesOn
@@ -91,11 +91,11 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 		p.s.acquirer.EndOutage()
 	}
 	p.size.crowded.Store(2*len(free) < len(slots))
-	doorStamp := stamps[len(slots)]
-	return free, doorStamp != 0, true
+	queueStamp := stamps[len(slots)]
+	return free, queueStamp != 0, true
 }
 
-// noteStamp compares the stamp of a held slot with its last one, if the caller holds the door.
+// noteStamp compares the stamp of a held slot with its last one, if the caller holds the queue lock.
 func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	if p.stamps == nil {
 		return
@@ -106,7 +106,7 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	p.stamps[slot] = stamp
 }
 
-// suffices reports whether the holder of the door, which has waited for so long, can go on probing
+// suffices reports whether the holder of the queue lock, which has waited for so long, can go on probing
 // in place of queueing for slots. Others may take each slot between two probes. Only a queue
 // prevents that, so a waiter that has seen it happen queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
@@ -130,7 +130,7 @@ func (p *prober) longestPause() time.Duration {
 // hasUnused reports whether the session has a lease of key that no hold uses. Its next Lock takes
 // that lease over or completes its release, so the key is as good as free.
 func (s *Session) hasUnused(key string) bool {
-	return s.gates.state(key).lingers || s.leases.Releasing(key)
+	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }
 
 // probe calls the backend's Probe. The result is only a hint, so it does not wait long for it.

@@ -35,6 +35,6 @@ type holdKind uint8
 
 const (
 	handleHold      holdKind = iota // the caller
-	currentHold                     // the gate, where Leased.Unlock finds it
+	currentHold                     // the local lock, where Leased.Unlock finds it
 	provisionalHold                 // nobody yet: see lease.Claim
 )

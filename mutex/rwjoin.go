@@ -11,10 +11,10 @@ import (
 )
 
 // This file decides whether a reader joins a lease that its session has, or makes way for writers.
-// Exclusion does not depend on it, since a cohort admits readers only while its lease is valid.
+// Exclusion does not depend on it, since a reader group admits readers only while its lease is valid.
 
-// join returns a hold in the older cohort, or nil and nil if the caller has to ask for a lease.
-func (c *readCall) join(older *cohort) (*Hold, error) {
+// join returns a hold in the older reader group, or nil and nil if the caller has to ask for a lease.
+func (c *readCall) join(older *localReaders) (*Hold, error) {
 	if older.shared {
 		return c.joinShared(older), nil
 	}
@@ -25,8 +25,8 @@ func (c *readCall) join(older *cohort) (*Hold, error) {
 // knows all reasons to stop readers, such as other processes that wait for room.
 const acquireEvery = 5 * time.Second
 
-// clearance is the evidence that a shared lease still exists, and that no writer waits for it.
-type clearance struct {
+// writerCheck caches the evidence that a shared lease still exists, and that no writer waits for it.
+type writerCheck struct {
 	openUntil  time.Duration // readers join without a request before this time
 	acquireAt  time.Duration // from this time on, Inspect is not enough
 	blindUntil time.Duration // Inspect could not tell, and is not called before this time
@@ -37,7 +37,7 @@ type clearance struct {
 }
 
 // confirm notes that another grant has had the token of the lease.
-func (c *clearance) confirm(now, openFor time.Duration) {
+func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.openUntil = now + openFor
 	c.acquireAt = now + acquireEvery
 	c.confirmed = c.lastSeen
@@ -45,14 +45,14 @@ func (c *clearance) confirm(now, openFor time.Duration) {
 
 // contradicted reports whether the token that Inspect shows has changed since it was confirmed. A grant can't
 // settle that: in a move it has the token of one store, and the other may have lost the lease.
-func (c *clearance) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
+func (c *writerCheck) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
 
 // renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
 func (c *readCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
 // joinShared joins by reading from the store, where a second lease would cost two writes.
-func (c *readCall) joinShared(older *cohort) *Hold {
-	known := &older.clearance
+func (c *readCall) joinShared(older *localReaders) *Hold {
+	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
 	if now < known.openUntil && !c.try() { // a try promises to fail if a writer waits
 		return older.admit(c.opts)
@@ -78,14 +78,14 @@ func (c *readCall) joinShared(older *cohort) *Hold {
 		return nil
 	}
 	known.lastSeen = seen.Token
-	sameReaders := seen.Token == older.carrier.Token() || seen.Token == known.confirmed
+	sameReaders := seen.Token == older.sharedLease.Token() || seen.Token == known.confirmed
 	intact := sameReaders && seen.Readers > 0 && !seen.Revoked
 	writerMayWait := seen.Waiting > seen.WaitingReaders
 	if !intact || writerMayWait {
 		return nil
 	}
 	known.openUntil = now + c.opts.HandOver
-	c.s.runs.granted(c.key, older.carrier.Token(), now)
+	c.s.runs.granted(c.key, older.sharedLease.Token(), now)
 	return older.admit(c.opts)
 }
 
@@ -101,8 +101,8 @@ const (
 // drain returns the rest and the length of the time in which an exclusive lease admits no readers, or zeros.
 // Nobody can see whether another process waits for it. So it drains whenever its age has doubled, for an
 // eighth of that age, which in the end is long enough for any readers.
-func (c *cohort) drain(now time.Duration) (left, length time.Duration) {
-	granted := c.carrier.section.Status().Since
+func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
+	granted := rs.sharedLease.inner.Status().Since
 	if now-granted < firstDrain {
 		return 0, 0
 	}
@@ -113,14 +113,14 @@ func (c *cohort) drain(now time.Duration) (left, length time.Duration) {
 	left = began + length - now
 
 	// A reader that had already read for as long as the drain lasts would probably outlast it.
-	if left <= 0 || c.members.HasReaderSince(began-length) {
+	if left <= 0 || rs.members.HasReaderSince(began-length) {
 		return 0, 0
 	}
 	return left, length
 }
 
-// joinExclusive joins a cohort whose lease is not shared.
-func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
+// joinExclusive joins a reader group whose lease is not shared.
+func (c *readCall) joinExclusive(older *localReaders) (*Hold, error) {
 	left, length := older.drain(c.s.clock.Elapsed())
 	if left == 0 {
 		return older.admit(c.opts), nil
@@ -137,7 +137,7 @@ func (c *readCall) joinExclusive(older *cohort) (*Hold, error) {
 		return older.admit(c.opts), nil
 	case <-older.gone: // the lease has drained, so other processes get their chance
 		sleep.For(ctx, min(length, maxGap))
-	case <-older.carrier.Lost():
+	case <-older.sharedLease.Lost():
 	case <-ctx.Done():
 	}
 	return nil, c.cancelled()

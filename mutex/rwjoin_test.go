@@ -180,8 +180,8 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 				}
 				synctest.Wait()
 				free(t, store.Backend)
-				if acquires, gates := store.acquires.Load(), m.Session().Gates(); acquires != wantAcquires || gates != 0 {
-					t.Errorf("got %d Acquires and %d gates, want %d and none", acquires, gates, wantAcquires)
+				if acquires, locals := store.acquires.Load(), m.Session().LocalLocks(); acquires != wantAcquires || locals != 0 {
+					t.Errorf("got %d Acquires and %d local locks, want %d and none", acquires, locals, wantAcquires)
 				}
 			})
 		})
@@ -214,7 +214,7 @@ func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
 	})
 }
 
-// After a slow write, each reader that passes the gate has less time left than one request takes.
+// After a slow write, each reader that takes the local lock has less time left than one request takes.
 func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 	for name, writers := range map[string]func(backend.Backend) backend.Backend{
 		"writer queues": func(b backend.Backend) backend.Backend { return b },

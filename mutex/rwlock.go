@@ -7,17 +7,17 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// read gets a reader's hold. A reader passes the gate as a writer does, and then gets a place in a
-// cohort (rwgate.go), for itself and for the readers that wait right behind it.
+// read gets a reader's hold. A reader takes the local lock as a writer does, and then joins or begins a
+// reader group (rwlocal.go), for itself and for the readers that wait right behind it.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 	for {
 		h, err := s.readOnce(ctx, r)
 		if err != nil {
 			return nil, err
 		}
-		if status := h.section.Status(); !status.Over {
+		if status := h.inner.Status(); !status.Over {
 			if r.kind == currentHold {
-				s.gates.putCurrentReader(h, status.Limit)
+				s.locals.putCurrentReader(h, status.Limit)
 			}
 			return h, nil
 		}
@@ -31,7 +31,7 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	for outer := range ancestors(ctx) {
 		if outer.reader && outer.s == s && outer.Key() == r.key {
 			h, nested := newReader(s, r.opts)
-			if outer.section.Nest(nested) {
+			if outer.inner.Nest(nested) {
 				return h, nil
 			}
 		}
@@ -53,8 +53,8 @@ type readCall struct {
 
 // obtain returns the caller's hold, and gives the readers behind it theirs.
 func (c *readCall) obtain() (*Hold, error) {
-	older := c.s.gates.newestCohort(c.passage.gate, c.opts.TTL)
-	if older != nil && older.carrier.Err() == nil {
+	older := c.s.locals.newestReaders(c.local.lock, c.opts.TTL)
+	if older != nil && older.sharedLease.Err() == nil {
 		if h, err := c.join(older); h != nil || err != nil {
 			return h, err
 		}
@@ -63,33 +63,33 @@ func (c *readCall) obtain() (*Hold, error) {
 	if err := c.passTurnstile(); err != nil {
 		return nil, err
 	}
-	carrier, err := c.lockCall.obtain()
+	sharedLease, err := c.lockCall.obtain()
 	if err != nil {
 		return nil, err
 	}
 	shared := c.call.Findings().Shared
 	if shared {
-		c.s.runs.granted(c.key, carrier.Token(), c.s.clock.Elapsed())
+		c.s.runs.granted(c.key, sharedLease.Token(), c.s.clock.Elapsed())
 	}
 
 	// If the readers can move under the older lease, the process takes only one entry in the store.
-	if shared && older != nil && older.confirmedBy(carrier.Token()) && c.renews() {
-		older.clearance.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
+	if shared && older != nil && older.confirmedBy(sharedLease.Token()) && c.renews() {
+		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
-			c.spare = carrier
+			c.spare = sharedLease
 			return h, nil
 		}
 	}
-	return c.beginCohort(carrier, shared), nil
+	return c.beginReaderGroup(sharedLease, shared), nil
 }
 
-// beginCohort makes a cohort of the caller, whose hold it returns, and the readers behind it.
-func (c *readCall) beginCohort(carrier *Hold, shared bool) *Hold {
-	readers := &cohort{carrier: carrier, gate: c.passage.gate, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
-	readers.clearance.acquireAt = c.s.clock.Elapsed() + acquireEvery
-	c.s.gates.addCohort(readers)
+// beginReaderGroup makes a reader group of the caller, whose hold it returns, and the readers behind it.
+func (c *readCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
+	readers := &localReaders{sharedLease: sharedLease, localLock: c.local.lock, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
+	readers.writerCheck.acquireAt = c.s.clock.Elapsed() + acquireEvery
+	c.s.locals.addReaders(readers)
 	h, first := newReader(c.s, c.opts)
-	readers.members.Begin(c.ctx, &carrier.section, readers, first)
+	readers.members.Begin(c.ctx, &sharedLease.inner, readers, first)
 	return h
 }
 
@@ -119,7 +119,7 @@ func (c *readCall) giveBackSpare(h *Hold) {
 
 // unlockReader is RUnlock.
 func (l *Leased) unlockReader(ctx context.Context) error {
-	h := l.s.gates.takeCurrentReader(l.key)
+	h := l.s.locals.takeCurrentReader(l.key)
 	if h == nil {
 		return fail.WithKey("unlock", l.key, ErrNotLocked)
 	}

@@ -108,8 +108,8 @@ func TestFreeReadCycleTakesTwoRequests(t *testing.T) {
 		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
 			t.Errorf("the requests were %v", got)
 		}
-		if gates := m.Session().Gates(); gates != 0 {
-			t.Errorf("%d gates are left", gates)
+		if locals := m.Session().LocalLocks(); locals != 0 {
+			t.Errorf("%d local locks are left", locals)
 		}
 		free(t, n)
 	})
@@ -380,8 +380,8 @@ func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
 			time.Sleep(10 * ms)
 			free(t, n.Inner)
 		}
-		if gates := m.Session().Gates(); gates != 0 {
-			t.Errorf("%d gates are left", gates)
+		if locals := m.Session().LocalLocks(); locals != 0 {
+			t.Errorf("%d local locks are left", locals)
 		}
 	})
 }

@@ -100,13 +100,13 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	if err := m.validate(); err != nil {
 		return SemaphoreInspection{}, err
 	}
-	door, err := m.s.Inspect(ctx, m.door())
+	queueLock, err := m.s.Inspect(ctx, m.queueLock())
 	if err != nil {
 		return SemaphoreInspection{}, m.named(err)
 	}
-	waiting := m.s.gates.state(m.door()).waiters
-	if door.Held { // its holder waits for slots
-		waiting += 1 + max(door.Waiting, 0)
+	waiting := m.s.locals.state(m.queueLock()).waiters
+	if queueLock.Held { // its holder waits for slots
+		waiting += 1 + max(queueLock.Waiting, 0)
 	}
 	held, err := m.inspectSlots(ctx)
 	if err != nil {
@@ -180,7 +180,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 		return nil, m.named(c.callerError(ctx, err))
 	}
 	// The slots end together, so one of them tells when the watch is not needed any more.
-	hs.parts[0].section.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
+	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())
 		hs.slots = append(hs.slots, i)
@@ -200,7 +200,7 @@ func (m *Semaphore) ownSlots(ctx context.Context) int {
 	return len(own)
 }
 
-// named makes the error of a slot or of the door name the semaphore.
+// named makes the error of a slot or of the queue lock name the semaphore.
 func (m *Semaphore) named(err error) error {
 	if e, ok := err.(*backend.Error); ok { //nolint:errorlint // what it wraps stays
 		own := *e
@@ -213,7 +213,9 @@ func (m *Semaphore) named(err error) error {
 	return err
 }
 
-func (m *Semaphore) door() string      { return auxiliaryKey(m.key, "#door") }
+// queueLock returns the key of the lock at which waiters queue. "#door" is its stored name.
+func (m *Semaphore) queueLock() string { return auxiliaryKey(m.key, "#door") }
+
 func (m *Semaphore) slot(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
 // auxiliaryKey returns the key of a lock that serves the lock or the semaphore of key. If there is no

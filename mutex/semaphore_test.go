@@ -107,7 +107,7 @@ func TestWriterAmongReaders(t *testing.T) {
 	})
 }
 
-// A slot, or the door, is lost while the other slot is waited for: all are given back, and
+// A slot, or the queue lock, is lost while the other slot is waited for: all are given back, and
 // it starts anew.
 func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 	for _, part := range []string{"pool#0", "pool#door"} {

@@ -95,7 +95,7 @@ func (o *settings) forReader() *settings {
 	return &reader
 }
 
-// auxiliary returns the settings for a lock that only serves another, such as a semaphore's door.
+// auxiliary returns the settings for a lock that only serves another, such as a semaphore's queue lock.
 func (o *settings) auxiliary(label string) *settings {
 	aux := *o
 	aux.MinHold = 0

@@ -27,8 +27,8 @@ type semaphoreID struct {
 // sizeWatch finds out whether another process uses a semaphore with another n. It runs on a timer
 // while the session uses the semaphore, and delays no caller.
 //
-// Two locks, key#n1 and key#n2, serve as notice boards. A session's n belongs on the first board that
-// has no other n. If that board is free, a session in sustained use takes it, and describes it with
+// Two locks, key#n1 and key#n2, serve as markers. A session's n belongs on the first marker that
+// has no other n. If that marker is free, a session in sustained use takes it, and describes it with
 // its n. So while two values are in use, every session sees both, and a brief use costs one read.
 type sizeWatch struct {
 	m        *Semaphore
@@ -38,11 +38,11 @@ type sizeWatch struct {
 	scanned  time.Time    // when a waiter last tried all slots; likewise
 	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
 	reported atomic.Bool
-	turn     doorTurn
+	kept     keptQueueLock
 
 	// Only check uses these, and it never runs twice at once.
-	notice *Hold // of the board that this session holds, or nil
-	other  int   // another n that the boards showed last time, or zero
+	announcement *Hold // of the marker that this session holds, or nil
+	other        int   // another n that the markers showed last time, or zero
 }
 
 // sizeWatches has the running watches of one session.
@@ -81,7 +81,7 @@ func (w *sizeWatch) claimScan() bool {
 	return due
 }
 
-// check reads the boards. Then it plans the next check, or ends the watch if nobody needs it.
+// check reads the markers. Then it plans the next check, or ends the watch if nobody needs it.
 func (w *sizeWatch) check() {
 	needed, sustained := w.takeUsage()
 	defer func() {
@@ -121,7 +121,7 @@ func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	return true, lastUse.Sub(w.began) >= sizeCheck
 }
 
-// update reads the boards, and announces or withdraws this session's n. It returns another n that is
+// update reads the markers, and announces or withdraws this session's n. It returns another n that is
 // in use, or zero; ok is false if it could not tell.
 func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	s := w.m.s
@@ -135,32 +135,32 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		w.withdraw(ctx)
 		return 0, false
 	}
-	if w.notice != nil && w.notice.Err() != nil {
-		w.withdraw(ctx) // it was lost, and is posted anew
+	if w.announcement != nil && w.announcement.Err() != nil {
+		w.withdraw(ctx) // it was lost, and is made anew
 	}
-	return w.readBoards(ctx, sustained)
+	return w.readMarkers(ctx, sustained)
 }
 
-// readBoards is update for a watch that is needed. It moves this session's notice to where it belongs.
-func (w *sizeWatch) readBoards(ctx context.Context, sustained bool) (other int, ok bool) {
+// readMarkers is update for a watch that is needed. It moves this session's announcement to where it belongs.
+func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int, ok bool) {
 	s := w.m.s
-	announced := false // by an earlier board
-	for _, board := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
-		if w.notice != nil && w.notice.Key() == board {
+	announced := false // by an earlier marker
+	for _, marker := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
+		if w.announcement != nil && w.announcement.Key() == marker {
 			if announced {
 				w.withdraw(ctx)
 			}
 			announced = true
 			continue
 		}
-		seen, err := s.Inspect(ctx, board)
+		seen, err := s.Inspect(ctx, marker)
 		switch {
 		case err != nil:
 			return 0, false // the callers of the semaphore see an outage themselves
 		case !seen.Held:
 			if sustained && !announced && !s.leases.Anonymous() {
 				w.withdraw(ctx)
-				w.post(ctx, board)
+				w.announce(ctx, marker)
 			}
 			return other, true
 		case seen.Holder == nil:
@@ -178,20 +178,20 @@ func (w *sizeWatch) readBoards(ctx context.Context, sustained bool) (other int, 
 	return other, true
 }
 
-// post tries to take a free board, and describes it with this session's n.
-func (w *sizeWatch) post(ctx context.Context, board string) {
+// announce tries to take a free marker, and describes it with this session's n.
+func (w *sizeWatch) announce(ctx context.Context, marker string) {
 	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabel, w.m.n))
-	h, err := w.m.s.lock(ctx, request{key: board, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
+	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
 	if err == nil {
-		w.notice = h
-		h.section.Describe(ctx)
+		w.announcement = h
+		h.inner.Describe(ctx)
 	}
 }
 
-// withdraw gives up the board that this session holds, if any.
+// withdraw gives up the marker that this session holds, if any.
 func (w *sizeWatch) withdraw(ctx context.Context) {
-	if h := w.notice; h != nil {
-		w.notice = nil
+	if h := w.announcement; h != nil {
+		w.announcement = nil
 		_ = h.Unlock(ctx) // the release of a provisional hold goes on in the background
 	}
 }

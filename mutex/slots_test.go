@@ -164,18 +164,18 @@ func TestBothSidesReportAnotherN(t *testing.T) {
 	})
 }
 
-// boardCounter counts the calls for the notice boards of semaphores.
-type boardCounter struct {
+// markerCounter counts the calls for the markers of semaphores.
+type markerCounter struct {
 	*memory.Backend
 	reads, writes atomic.Int32
 }
 
-func (b *boardCounter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (b *markerCounter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	b.reads.Add(1)
 	return b.Backend.Inspect(ctx, key)
 }
 
-func (b *boardCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *markerCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if strings.Contains(want.Key, "#n") {
 		b.writes.Add(1)
 	}
@@ -184,15 +184,15 @@ func (b *boardCounter) Acquire(ctx context.Context, want backend.Lease) (backend
 
 func TestBriefUseCostsOneRead(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		b := &boardCounter{Backend: memory.New(nil)}
+		b := &markerCounter{Backend: memory.New(nil)}
 		wantNoErr(t, newSession(t, b, nil).Semaphore("k", 3).Do(t.Context(), 1, func(context.Context) error { time.Sleep(900 * ms); return nil }))
 		if time.Sleep(time.Minute); b.reads.Load() != 1 || b.writes.Load() != 0 {
-			t.Errorf("%d reads and %d writes of the boards, want 1 and 0", b.reads.Load(), b.writes.Load())
+			t.Errorf("%d reads and %d writes of the markers, want 1 and 0", b.reads.Load(), b.writes.Load())
 		}
 	})
 }
 
-// The session that came second has to move to the first board, which is all that a brief user reads.
+// The session that came second has to move to the first marker, which is all that a brief user reads.
 func TestBriefUserNoticesAnotherN(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
@@ -210,7 +210,7 @@ func TestBriefUserNoticesAnotherN(t *testing.T) {
 	})
 }
 
-func TestLargerNPassesASmallerOneAtTheDoor(t *testing.T) {
+func TestLargerNPassesASmallerOneThatHasTheQueueLock(t *testing.T) {
 	for weight := 1; weight <= 2; weight++ {
 		bubble(t, func(t *testing.T) {
 			b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}

@@ -67,8 +67,8 @@ func TestAHoldGoesOnInAnotherProcess(t *testing.T) {
 		}
 		_, err = worker.Import(t.Context(), c)
 		wantErr(t, err, mutex.ErrLost)
-		if n := worker.Gates(); n != 0 {
-			t.Errorf("%d gates are left", n)
+		if n := worker.LocalLocks(); n != 0 {
+			t.Errorf("%d local locks are left", n)
 		}
 	})
 }
@@ -87,7 +87,7 @@ func TestACredentialEndsWithItsTime(t *testing.T) {
 }
 
 // Within one session too: Import does not stand behind the giver, who has yet to unlock.
-func TestImportDoesNotWaitAtTheGate(t *testing.T) {
+func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
 		if err := m.Lock(t.Context()); err != nil {

@@ -194,7 +194,7 @@ func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
 }
 
 // A quorum and a move have Wait even if their stores have none, or forget the writer at each poll.
-func TestReadersLetInAWriterWhoseWaitKeepsNoPlace(t *testing.T) {
+func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 	hidden := func() backend.Backend { return threeVerbs{memory.New(nil)} }
 	quorumOf := func(t *testing.T, nodes ...backend.Backend) backend.Backend {
 		q, err := quorum.New(nodes, nil)

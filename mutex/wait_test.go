@@ -129,7 +129,7 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 				synctest.Wait()
 				free(t, w.Inner)
 				if got := len(w.Calls("release")); got != 1 {
-					t.Errorf("%d releases; want one, of the place in line", got)
+					t.Errorf("%d releases; want one, of the queue entry", got)
 				}
 				time.Sleep(time.Second)
 				h := hold(t, m) // free now: no wait
@@ -141,7 +141,7 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 	}
 }
 
-func TestWaiterThatGivesUpLeavesTheLine(t *testing.T) {
+func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, _ := newWaiting(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) { return l, silence(ctx, l) })
@@ -157,7 +157,7 @@ func TestWaiterThatGivesUpLeavesTheLine(t *testing.T) {
 }
 
 // The same while it rests between two attempts.
-func TestWaiterThatGivesUpAfterARefusalLeavesTheLine(t *testing.T) {
+func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w, _ := newWaiting(t)
 		w.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
@@ -170,7 +170,7 @@ func TestWaiterThatGivesUpAfterARefusalLeavesTheLine(t *testing.T) {
 		synctest.Wait()
 		got, asked := w.Calls("release"), w.Calls("acquire")
 		if last := asked[len(asked)-1]; len(got) != 1 || got[0].Lease.Owner != last.Lease.Owner || got[0].Lease.Ticket != "seven" {
-			t.Errorf("released %+v; want the place in line, %+v", got, last)
+			t.Errorf("released %+v; want the queue entry, %+v", got, last)
 		}
 	})
 }

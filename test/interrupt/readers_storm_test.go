@@ -19,25 +19,25 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A carrier takes one request of a process to its store, and returns the error that the process sees.
-type carrier func(ctx context.Context, request func() error) error
+// A transport takes one request of a process to its store, and returns the error that the process sees.
+type transport func(ctx context.Context, request func() error) error
 
 // stormStores return a function that connects one more process.
-var stormStores = map[string]func() func(carrier) backend.Backend{
-	"memory":            func() func(carrier) backend.Backend { return stormNode(memory.New(nil)) },
-	"exclusive":         func() func(carrier) backend.Backend { return stormNode(exclusive{memory.New(nil)}) },
-	"cas":               func() func(carrier) backend.Backend { return stormTable(true) },
-	"cas-without-clock": func() func(carrier) backend.Backend { return stormTable(false) },
-	"quorum": func() func(carrier) backend.Backend {
+var stormStores = map[string]func() func(transport) backend.Backend{
+	"memory":            func() func(transport) backend.Backend { return stormNode(memory.New(nil)) },
+	"exclusive":         func() func(transport) backend.Backend { return stormNode(exclusive{memory.New(nil)}) },
+	"cas":               func() func(transport) backend.Backend { return stormTable(true) },
+	"cas-without-clock": func() func(transport) backend.Backend { return stormTable(false) },
+	"quorum": func() func(transport) backend.Backend {
 		a, b, c := stormNode(memory.New(nil)), stormNode(memory.New(nil)), stormNode(memory.New(nil))
-		return func(carry carrier) backend.Backend {
+		return func(carry transport) backend.Backend {
 			return must(quorum.New([]backend.Backend{a(carry), b(carry), c(carry)}, nil))
 		}
 	},
 }
 
-func stormNode(node backend.Backend) func(carrier) backend.Backend {
-	return func(carry carrier) backend.Backend {
+func stormNode(node backend.Backend) func(transport) backend.Backend {
+	return func(carry transport) backend.Backend {
 		return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (r backend.Reply, _ error) {
 			var answer error
 			if err := carry(ctx, func() error { r, answer = c.Next(ctx); return nil }); err != nil {
@@ -56,14 +56,14 @@ func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 	return e.Backend.Acquire(ctx, want)
 }
 
-func stormTable(clock bool) func(carrier) backend.Backend {
+func stormTable(clock bool) func(transport) backend.Backend {
 	table := &jobTable{rows: map[string]cas.Entry{}}
-	return func(carry carrier) backend.Backend { return must(cas.New(farTable{table, carry, clock}, nil)) }
+	return func(carry transport) backend.Backend { return must(cas.New(farTable{table, carry, clock}, nil)) }
 }
 
 type farTable struct {
 	table *jobTable
-	carry carrier
+	carry transport
 	clock bool
 }
 
@@ -94,8 +94,8 @@ type storm struct {
 
 const stormTTL = 2 * time.Second
 
-// carrier loses requests and replies, and pauses its process for longer than a term.
-func (s *storm) carrier(dead *atomic.Bool) carrier {
+// transport loses requests and replies, and pauses its process for longer than a term.
+func (s *storm) transport(dead *atomic.Bool) transport {
 	var resumes atomic.Int64
 	return func(ctx context.Context, request func() error) error {
 		roll := rand.IntN(400)
@@ -154,10 +154,10 @@ func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 
 // process has two readers, and a writer if it writes. It ends with ctx, or once the storm is over and each of them has had
 // three more turns.
-func (s *storm) process(ctx context.Context, connect func(carrier) backend.Backend, writes bool) {
+func (s *storm) process(ctx context.Context, connect func(transport) backend.Backend, writes bool) {
 	var dead atomic.Bool
 	defer context.AfterFunc(ctx, func() { dead.Store(true) })()
-	b := connect(s.carrier(&dead))
+	b := connect(s.transport(&dead))
 	locks := must(mutex.NewSession(b, &mutex.Options{TTL: stormTTL, Patience: time.Hour, Report: func(string, error) {}}))
 	var callers sync.WaitGroup
 	for _, writes := range []bool{false, false, writes} {
@@ -204,7 +204,7 @@ func TestReadersAndWritersInAStorm(t *testing.T) {
 	}
 }
 
-func runStorm(t *testing.T, connect func(carrier) backend.Backend) {
+func runStorm(t *testing.T, connect func(transport) backend.Backend) {
 	s := &storm{t: t, inside: map[*mutex.Hold]bool{}}
 	ctx, cancel := context.WithTimeout(t.Context(), forever)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 // Every edit of package mutex is in this file.
 var mutexPkg = scope{dir: "mutex"}
 
-var faultsInMutex = slices.Concat(holds, turns, lingers, asleep, several, jobs, attempts, moves, cohorts)
+var faultsInMutex = slices.Concat(holds, turns, lingers, asleep, several, jobs, attempts, moves, readerGroups)
 
 // acceptLateGrant takes out the check that a lease is valid when a hold begins.
 var acceptLateGrant = edit{mutexPkg, "case tooLate:", "case tooLate && false:"}
@@ -34,49 +34,49 @@ var holds = []fault{
 		{mutexPkg.in("stateEnd"), "- LossMargin", "+ time.Second"},
 	}},
 	{"a hold has no longest time", sim.Told, 300, []edit{
-		{mutexPkg.in("validUntil"), "s.maxHoldEnd", "Unbounded"},
+		{mutexPkg.in("validUntil"), "h.maxHoldEnd", "Unbounded"},
 	}},
 	{"renewals go on after Unlock", sim.Protocol, 300, []edit{
-		{mutexPkg, "k.afterSection(", "l := k.term.Lease\ntime.AfterFunc(max(k.renewAt-now.At, 1), func() { _ = k.pool.cfg.Backend.Renew(k.pool.background, l) })\nk.afterSection("},
+		{mutexPkg, "m.afterHold(", "l := m.term.Lease\ntime.AfterFunc(max(m.renewAt-now.At, 1), func() { _ = m.pool.cfg.Backend.Renew(m.pool.background, l) })\nm.afterHold("},
 	}},
 	{"the least time is not kept", sim.Exclusion, 1500, []edit{
-		{mutexPkg.in("afterSection"), "now.At < s.minHoldEnd", "false"},
+		{mutexPkg.in("afterHold"), "now.At < h.minHoldEnd", "false"},
 	}},
 }
 
 // turns are faults in how a lease is passed from one goroutine to the next.
 var turns = []fault{
 	{"the next turn has the same token", sim.Tokens, 500, []edit{
-		{mutexPkg, "k.nextToken++", ""},
+		{mutexPkg, "m.nextToken++", ""},
 	}},
 	{"a lease is handed on past its validity", sim.Truth, 3000, []edit{
-		{mutexPkg.in("mayHandOver"), "k.policy.WorthHolding(", "true || k.policy.WorthHolding("},
+		{mutexPkg.in("mayHandOver"), "m.policy.WorthHolding(", "true || m.policy.WorthHolding("},
 		acceptLateGrant,
 	}},
 	{"a turn takes tokens that were never got", sim.Truth, 500, []edit{
 		{mutexPkg, "return ErrNoToken", ""},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
-		{mutexPkg, "k.raises++", "k.raises++\nk.term.Start.At = k.elapsed()"},
+		{mutexPkg, "m.raises++", "m.raises++\nm.term.Start.At = m.elapsed()"},
 	}},
 	{"a lease that is handed on is released", sim.Protocol, 500, []edit{
-		{mutexPkg, "k.enter(idle)", "k.enter(idle)\nif p, l := k.pool, k.term.Lease; answer == Awaited && p.cfg.Work.Join() {\ngo func() { defer p.cfg.Work.End(); _ = p.cfg.Backend.Release(p.background, l) }()\n}"},
+		{mutexPkg, "m.enter(idle)", "m.enter(idle)\nif p, l := m.pool, m.term.Lease; answer == Awaited && p.cfg.Work.Join() {\ngo func() { defer p.cfg.Work.End(); _ = p.cfg.Backend.Release(p.background, l) }()\n}"},
 	}},
 }
 
 // lingers are faults in how a lease waits for the session's next goroutine.
 var lingers = []fault{
 	{"what lingered is released from whoever took it", sim.Validity, 500, []edit{
-		{mutexPkg.in("handOver"), "k.lingerEnd =", "l := k.term.Lease\ntime.AfterFunc(linger, func() { _ = k.pool.cfg.Backend.Release(k.pool.background, l) })\nk.lingerEnd ="},
+		{mutexPkg.in("handOver"), "m.lingerEnd =", "l := m.term.Lease\ntime.AfterFunc(linger, func() { _ = m.pool.cfg.Backend.Release(m.pool.background, l) })\nm.lingerEnd ="},
 	}},
 	{"what lingers is taken with the last holder's token", sim.Tokens, 500, []edit{
-		{mutexPkg.in("handOver"), "k.lingerEnd =", "k.nextToken = s.token\nk.lingerEnd ="},
+		{mutexPkg.in("handOver"), "m.lingerEnd =", "m.nextToken = h.token\nm.lingerEnd ="},
 	}},
 	{"what lingers is never released", sim.Quiet, 500, []edit{
-		{mutexPkg.in("runOut"), "k.discard(", "k.enter(done)\n_ = ("},
+		{mutexPkg.in("runOut"), "m.discard(", "m.enter(done)\n_ = ("},
 	}},
 	{"Close leaves what lingers", sim.Quiet, 500, []edit{
-		{mutexPkg.in("loseByClose"), "k.state == idle", "false"},
+		{mutexPkg.in("loseByClose"), "m.state == idle", "false"},
 	}},
 }
 
@@ -86,14 +86,14 @@ var asleep = []fault{
 		{clockPkg, "slept >= minSuspension {", "slept < 0 {"},
 	}},
 	{"a grant does not know of a sleep on its way", sim.Told, 3000, []edit{
-		{mutexPkg.in("granted"), "t := p.want", "t := p.want\nt.Start.Suspended = p.client.cfg.Clock.Now().Suspended"},
+		{mutexPkg.in("granted"), "t := a.want", "t := a.want\nt.Start.Suspended = a.client.cfg.Clock.Now().Suspended"},
 	}},
 }
 
 // several are faults in how several locks are taken at once.
 var several = []fault{
-	{"a semaphore has no door", sim.Progress, 300, []edit{
-		{mutexPkg, "c.waitAtDoor(ctx)", "error(nil)"},
+	{"a semaphore has no queue lock", sim.Progress, 300, []edit{
+		{mutexPkg, "c.waitForQueueLock(ctx)", "error(nil)"},
 	}},
 	{"a semaphore has a slot too many", sim.Limit, 300, []edit{
 		{mutexPkg, "c.next = (c.next + 1) % c.n", "c.next = (c.next + 1) % (c.n + 1)"},
@@ -114,7 +114,7 @@ var several = []fault{
 // jobs are faults in how one of many hosts does a job, or leads.
 var jobs = []fault{
 	{"what MinHold keeps is not renewed", sim.Exclusion, 300, []edit{
-		{mutexPkg.in("extend"), "return k.pool.sendPark(", "if before.state == minHolding {\nr.parked = true\nreturn nil\n}\nreturn k.pool.sendPark("},
+		{mutexPkg.in("extend"), "return m.pool.sendPark(", "if before.state == minHolding {\nr.parked = true\nreturn nil\n}\nreturn m.pool.sendPark("},
 	}},
 	{"who lost the lock does not lead again", sim.Truth, 300, []edit{
 		{mutexPkg, "if !lost {", "if lost = false; !lost {"},
@@ -127,10 +127,10 @@ var jobs = []fault{
 // attempts are faults in how an attempt is cleaned up.
 var attempts = []fault{
 	{"nothing is released after an attempt was cancelled", sim.Quiet, 300, []edit{
-		{mutexPkg.in("Run"), "c.leavePlace(hooks)", ""},
+		{mutexPkg.in("Run"), "c.passOnOrAbandon(hooks)", ""},
 	}},
 	{"an owner is used again after its release", sim.Protocol, 300, []edit{
-		{mutexPkg.in("wait"), "c.place.drawOwner()", ""},
+		{mutexPkg.in("wait"), "c.attempt.drawOwner()", ""},
 	}},
 }
 
@@ -141,7 +141,7 @@ var moves = []fault{
 		{mutexPkg.in("sendTransfer"), "Transfer(bypass.WithReport(ctx, cfg.Report), exported,", "Acquire(bypass.WithReport(ctx, cfg.Report),"},
 	}},
 	{"an exported hold is released by Unlock", sim.Truth, 300, []edit{
-		{mutexPkg.in("Export"), "k.enter(done)", "k.enter(releasePending)"},
+		{mutexPkg.in("Export"), "m.enter(done)", "m.enter(releasePending)"},
 	}},
 	{"a revocation does not wait for the end of the term", sim.Exclusion, 300, []edit{
 		{mutexPkg, "sleep.For(ctx, left+backend.Drift(left))", "sleep.For(ctx, 1)"},
@@ -149,13 +149,13 @@ var moves = []fault{
 	}},
 }
 
-// cohorts are faults in how the readers of a session share a lease.
-var cohorts = []fault{
+// readerGroups are faults in how the readers of a session share a lease.
+var readerGroups = []fault{
 	{"the first reader to unlock releases the lease", sim.Apart, 300, []edit{
-		{mutexPkg.in("unlock"), "if c.last != s {", "if c.last != s {\nl := c.keeper.term.Lease\nc.keeper.withoutLock(func() { _ = c.keeper.pool.cfg.Backend.Release(ctx, l) })"},
+		{mutexPkg.in("unlock"), "if g.last != h {", "if g.last != h {\nl := g.manager.term.Lease\ng.manager.withoutLock(func() { _ = g.manager.pool.cfg.Backend.Release(ctx, l) })"},
 	}},
 	{"readers outlive their lease", sim.Progress, 300, []edit{
-		{mutexPkg.in("Begin"), "func(error) { c.loseAll() }", "func(error) {}"},
+		{mutexPkg.in("Begin"), "func(error) { g.loseAll() }", "func(error) {}"},
 	}},
 	{"a writer does not wait for local readers that lost their lease", sim.Apart, 300, []edit{
 		{mutexPkg.in("accept"), "hooks.Obstacle() != nil", "false"},
@@ -165,7 +165,7 @@ var cohorts = []fault{
 // namedInMutex continues named.
 var namedInMutex = []schedule{
 	{"a floor that was handed out", "mutex", "TestRaiseAfterALossGivesNoTokens", "there in between", []edit{
-		{mutexPkg, "max(k.nextToken, lowestSafe)", "min(k.nextToken, lowestSafe)"},
+		{mutexPkg, "max(m.nextToken, lowestSafe)", "min(m.nextToken, lowestSafe)"},
 		acceptLateGrant,
 	}},
 	{"validity from the answer, after a raise", here, "TestPlans/pause_before_the_raise", "told:", fromAnswer},
@@ -173,12 +173,12 @@ var namedInMutex = []schedule{
 		{mutexPkg.in("record"), "if r.renewed", "r.term.Start.At = now.At\nif r.renewed"},
 	}},
 	{"one owner for all attempts", "mutex", "TestOwnersAreRandomAndForOneAttempt", "an owner was used twice", []edit{
-		{mutexPkg.in("wait"), "c.place.drawOwner()", ""},
+		{mutexPkg.in("wait"), "c.attempt.drawOwner()", ""},
 	}},
 	{"boot time is ignored", here, "TestPlans/sleep_of_a_holder", "exclusion:", unslept},
 	{"boot time is ignored in a hold", "mutex", "TestHoldEndsEarlierIfTheMachineSlept", "Until is", unslept},
 	{"a sleep on the way of a grant", "mutex", "TestGrantIsRefusedIfTheMachineSleptTooLong", "locked; want an error", []edit{
-		{mutexPkg.in("granted"), "t := p.want", "t := p.want\nt.Start.Suspended = p.client.cfg.Clock.Now().Suspended"},
+		{mutexPkg.in("granted"), "t := a.want", "t := a.want\nt.Start.Suspended = a.client.cfg.Clock.Now().Suspended"},
 	}},
 	{"a sleep on the way of a renewal", "mutex", "TestRenewalDoesNotCoverASleepOnItsWay", "Until is", []edit{
 		{mutexPkg.in("record"), "if r.renewed", "r.term.Start.Suspended = now.Suspended\nif r.renewed"},
@@ -187,14 +187,14 @@ var namedInMutex = []schedule{
 		{mutexPkg, "t.Start.After(t.Lease.TTL, now)", "t.Start.At + t.Lease.TTL"},
 	}},
 	{"a sleep before a lease is passed on", "mutex", "TestLeaseIsPassedOnWithItsSleeps", "Until is", []edit{
-		{mutexPkg, "k.enter(held)", "k.enter(held)\nif k.handedOver {\nk.term.Start.Suspended = now.Suspended\n}"},
+		{mutexPkg, "m.enter(held)", "m.enter(held)\nif m.handedOver {\nm.term.Start.Suspended = now.Suspended\n}"},
 	}},
 }
 
 // slips are mistakes in package mutex that no simulated schedule shows.
 var slips = []schedule{
 	{"parks are repeated among the renewals", "test/interrupt", "TestParksDelayNoRenewal/quorum", "beside 2000 parks", []edit{
-		{mutexPkg, "repairs.Start(func() { k.renew() })", "Requests.Go(limit.Renewal, k.renew)"},
+		{mutexPkg, "repeatedParks.Start(func() { m.renew() })", "Requests.Go(limit.Renewal, m.renew)"},
 	}},
 	{"a renewal without an answer is taken not to have arrived", "mutex", "TestRenewalWithoutAnswerDoesNotOutlastMinHold", "not free", []edit{
 		{mutexPkg.in("sendRenew"), "!backend.Unsent(err)", "err == nil"},
@@ -203,13 +203,13 @@ var slips = []schedule{
 		{mutexPkg.in("FinishRelease"), "k == nil", "true"},
 	}},
 	{"an import counts validity from the reply", "mutex", "TestImportCountsValidityFromItsRequest", "valid for", []edit{
-		{mutexPkg.in("Transfer"), "c.place.keep(", "got.Start = time.Now()\nc.place.keep("},
+		{mutexPkg.in("Transfer"), "c.attempt.keep(", "got.Start = time.Now()\nc.attempt.keep("},
 	}},
 	{"Export does not wait for a renewal", "mutex", "TestExportAndRenewalsDoNotOverlap", "park overlaps", []edit{
-		{mutexPkg.in("Export"), "k.awaitTurn(ctx)", "ctx.Err()"},
+		{mutexPkg.in("Export"), "m.awaitTurn(ctx)", "ctx.Err()"},
 	}},
 	{"a renewal starts during Export", "mutex", "TestExportAndRenewalsDoNotOverlap", "renew overlaps", []edit{
-		{mutexPkg.in("renew"), "_ = k.awaitTurn(context.Background())", ""},
+		{mutexPkg.in("renew"), "_ = m.awaitTurn(context.Background())", ""},
 	}},
 	{"ErrHeld does not end an outage", "mutex", "TestAnswerEndsAnOutage/ErrHeld", "unavailable", []edit{
 		{mutexPkg, "c.patience.answered()", "if err == nil {\nc.patience.answered()\n}"},

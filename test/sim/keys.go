@@ -29,7 +29,7 @@ func keyName(key int) string { return names[key] }
 
 func keyOf(name string) int { return slices.Index(names[:], name) }
 
-// isSlot reports whether the lock is a slot of the semaphore, or its door, under which nobody works.
+// isSlot reports whether the lock is a slot of the semaphore, or its queue lock, under which nobody works.
 func isSlot(key int) bool { return strings.HasPrefix(names[key], "pool#") }
 
 // isPart reports whether the lock is taken together with others.

@@ -49,16 +49,16 @@ const (
 
 // reply is an answer, with the node's clock when it was given.
 type reply struct {
-	status status
-	token  backend.Token
-	first  backend.Token // no earlier hold had the tokens from this one on
-	left   time.Duration
-	parked bool
-	shared bool // readers have the lock
-	place  int  // in the queue
-	clock  time.Duration
-	until  time.Duration // the end of the node's quarantine
-	parts  []reply       // of a batch, one for each key
+	status   status
+	token    backend.Token
+	first    backend.Token // no earlier hold had the tokens from this one on
+	left     time.Duration
+	parked   bool
+	shared   bool // readers have the lock
+	position int  // in the queue
+	clock    time.Duration
+	until    time.Duration // the end of the node's quarantine
+	parts    []reply       // of a batch, one for each key
 }
 
 func newNode(w *world, id int, p NodePlan) *node {

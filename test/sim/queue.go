@@ -106,7 +106,7 @@ func (n *node) offer(key int) bool {
 	return true
 }
 
-// wait takes a place in the queue, or says that it is the caller's turn.
+// wait joins the queue, or says that it is the caller's turn.
 func (n *node) wait(o owner, ticket string) reply {
 	r := reply{status: no, clock: n.clock()}
 	l, q := n.lock(o.key), n.queue(o.key)
@@ -130,7 +130,7 @@ func (n *node) wait(o owner, ticket string) reply {
 	q.drop(ticket)
 	q.tickets = append(q.tickets, ticket)
 	slices.SortFunc(q.tickets, ahead)
-	r.place = slices.Index(q.tickets, ticket)
+	r.position = slices.Index(q.tickets, ticket)
 	return r
 }
 

@@ -55,13 +55,13 @@ func (n *node) look(o owner, ticket string) reply {
 // await reports whether it is the caller's turn, or is time to look again.
 func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan news) (bool, error) {
 	rolls := rollsOf(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
-	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.place)*10*ms+rolls.below(10*ms)))
+	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.position)*10*ms+rolls.below(10*ms)))
 	defer poll.Stop()
 	for {
 		select {
 		case x := <-woken:
 			switch {
-			case ticket == "", x.ticket == ticket && !x.look, x == news{} && r.place == 0:
+			case ticket == "", x.ticket == ticket && !x.look, x == news{} && r.position == 0:
 				return true, nil
 			case x.look:
 				return false, nil

@@ -16,45 +16,45 @@ var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * 
 // Transfer is Run for a lease that another process has exported: it has the backend make a new owner its
 // holder. It waits for no holder, and uses only the hooks Context and Begin.
 func (c *Call) Transfer(exported backend.Lease, hooks *Hooks) error {
-	defer c.place.discardUnused(c.patience.ctx) // also if the backend panics
+	defer c.attempt.discardUnused(c.patience.ctx) // also if the backend panics
 	ctx := hooks.Context()
 	defer ctx.Cancel(nil)
 
 	got, err := c.sendTransfer(ctx, exported)
 	if err != nil {
-		c.place.abandon()
+		c.attempt.abandon()
 		return err
 	}
-	c.place.keep(c.place.granted(got))
-	return fail.WithKey("acquire", c.place.key, c.offer(ctx, hooks))
+	c.attempt.keep(c.attempt.granted(got))
+	return fail.WithKey("acquire", c.attempt.key, c.offer(ctx, hooks))
 }
 
 // sendTransfer repeats one request while the backend is unavailable, for as long as its grant would be
 // worth holding. No new attempt can follow, since the first may have used the exported lease up.
 func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backend.Lease, error) {
-	p := &c.place
-	cfg := &p.client.cfg
-	p.startOver()
-	p.want.Lease.Owner = NewOwner()
-	p.startTerm()
+	a := &c.attempt
+	cfg := &a.client.cfg
+	a.startOver()
+	a.want.Lease.Owner = NewOwner()
+	a.startTerm()
 	for n := 1; ; n++ {
 		if err := c.patience.cancelled(); err != nil {
 			return backend.Lease{}, err
 		}
-		got, err := cfg.Stack.Transfer(bypass.WithReport(ctx, cfg.Report), exported, p.want.Lease)
+		got, err := cfg.Stack.Transfer(bypass.WithReport(ctx, cfg.Report), exported, a.want.Lease)
 		if err == nil || backend.IsDefinite(err) || errors.Is(err, errors.ErrUnsupported) {
 			return got, err
 		}
 		if !backend.Unsent(err) {
-			p.doubt = noAnswer
+			a.doubt = noAnswer
 		}
 
 		temporary := errors.Is(err, backend.ErrUnavailable)
-		if !temporary || cfg.Patience < 0 || !p.worthResending() {
+		if !temporary || cfg.Patience < 0 || !a.worthResending() {
 			return backend.Lease{}, err
 		}
 		c.patience.unavailable = err
-		pause := max(transferBackOff.Pause(p.owner(), n), time.Millisecond)
+		pause := max(transferBackOff.Pause(a.owner(), n), time.Millisecond)
 		if !sleep.For(ctx, pause) {
 			return backend.Lease{}, err
 		}

@@ -17,45 +17,45 @@ func (p *Pool) Releasing(key string) bool { return p.async.find(key) != nil }
 // FinishRelease waits for the release that Releasing reports, and tries it once more if it has to. After
 // nil, that lease can't refuse a new one.
 func (p *Pool) FinishRelease(ctx context.Context, key string) error {
-	k := p.async.find(key)
-	if k == nil {
+	m := p.async.find(key)
+	if m == nil {
 		return nil
 	}
-	return k.Release(ctx)
+	return m.Release(ctx)
 }
 
 // asyncReleases has the leases that a pool with Config.AsyncUnlock releases in the background.
 type asyncReleases struct {
-	mu    sync.Mutex         // may be locked after a keeper's mutex, and never before it
-	byKey map[string]*Keeper // nil without AsyncUnlock, and then there is no room
+	mu    sync.Mutex          // may be locked after a manager's mutex, and never before it
+	byKey map[string]*Manager // nil without AsyncUnlock, and then there is no room
 }
 
-// add notes the lease of k, and reports whether there was room for it. A key has room for one.
-func (a *asyncReleases) add(k *Keeper) bool {
+// add notes the lease of m, and reports whether there was room for it. A key has room for one.
+func (a *asyncReleases) add(m *Manager) bool {
 	if a.byKey == nil {
 		return false
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.byKey) == maxAsyncReleases || a.byKey[k.key] != nil {
+	if len(a.byKey) == maxAsyncReleases || a.byKey[m.key] != nil {
 		return false
 	}
-	a.byKey[k.key] = k
+	a.byKey[m.key] = m
 	return true
 }
 
-func (a *asyncReleases) remove(k *Keeper) {
+func (a *asyncReleases) remove(m *Manager) {
 	if a.byKey == nil {
 		return
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.byKey[k.key] == k {
-		delete(a.byKey, k.key)
+	if a.byKey[m.key] == m {
+		delete(a.byKey, m.key)
 	}
 }
 
-func (a *asyncReleases) find(key string) *Keeper {
+func (a *asyncReleases) find(key string) *Manager {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.byKey[key]

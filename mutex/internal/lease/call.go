@@ -12,19 +12,19 @@ import (
 
 // awaitTurn waits until no call is in progress, so that a release never overtakes a renewal. It fails only
 // if ctx ends first.
-func (k *Keeper) awaitTurn(ctx context.Context) error {
-	for k.calling {
-		if k.returned == nil {
-			k.returned = make(chan struct{})
+func (m *Manager) awaitTurn(ctx context.Context) error {
+	for m.calling {
+		if m.returned == nil {
+			m.returned = make(chan struct{})
 		}
-		returned := k.returned
-		k.withoutLock(func() {
+		returned := m.returned
+		m.withoutLock(func() {
 			select {
 			case <-returned:
 			case <-ctx.Done():
 			}
 		})
-		if k.calling && ctx.Err() != nil {
+		if m.calling && ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
@@ -32,59 +32,59 @@ func (k *Keeper) awaitTurn(ctx context.Context) error {
 }
 
 // call runs send as the only call in progress, with the context bound and with mu unlocked. If the
-// observer knows s, which may be nil, it sees the call as an op of s.
-func (k *Keeper) call(ctx, bound context.Context, op Op, s *Section, send func(context.Context) error) (err error) {
+// observer knows h, which may be nil, it sees the call as an op of h.
+func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
-	observed := s != nil && s.link != nil
+	observed := h != nil && h.link != nil
 	if observed {
-		e = s.event(op)
+		e = h.event(op)
 	}
 
-	k.beginCall()
-	defer k.endCall()
+	m.beginCall()
+	defer m.endCall()
 
 	sendCtx := bound
 	if observed {
 		var end func(error)
-		sendCtx, end = k.pool.cfg.Observe(bound, e)
+		sendCtx, end = m.pool.cfg.Observe(bound, e)
 		err = fail.ErrUnknown // the outcome if the backend panics
 		defer func() { end(err) }()
 	}
 	err = send(sendCtx)
 	if !answered(err) && bound.Err() != nil {
-		return fail.Unanswered(ctx, string(op), k.key, err)
+		return fail.Unanswered(ctx, string(op), m.key, err)
 	}
-	return fail.WithKey(string(op), k.key, errmask.Context(err))
+	return fail.WithKey(string(op), m.key, errmask.Context(err))
 }
 
 // beginCall takes the turn, and unlocks mu.
-func (k *Keeper) beginCall() {
-	k.calling = true
-	k.mu.Unlock()
+func (m *Manager) beginCall() {
+	m.calling = true
+	m.mu.Unlock()
 }
 
 // endCall locks mu again, and wakes the goroutines in awaitTurn.
-func (k *Keeper) endCall() {
-	k.mu.Lock()
-	k.calling = false
-	if k.returned != nil {
-		close(k.returned)
-		k.returned = nil
+func (m *Manager) endCall() {
+	m.mu.Lock()
+	m.calling = false
+	if m.returned != nil {
+		close(m.returned)
+		m.returned = nil
 	}
 }
 
 // withResends makes an attempt for a caller who waits for the result, and repeats it once or twice if
 // it got no answer.
-func (k *Keeper) withResends(ctx context.Context, attempt func() error) error {
-	owner := k.term.Lease.Owner
+func (m *Manager) withResends(ctx context.Context, attempt func() error) error {
+	owner := m.term.Lease.Owner
 	for n := 1; ; n++ {
 		sent := time.Now()
 		err := attempt()
-		if err == nil || !k.pool.cfg.Resend {
+		if err == nil || !m.pool.cfg.Resend {
 			return err
 		}
 		var again bool
-		k.withoutLock(func() { again = fail.PauseBeforeResend(ctx, err, n, owner, time.Since(sent)) })
+		m.withoutLock(func() { again = fail.PauseBeforeResend(ctx, err, n, owner, time.Since(sent)) })
 		if !again {
 			return err
 		}

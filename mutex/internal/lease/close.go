@@ -18,20 +18,20 @@ const closePatience = 10 * time.Second
 
 var errStrayPark = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
-// Close closes Config.Work, and ends every section as lost. It releases the leases, or leaves them locked
+// Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them locked
 // for the rest of MinHold. It waits for that and for Config.Work, until ctx has ended and UnlockTimeout has
 // passed, or until every term has ended. It returns the unknown outcomes, and can be called again.
 func (p *Pool) Close(ctx context.Context) error {
 	defer p.stopBackground()
 	begun := time.Now()
 	p.cfg.Work.Close()
-	keepers, longestTTL := p.list()
+	managers, longestTTL := p.list()
 
 	bound, stop := withUnlockTimeout(ctx, begun, begun.Add(longestTTL+UnlockTimeout))
 	defer bound.Cancel(nil)
 	defer stop()
 
-	err := closeAll(ctx, bound, keepers, min(closePatience, longestTTL))
+	err := closeAll(ctx, bound, managers, min(closePatience, longestTTL))
 	if running := p.cfg.Work.Wait(bound); running > 0 {
 		unfinished := fmt.Errorf("close session: %d calls under way: %w", running, cmp.Or(ctx.Err(), fail.ErrUnknown))
 		return fail.Summarize([]error{err, unfinished})
@@ -39,13 +39,13 @@ func (p *Pool) Close(ctx context.Context) error {
 	return err
 }
 
-// closeAll closes the keepers. Those that wait for the end of MinHold are closed again then, apart
+// closeAll closes the managers. Those that wait for the end of MinHold are closed again then, apart
 // from the rest, so that neither kind holds up the other.
-func closeAll(ctx, bound context.Context, keepers []*Keeper, mayWait time.Duration) error {
+func closeAll(ctx, bound context.Context, managers []*Manager, mayWait time.Duration) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		mayWait = min(mayWait, time.Until(deadline))
 	}
-	errs := make([]error, len(keepers))
+	errs := make([]error, len(managers))
 
 	var waiting sync.WaitGroup
 	var due parallel.Queue
@@ -56,14 +56,14 @@ func closeAll(ctx, bound context.Context, keepers []*Keeper, mayWait time.Durati
 			cancel()
 			due.Start(func() {
 				defer waiting.Done()
-				_, errs[i] = keepers[i].close(ctx, bound, 0)
+				_, errs[i] = managers[i].close(ctx, bound, 0)
 			})
 		})
 	}
 
-	parallel.Each(bound, len(keepers), func(bound context.Context, i int) {
+	parallel.Each(bound, len(managers), func(bound context.Context, i int) {
 		var again time.Time
-		again, errs[i] = keepers[i].close(ctx, bound, mayWait)
+		again, errs[i] = managers[i].close(ctx, bound, mayWait)
 		if !again.IsZero() {
 			closeAgain(i, again)
 		}
@@ -74,18 +74,18 @@ func closeAll(ctx, bound context.Context, keepers []*Keeper, mayWait time.Durati
 
 // close releases the lease, or leaves it locked for the rest of MinHold. If that ends within mayWait and
 // the key would stay locked for longer, it returns the time at which to call it again.
-func (k *Keeper) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
-	k.loseByClose()
+func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
+	m.loseByClose()
 
-	k.mu.Lock()
-	defer k.unlockAndReport(k.section)
+	m.mu.Lock()
+	defer m.unlockAndReport(m.hold)
 	switch {
-	case k.state == minHolding:
-		again, err = k.closeMinHold(ctx, bound, mayWait)
-	case k.state.awaitsRelease():
-		err = k.releaseAndWait(ctx, bound)
-		if k.state == done && k.section != nil {
-			k.section.seat.Forget()
+	case m.state == minHolding:
+		again, err = m.closeMinHold(ctx, bound, mayWait)
+	case m.state.awaitsRelease():
+		err = m.releaseAndWait(ctx, bound)
+		if m.state == done && m.hold != nil {
+			m.hold.callbacks.Forget()
 		}
 	}
 	if errors.Is(err, backend.ErrLost) {
@@ -94,47 +94,47 @@ func (k *Keeper) close(ctx, bound context.Context, mayWait time.Duration) (again
 	return again, err
 }
 
-// loseByClose ends the section. It is a step of its own, so that the holder and the observer learn of the
+// loseByClose ends the hold. It is a step of its own, so that the holder and the observer learn of the
 // end before the release.
-func (k *Keeper) loseByClose() {
-	k.mu.Lock()
-	s := k.section
-	defer k.unlockAndReport(s)
-	now := k.now()
-	if k.state == held && s.lasts(now) {
-		k.lose(now.At, closed, nil)
+func (m *Manager) loseByClose() {
+	m.mu.Lock()
+	h := m.hold
+	defer m.unlockAndReport(h)
+	now := m.now()
+	if m.state == held && h.lasts(now) {
+		m.lose(now.At, closed, nil)
 	}
 
-	withinMinHold := s != nil && now.At < s.minHoldEnd
+	withinMinHold := h != nil && now.At < h.minHoldEnd
 	switch {
-	case k.state == idle:
-		k.enter(releasePending)
-	case k.state == releasePending && withinMinHold:
-		k.enter(minHolding)
-	case k.state == minHolding && !withinMinHold:
-		k.enter(releasePending)
+	case m.state == idle:
+		m.enter(releasePending)
+	case m.state == releasePending && withinMinHold:
+		m.enter(minHolding)
+	case m.state == minHolding && !withinMinHold:
+		m.enter(releasePending)
 	}
 }
 
 // closeMinHold is close for a lease whose MinHold has not passed.
-func (k *Keeper) closeMinHold(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
-	err = k.secureMinHold(ctx, bound)
+func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
+	err = m.secureMinHold(ctx, bound)
 	if errors.Is(err, backend.ErrLost) {
-		k.reportMinHold(err)
+		m.reportMinHold(err)
 	}
-	if k.state != minHolding {
+	if m.state != minHolding {
 		return time.Time{}, err
 	}
-	if err == nil && k.outlastsMinHold(k.need()) {
+	if err == nil && m.outlastsMinHold(m.need()) {
 		// Only a release would free the key on time.
-		end := k.section.minHoldEnd
-		if end-k.elapsed() < mayWait {
-			return k.pool.cfg.Clock.Time(end), nil
+		end := m.hold.minHoldEnd
+		if end-m.elapsed() < mayWait {
+			return m.pool.cfg.Clock.Time(end), nil
 		}
-		if k.lastEnd > end+k.policy.TTL { // more than an ordinary term explains
-			err = fail.WithKey("unlock", k.key, errStrayPark)
+		if m.lastEnd > end+m.policy.TTL { // more than an ordinary term explains
+			err = fail.WithKey("unlock", m.key, errStrayPark)
 		}
 	}
-	k.enter(done)
+	m.enter(done)
 	return time.Time{}, err
 }

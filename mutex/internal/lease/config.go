@@ -17,7 +17,7 @@ type Config struct {
 	Clock   *clock.Clock
 
 	// Work counts what Pool.Close waits for. The user counts its own calls there, from before Pool.Keep
-	// until the lease has a section or is discarded.
+	// until the lease has a hold or is discarded.
 	Work *inflight.Counter
 
 	UsualTTL    time.Duration // the term of most leases
@@ -36,7 +36,7 @@ type Config struct {
 	// gets the outcome.
 	Observe func(ctx context.Context, e Event) (context.Context, func(error))
 
-	// The rest is called with a keeper's mutex locked.
+	// The rest is called with a manager's mutex locked.
 
 	// Renewed is told that the server has confirmed a renewal.
 	Renewed func()
@@ -44,14 +44,14 @@ type Config struct {
 	// Released is told that the backend has confirmed a release for which Unlock or Close has waited.
 	Released func(key string)
 
-	// EndLinger takes a lease that lingers back from the gate. It reports false if a goroutine has come for it.
-	EndLinger func(key string, k *Keeper) bool
+	// EndLinger takes a lease that lingers back from the local lock. It reports false if a goroutine has come for it.
+	EndLinger func(key string, m *Manager) bool
 }
 
 // Errors are the errors that programs test for. The public package declares them, and this one returns them.
 type Errors struct {
-	Closed      error // no section can begin, since the pool is closed
-	NotLocked   error // the section was unlocked before
+	Closed      error // no hold can begin, since the pool is closed
+	NotLocked   error // the hold was unlocked before
 	NotUnlocked error // for Report: an Unlock is missing
 	Recovered   error // for Report: a fault is over
 

@@ -14,12 +14,12 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// A section that lasts tells the backend who holds the lock, for Inspect. That is a call of its own. As a
-// part of Acquire it would slow short locks down, and as a part of Renew a missing right would end the section.
+// A hold that lasts tells the backend who holds the lock, for Inspect. That is a call of its own. As a
+// part of Acquire it would slow short locks down, and as a part of Renew a missing right would end the hold.
 
 const (
-	describeAfter     = time.Second              // most sections are shorter, and cost no description
-	describeHeirAfter = 20 * time.Millisecond    // the same for the last section of a lease that was handed over
+	describeAfter     = time.Second              // most holds are shorter, and cost no description
+	describeLastAfter = 20 * time.Millisecond    // the same for the last hold of a lease that was handed over
 	describeEvery     = backend.DescribedFor / 2 // so one call may fail
 	describeTimeout   = 5 * time.Second
 )
@@ -33,65 +33,65 @@ var process = sync.OnceValue(func() backend.Holder {
 // Anonymous reports whether the backend has turned out to take no descriptions.
 func (p *Pool) Anonymous() bool { return p.anonymous.Load() }
 
-// planDescription sets the time at which a new section describes itself.
-func (k *Keeper) planDescription(now clock.Moment) {
-	if k.pool.Anonymous() {
+// planDescription sets the time at which a new hold describes itself.
+func (m *Manager) planDescription(now clock.Moment) {
+	if m.pool.Anonymous() {
 		return
 	}
 	wait := describeAfter
-	if k.raises > 0 {
-		// The backend knows only the last token of the reserved range, and Revoke needs the section's own.
-		// So the section tells it as soon as no other can follow.
-		wait = min(wait, max(k.turnLeft(now), describeHeirAfter))
+	if m.raises > 0 {
+		// The backend knows only the last token of the reserved range, and Revoke needs the hold's own.
+		// So the hold tells it as soon as no other can follow.
+		wait = min(wait, max(m.turnLeft(now), describeLastAfter))
 	}
-	k.describeAt = now.At + wait
+	m.describeAt = now.At + wait
 }
 
 // planMinHoldDescription describes the holder of a key that only its term keeps for MinHold. An operator
 // has to find that process, since the key may end only with it. A park carries its own description.
-func (k *Keeper) planMinHoldDescription() {
-	if k.pool.Anonymous() || !k.keepsUnparked() {
+func (m *Manager) planMinHoldDescription() {
+	if m.pool.Anonymous() || !m.keepsUnparked() {
 		return
 	}
-	now := k.now()
-	k.describeAt = max(k.section.since+describeAfter, now.At)
-	k.schedule(now)
+	now := m.now()
+	m.describeAt = max(m.hold.since+describeAfter, now.At)
+	m.schedule(now)
 }
 
 // keepsUnparked reports whether the key is kept for MinHold without a park.
-func (k *Keeper) keepsUnparked() bool { return k.state == minHolding && !k.wasParked() }
+func (m *Manager) keepsUnparked() bool { return m.state == minHolding && !m.wasParked() }
 
-// isHolder reports whether the key is locked for s, and Describe is the way to say so.
-func (k *Keeper) isHolder(s *Section) bool {
-	return k.section == s && (s.lasts(k.now()) || k.keepsUnparked())
+// isHolder reports whether the key is locked for h, and Describe is the way to say so.
+func (m *Manager) isHolder(h *Hold) bool {
+	return m.hold == h && (h.lasts(m.now()) || m.keepsUnparked())
 }
 
 // stopDescription drops the description that is planned, and ends one in progress without waiting for it.
-func (k *Keeper) stopDescription() {
-	k.describeAt = 0
-	if k.cancelDescription != nil {
-		k.cancelDescription()
-		k.cancelDescription = nil
+func (m *Manager) stopDescription() {
+	m.describeAt = 0
+	if m.cancelDescription != nil {
+		m.cancelDescription()
+		m.cancelDescription = nil
 	}
 }
 
 // startDescription has the description that is due sent in the background.
-func (k *Keeper) startDescription() {
-	k.describeAt = 0
-	k.described = true
-	s := k.section
-	ctx := s.background()
-	k.pool.Requests.Go(limit.Poll, func() bool {
-		s.Describe(ctx)
+func (m *Manager) startDescription() {
+	m.describeAt = 0
+	m.described = true
+	h := m.hold
+	ctx := h.background()
+	m.pool.Requests.Go(limit.Poll, func() bool {
+		h.Describe(ctx)
 		return false // it may have sent nothing, so its time says nothing of the store
 	})
 }
 
-// Describe tells the backend now who has the section, which is no reader's. If it fails, only the
+// Describe tells the backend now who has the hold, which is no reader's. If it fails, only the
 // description is missing. It is the one call that may overlap others, so it delays no renewal or release.
-func (s *Section) Describe(ctx context.Context) {
-	k := s.keeper
-	p := k.pool
+func (h *Hold) Describe(ctx context.Context) {
+	m := h.manager
+	p := m.pool
 	if !p.cfg.Work.Begin() {
 		return
 	}
@@ -99,43 +99,43 @@ func (s *Section) Describe(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 
-	k.mu.Lock()
-	defer k.unlockAndReport(s)
-	if !k.isHolder(s) {
+	m.mu.Lock()
+	defer m.unlockAndReport(h)
+	if !m.isHolder(h) {
 		return
 	}
-	k.stopDescription()
-	k.cancelDescription = cancel
-	k.described = true
+	m.stopDescription()
+	m.cancelDescription = cancel
+	m.described = true
 
-	own := k.term.Lease
-	own.Token = s.token
-	by := k.description()
+	own := m.term.Lease
+	own.Token = h.token
+	by := m.description()
 	var err error
-	k.withoutLock(func() { err = p.cfg.Stack.Describe(ctx, own, by) })
+	m.withoutLock(func() { err = p.cfg.Stack.Describe(ctx, own, by) })
 	if errors.Is(err, errors.ErrUnsupported) {
 		p.anonymous.Store(true)
-		k.described = false
+		m.described = false
 		return
 	}
 
-	nextIsPlanned := k.describeAt != 0 // as by an Unlock that has stopped this one
-	if nextIsPlanned || !k.isHolder(s) {
+	nextIsPlanned := m.describeAt != 0 // as by an Unlock that has stopped this one
+	if nextIsPlanned || !m.isHolder(h) {
 		return
 	}
-	now := k.now()
+	now := m.now()
 	wait := describeEvery
 	if fail.MayPass(err) || errors.Is(err, context.DeadlineExceeded) {
 		wait = describeTimeout
 	}
-	k.describeAt = now.At + wait
-	k.schedule(now)
+	m.describeAt = now.At + wait
+	m.schedule(now)
 }
 
-// description describes the latest section.
-func (k *Keeper) description() backend.Holder {
+// description describes the latest hold.
+func (m *Manager) description() backend.Holder {
 	by := process()
-	by.Label = k.policy.Label
-	by.Since = time.Now().Add(k.section.since - k.elapsed())
+	by.Label = m.policy.Label
+	by.Since = time.Now().Add(m.hold.since - m.elapsed())
 	return by
 }

@@ -9,23 +9,23 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// Sections can have one lease in turn, without a request to the server (Dice, Marathe, Shavit, "Lock
-// Cohorting", PPoPP 2012). Each still needs a token of its own, so the keeper reserves a range of them.
+// Holds can have one lease in turn, without a request to the server (Dice, Marathe, Shavit, "Lock
+// Cohorting", PPoPP 2012). Each still needs a token of its own, so the manager reserves a range of them.
 
-// handOver leaves the lease at the gate for another goroutine: for the first that waits, or for one that
+// handOver leaves the lease in the local lock for another goroutine: for the first that waits, or for one that
 // comes within Policy.Linger. It reports whether it did so.
-func (k *Keeper) handOver(s *Section, now clock.Moment) bool {
-	if !k.mayHandOver(now) {
+func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
+	if !m.mayHandOver(now) {
 		return false
 	}
-	turnLeft := k.turnLeft(now)
-	spareValidity := k.term.validFor(now) - k.policy.minValidity(k.term)
-	linger := min(k.policy.Linger, turnLeft, spareValidity)
-	wouldLinger := k.policy.Linger > 0 && !s.provisional
+	turnLeft := m.turnLeft(now)
+	spareValidity := m.term.validFor(now) - m.policy.minValidity(m.term)
+	linger := min(m.policy.Linger, turnLeft, spareValidity)
+	wouldLinger := m.policy.Linger > 0 && !h.provisional
 
-	answer := s.seat.Offer(Offer{
-		Lease:       k,
-		Policy:      k.policy,
+	answer := h.callbacks.Offer(Offer{
+		Lease:       m,
+		Policy:      m.policy,
 		Now:         now.At,
 		TurnIsOver:  turnLeft <= 0,
 		WouldLinger: wouldLinger,
@@ -34,58 +34,58 @@ func (k *Keeper) handOver(s *Section, now clock.Moment) bool {
 	if answer == Declined {
 		return false
 	}
-	k.enter(idle)
-	k.section = nil
-	k.handedOver = true
+	m.enter(idle)
+	m.hold = nil
+	m.handedOver = true
 	if answer == Lingers {
-		k.lingerEnd = now.At + linger
-		k.schedule(now)
+		m.lingerEnd = now.At + linger
+		m.schedule(now)
 	}
 	return true
 }
 
-// mayHandOver reports whether the lease is good enough for another section.
-func (k *Keeper) mayHandOver(now clock.Moment) bool {
+// mayHandOver reports whether the lease is good enough for another hold.
+func (m *Manager) mayHandOver(now clock.Moment) bool {
 	switch {
-	case k.policy.HandOver < 0, k.policy.MinHold > 0, k.policy.Reader:
+	case m.policy.HandOver < 0, m.policy.MinHold > 0, m.policy.Reader:
 		return false
-	case k.calling: // the next holder's calls would overlap this one
+	case m.calling: // the next holder's calls would overlap this one
 		return false
-	case k.described: // Inspect would name this holder for the next one too
+	case m.described: // Inspect would name this holder for the next one too
 		return false
 	}
-	return k.policy.WorthHolding(k.term, now)
+	return m.policy.WorthHolding(m.term, now)
 }
 
 // turnLeft returns the rest of Policy.HandOver, after which other processes get their turn.
-func (k *Keeper) turnLeft(now clock.Moment) time.Duration {
-	return k.policy.HandOver - (now.At - k.granted)
+func (m *Manager) turnLeft(now clock.Moment) time.Duration {
+	return m.policy.HandOver - (now.At - m.granted)
 }
 
 // ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor. It reports
 // whether that succeeded. The lease gains no validity from it.
-func (k *Keeper) ReserveTokens(ctx context.Context) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.state != idle {
+func (m *Manager) ReserveTokens(ctx context.Context) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.state != idle {
 		return false
 	}
-	want := k.term.Lease
-	want.Token += 16 << min(2*k.raises, 8) // four times as many each time, up to 4096
+	want := m.term.Lease
+	want.Token += 16 << min(2*m.raises, 8) // four times as many each time, up to 4096
 	var got backend.Lease
-	err := k.call(ctx, ctx, opLock, nil, func(ctx context.Context) (err error) {
-		got, err = k.pool.cfg.Backend.Acquire(ctx, want)
+	err := m.call(ctx, ctx, opLock, nil, func(ctx context.Context) (err error) {
+		got, err = m.pool.cfg.Backend.Acquire(ctx, want)
 		return err
 	})
 	if err != nil || got.Token < want.Token {
 		return false
 	}
-	k.raises++
+	m.raises++
 
 	// If the key was lost, the call has acquired it anew, and lower tokens may be another holder's. That
 	// can happen within the old validity, if somebody deleted the key by hand.
 	lowestSafe := cmp.Or(got.First, got.Token)
-	k.nextToken = max(k.nextToken, lowestSafe)
-	k.term.Lease.Token = got.Token
+	m.nextToken = max(m.nextToken, lowestSafe)
+	m.term.Lease.Token = got.Token
 	return true
 }

@@ -14,25 +14,25 @@ const (
 
 // leapWatch notices when the wall clock leaps ahead. That is the only sign that a virtual machine
 // was paused by its host: all of its clocks stood still, and the wall clock is set afterwards.
-// A leap may also be a mere correction, so it ends no section. A renewal finds out which it was.
+// A leap may also be a mere correction, so it ends no hold. A renewal finds out which it was.
 //
-// Its timer runs only while there are sections, so a pool that is not used needs no Close.
+// Its timer runs only while there are holds, so a pool that is not used needs no Close.
 type leapWatch struct {
 	clock  *clock.Clock
 	every  time.Duration
 	onLeap func()
 
-	sections atomic.Int64 // that have not ended
-	planned  atomic.Bool  // the timer is set
-	ahead    atomic.Int64 // Clock.WallAhead at the last check
+	holds   atomic.Int64 // that have not ended
+	planned atomic.Bool  // the timer is set
+	ahead   atomic.Int64 // Clock.WallAhead at the last check
 }
 
-func (w *leapWatch) sectionBegins() {
-	w.sections.Add(1)
+func (w *leapWatch) holdBegins() {
+	w.holds.Add(1)
 	w.plan()
 }
 
-func (w *leapWatch) sectionEnds() { w.sections.Add(-1) }
+func (w *leapWatch) holdEnds() { w.holds.Add(-1) }
 
 // plan sets the timer, unless it is set.
 func (w *leapWatch) plan() {
@@ -50,7 +50,7 @@ func (w *leapWatch) check() {
 	before := time.Duration(w.ahead.Swap(int64(ahead)))
 
 	w.planned.Store(false)
-	if w.sections.Load() > 0 {
+	if w.holds.Load() > 0 {
 		w.plan()
 	}
 	if ahead-before >= leastLeap {

@@ -14,9 +14,9 @@ func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
 		r.begin()
-		gone := r.section
-		r.wantErr(r.server.Inner.Release(t.Context(), r.keeper.term.Lease), nil)
-		r.keeper = r.grant("kept")
+		gone := r.hold
+		r.wantErr(r.server.Inner.Release(t.Context(), r.manager.term.Lease), nil)
+		r.manager = r.grant("kept")
 		r.begin()
 
 		for _, harmless := range []time.Duration{-time.Hour, 50 * ms} {
@@ -28,7 +28,7 @@ func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 		r.stepWallClock(time.Minute)
 		time.Sleep(300 * ms)
 		r.wantErr(gone.Status().Loss, lostError{taken})
-		r.wantErr(r.section.Status().Loss, nil)
+		r.wantErr(r.hold.Status().Loss, nil)
 		time.Sleep(time.Second)
 		r.wantVerbs("renew", "renew")
 
@@ -45,7 +45,7 @@ func TestLossIsToldSoonAfterTheMachineWakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{RenewEvery: -1})
 		r.begin()
-		lost := r.section.Lost()
+		lost := r.hold.Lost()
 		woke := time.Now()
 		slept := r.pool.cfg.Clock.Now().Suspended + time.Hour
 		r.pool.cfg.Clock.Simulate(func() time.Duration { return slept })

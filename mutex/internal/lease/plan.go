@@ -13,8 +13,8 @@ import (
 
 // This file decides when a lease is renewed. It reads no clock, locks nothing and sends nothing.
 
-// standing is what a keeper knows of its lease on the server, and its plan for the next renewal.
-type standing struct {
+// renewalState is what a manager knows of its lease on the server, and its plan for the next renewal.
+type renewalState struct {
 	term    Term         // the confirmed term that ends last
 	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
 
@@ -32,7 +32,7 @@ type standing struct {
 type need struct {
 	state                  state // idle, held or minHolding
 	policy                 *Policy
-	minHoldEnd, maxHoldEnd time.Duration // of the section; zero while the lease is idle
+	minHoldEnd, maxHoldEnd time.Duration // of the hold; zero while the lease is idle
 }
 
 // renewal is one attempt to keep the key locked, by a Park or a Renew or both, and its outcome.
@@ -47,7 +47,7 @@ type renewal struct {
 	renewed bool          // Renew has; err is still set if a Park failed before it
 	longest time.Duration // of the requests that may have arrived
 
-	// The backend can ask for more care of a park (package repair).
+	// The backend can ask for more care of a park (see backend.RepeatPark).
 	repeatAfter   time.Duration // zero if the park need not be repeated
 	releaseOnTime bool          // the park may end late
 }
@@ -60,26 +60,26 @@ func (r *renewal) gained() time.Duration {
 	return r.term.Lease.TTL
 }
 
-// verdict is what a keeper has to do after a renewal.
+// verdict is what a manager has to do after a renewal.
 type verdict uint8
 
 const (
-	leaveTimer  verdict = iota // nothing new is due
-	setTimer                   // the next renewal, or the end of the state, has moved
-	loseSection                // the key is not ours any more, and the holder has to be told
-	letGo                      // the lease needs no further call
+	leaveTimer verdict = iota // nothing new is due
+	setTimer                  // the next renewal, or the end of the state, has moved
+	loseHold                  // the key is not ours any more, and the holder has to be told
+	letGo                     // the lease needs no further call
 )
 
-// afterRenewal returns the standing of a lease after the attempt r, and what follows from it.
-func afterRenewal(s standing, n need, r renewal, now clock.Moment) (standing, verdict) {
+// afterRenewal returns the renewal state after the attempt r, and what follows from it.
+func afterRenewal(s renewalState, n need, r renewal, now clock.Moment) (renewalState, verdict) {
 	lost := errors.Is(r.err, backend.ErrLost)
 	switch {
 	case lost && n.state == held:
-		return s, loseSection
+		return s, loseHold
 	case lost && n.state == minHolding:
 		return s, letGo
 	case r.err != nil && r.unplanned:
-		return s, leaveTimer // its failure must not put off the section's own renewals
+		return s, leaveTimer // its failure must not put off the hold's own renewals
 	}
 
 	s.record(r, now)
@@ -106,7 +106,7 @@ func afterRenewal(s standing, n need, r renewal, now clock.Moment) (standing, ve
 }
 
 // record counts a failure, and takes over what the server has confirmed.
-func (s *standing) record(r renewal, now clock.Moment) {
+func (s *renewalState) record(r renewal, now clock.Moment) {
 	s.renewErr = r.err
 	if r.err != nil {
 		s.failures++
@@ -123,7 +123,7 @@ func (s *standing) record(r renewal, now clock.Moment) {
 }
 
 // recordSent notes how long the requests of r may keep the key locked, whatever their outcome was.
-func (s *standing) recordSent(r renewal, now time.Duration) {
+func (s *renewalState) recordSent(r renewal, now time.Duration) {
 	// The server counts from a request's arrival, which may be as late as now. A delay within the drift of
 	// its clock makes no difference.
 	ifPrompt := r.term.Start.At + r.longest
@@ -131,8 +131,8 @@ func (s *standing) recordSent(r renewal, now time.Duration) {
 	s.lastEnd = max(s.lastEnd, ifPrompt, ifLate)
 }
 
-// planRenewal sets the time of a section's next renewal.
-func (s *standing) planRenewal(n need, now clock.Moment) {
+// planRenewal sets the time of a hold's next renewal.
+func (s *renewalState) planRenewal(n need, now clock.Moment) {
 	every := n.policy.RenewEvery
 	reachesMaxHold := s.term.validUntil(now) >= n.maxHoldEnd
 	if every < 0 || reachesMaxHold {
@@ -154,7 +154,7 @@ func (s *standing) planRenewal(n need, now clock.Moment) {
 
 // planRetry sets the time of the next try after a renewal has failed: soon, then less often, and
 // always before half of the remaining time has passed.
-func (s *standing) planRetry(n need, now clock.Moment) {
+func (s *renewalState) planRetry(n need, now clock.Moment) {
 	validity := validityOf(n.policy.TTL)
 	curve := fail.BackOff{First: validity / 64, Longest: validity / 8}
 	wait := min(curve.Limit(s.failures), s.timeLeft(n, now)/2)
@@ -163,7 +163,7 @@ func (s *standing) planRetry(n need, now clock.Moment) {
 }
 
 // timeLeft returns the time that remains to renew the lease.
-func (s *standing) timeLeft(n need, now clock.Moment) time.Duration {
+func (s *renewalState) timeLeft(n need, now clock.Moment) time.Duration {
 	switch n.state {
 	case held:
 		return min(s.term.validUntil(now), n.maxHoldEnd) - now.At
@@ -174,26 +174,26 @@ func (s *standing) timeLeft(n need, now clock.Moment) time.Duration {
 }
 
 // lockedUntil returns the earliest time at which the server may free the key.
-func (s *standing) lockedUntil(now clock.Moment) time.Duration {
+func (s *renewalState) lockedUntil(now clock.Moment) time.Duration {
 	if !s.wasParked() {
 		return s.term.ends(now)
 	}
 	return max(s.term.ends(now), s.parkedUntil(now))
 }
 
-func (s *standing) wasParked() bool { return s.parkEnd.At != 0 }
+func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 
 // parkedUntil returns parkEnd, less the time for which the machine was suspended since the park.
-func (s *standing) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
+func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
 // outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
 // never shortens a term or an earlier park, since a late copy of it could cut a live one.
-func (s *standing) outlastsMinHold(n need) bool {
+func (s *renewalState) outlastsMinHold(n need) bool {
 	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }
 
 // jitter returns the next random time below most. The owner is random, so its first bytes are seed enough.
-func (s *standing) jitter(most time.Duration) time.Duration {
+func (s *renewalState) jitter(most time.Duration) time.Duration {
 	s.draws++
 	return jitter.Of(s.term.Lease.Owner[:8], s.draws, most)
 }

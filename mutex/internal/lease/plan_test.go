@@ -39,14 +39,14 @@ func TestAfterRenewal(t *testing.T) {
 			want: setTimer, locked: 13 * s, from: 3*s + validity*3/10, to: 3*s + validity/3},
 		"renewed up to MaxHold": {need: ending, renewal: renewal{renewed: true},
 			want: setTimer, locked: 13 * s},
-		"renewed before a section": {need: starting, renewal: renewal{renewed: true},
+		"renewed before a hold": {need: starting, renewal: renewal{renewed: true},
 			want: leaveTimer, locked: 13 * s},
 		"no answer": {need: holding, renewal: renewal{err: errLinkDown},
 			want: setTimer, locked: 10 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
 		"no answer, and a suspension has left 40 ms": {need: holding, renewal: renewal{err: errLinkDown}, slept: validity - 4040*ms,
 			want: setTimer, locked: 4142 * ms, from: 4010 * ms, to: 4020 * ms, failures: 1},
 		"taken": {need: holding, renewal: renewal{err: backend.ErrLost},
-			want: loseSection, locked: 10 * s},
+			want: loseHold, locked: 10 * s},
 		"an Export has failed": {need: holding, renewal: renewal{park: time.Hour, unplanned: true, err: errLinkDown},
 			want: leaveTimer, locked: 10 * s},
 		"parked": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: 60 * s,
@@ -67,7 +67,7 @@ func TestAfterRenewal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			now := clock.Moment{At: 4 * s, Suspended: c.slept}
 			c.renewal.term = termAt(3*s, ttl)
-			after, got := afterRenewal(standing{term: termAt(0, ttl), lastEnd: c.lastEnd}, c.need, c.renewal, now)
+			after, got := afterRenewal(renewalState{term: termAt(0, ttl), lastEnd: c.lastEnd}, c.need, c.renewal, now)
 			if got != c.want {
 				t.Errorf("got verdict %d, want %d", got, c.want)
 			}

@@ -10,25 +10,25 @@ import (
 // Unbounded is the largest MaxHold and MinHold. It leaves room to add times to it.
 const Unbounded time.Duration = math.MaxInt64 / 2
 
-// Policy says how a section holds its lease. It has been checked, has its defaults, and never changes.
+// Policy says how a hold uses its lease. It has been checked, has its defaults, and never changes.
 type Policy struct {
 	TTL        time.Duration // the term that is asked for
 	RenewEvery time.Duration // zero means a third of the validity, and negative means never
-	MaxHold    time.Duration // a section is lost after this time
-	MinHold    time.Duration // the key stays locked for this time, even if the section is unlocked earlier
+	MaxHold    time.Duration // a hold is lost after this time
+	MinHold    time.Duration // the key stays locked for this time, even if the hold is unlocked earlier
 	HandOver   time.Duration // the time after its grant in which a lease may be passed on; negative means never
-	Linger     time.Duration // the time for which an unlocked lease waits for another section
+	Linger     time.Duration // the time for which an unlocked lease waits for another hold
 	Label      string        // describes the holder to the backend
 	Reader     bool          // the lease is a reader's
 }
 
-// WorthHolding reports whether t has enough validity left to begin a section.
+// WorthHolding reports whether t has enough validity left to begin a hold.
 func (p *Policy) WorthHolding(t Term, now clock.Moment) bool {
 	left := t.validFor(now)
 	return left > LossMargin && left >= p.minValidity(t)
 }
 
-// minValidity returns the validity that a section needs at its beginning.
+// minValidity returns the validity that a hold needs at its beginning.
 func (p *Policy) minValidity(t Term) time.Duration {
 	if p.RenewEvery < 0 {
 		return validityOf(p.TTL) / 2 // it will never get more
@@ -43,7 +43,7 @@ func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
 	return left >= min(p.MinHold, p.TTL/8*7)
 }
 
-// CanFollow reports whether a section with this policy may take over a lease from one with the previous
+// CanFollow reports whether a hold with this policy may take over a lease from one with the previous
 // policy. A renewal for a shorter term would cut the lease short, MinHold needs a lease of its own, and a
 // reader under a writer's lease would keep other readers out.
 func (p *Policy) CanFollow(previous *Policy) bool {

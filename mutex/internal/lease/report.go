@@ -2,41 +2,41 @@ package lease
 
 import "context"
 
-// Announce tells the observer, if there is one, that the section has begun. The observer sees the calls and
-// the end only of a section that was announced.
-func (s *Section) Announce(ctx context.Context) {
-	k := s.keeper
-	if k.pool.cfg.Observe == nil {
+// Announce tells the observer, if there is one, that the hold has begun. The observer sees the calls and
+// the end only of a hold that was announced.
+func (h *Hold) Announce(ctx context.Context) {
+	m := h.manager
+	if m.pool.cfg.Observe == nil {
 		return
 	}
-	k.mu.Lock()
-	s.link = context.WithoutCancel(ctx)
-	s.busy++ // the news of its end must not overtake this one
+	m.mu.Lock()
+	h.link = context.WithoutCancel(ctx)
+	h.busy++ // the news of its end must not overtake this one
 	defer func() {
-		s.busy--
-		k.unlockAndReport(s)
+		h.busy--
+		m.unlockAndReport(h)
 	}()
-	e := s.event(opAcquired)
-	k.withoutLock(func() { k.pool.observeMoment(ctx, e, nil) })
+	e := h.event(opAcquired)
+	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
 }
 
-// event describes an op of the section.
-func (s *Section) event(op Op) Event {
-	k := s.keeper
-	e := Event{Op: op, Key: k.key, Link: s.link, Reader: k.policy.Reader}
+// event describes an op of the hold.
+func (h *Hold) event(op Op) Event {
+	m := h.manager
+	e := Event{Op: op, Key: m.key, Link: h.link, Reader: m.policy.Reader}
 	if !e.Reader {
-		e.Token = s.token
+		e.Token = h.token
 	}
 	switch {
 	case op == opAcquired && !e.Reader:
-		e.LeaseToken = k.term.Lease.Token
-	case op == opRenew && k.state == held:
-		e.Left = k.term.validFor(k.now())
-		e.Term = validityOf(k.term.Lease.TTL)
+		e.LeaseToken = m.term.Lease.Token
+	case op == opRenew && m.state == held:
+		e.Left = m.term.validFor(m.now())
+		e.Term = validityOf(m.term.Lease.TTL)
 	case op == opEnded:
-		e.Held = max(s.ended-s.since, 0)
-		if s.loss != nil {
-			e.Why = s.loss.why
+		e.Held = max(h.ended-h.since, 0)
+		if h.loss != nil {
+			e.Why = h.loss.why
 		}
 	}
 	return e
@@ -49,33 +49,33 @@ func (p *Pool) observeMoment(ctx context.Context, e Event, err error) {
 }
 
 // report leaves an error for unlockAndReport.
-func (k *Keeper) report(err error) { k.reports = append(k.reports, err) }
+func (m *Manager) report(err error) { m.reports = append(m.reports, err) }
 
-// unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if s, which may be nil,
+// unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if h, which may be nil,
 // or any readers have ended. Both may take their time, and call back.
-func (k *Keeper) unlockAndReport(s *Section) {
-	reports := k.reports
-	k.reports = nil
-	lostReaders := k.lostReaders
-	k.lostReaders = nil
-	if s != nil && s.endIsNews() {
-		s.reported = true
+func (m *Manager) unlockAndReport(h *Hold) {
+	reports := m.reports
+	m.reports = nil
+	lostReaders := m.lostReaders
+	m.lostReaders = nil
+	if h != nil && h.endIsNews() {
+		h.reported = true
 		// The arguments are read now. The call comes last, even if Report panics.
-		defer k.pool.observeMoment(s.link, s.event(opEnded), s.lossError())
+		defer m.pool.observeMoment(h.link, h.event(opEnded), h.lossError())
 	}
-	k.mu.Unlock()
+	m.mu.Unlock()
 
 	for _, reader := range lostReaders {
-		k.mu.Lock()
-		k.unlockAndReport(reader)
+		m.mu.Lock()
+		m.unlockAndReport(reader)
 	}
 	for _, err := range reports {
-		k.pool.cfg.Report(k.key, err)
+		m.pool.cfg.Report(m.key, err)
 	}
 }
 
-// endIsNews reports whether it is time to tell the observer of the section's end.
-func (s *Section) endIsNews() bool {
-	announced := s.link != nil
-	return announced && s.over && s.busy == 0 && !s.reported
+// endIsNews reports whether it is time to tell the observer of the hold's end.
+func (h *Hold) endIsNews() bool {
+	announced := h.link != nil
+	return announced && h.over && h.busy == 0 && !h.reported
 }

@@ -31,15 +31,15 @@ type lostError struct{ why Reason }
 func (e lostError) Error() string { return "lost: " + string(e.why) }
 func (e lostError) Unwrap() error { return backend.ErrLost }
 
-// rig is a pool with one granted lease, of the key "k". It has to be made in a bubble.
+// rig is a pool with one granted lease, of the key "m". It has to be made in a bubble.
 type rig struct {
 	*testing.T
-	server  *backendtest.Double
-	pool    *Pool
-	policy  *Policy
-	keeper  *Keeper
-	section *Section // the latest
-	gate    gate
+	server    *backendtest.Double
+	pool      *Pool
+	policy    *Policy
+	manager   *Manager
+	hold      *Hold // the latest
+	callbacks callbacks
 }
 
 func newRig(t *testing.T, policy Policy) *rig {
@@ -65,33 +65,33 @@ func newRig(t *testing.T, policy Policy) *rig {
 		Report:    func(string, error) {},
 		Renewed:   func() {},
 		Released:  func(string) {},
-		EndLinger: func(string, *Keeper) bool { return true },
+		EndLinger: func(string, *Manager) bool { return true },
 	})
-	r.keeper = r.grant("k")
+	r.manager = r.grant("k")
 	return r
 }
 
 // grant acquires a key behind the back of the double, and gives the lease to the pool.
-func (r *rig) grant(key string) *Keeper {
+func (r *rig) grant(key string) *Manager {
 	r.Helper()
 	got, err := r.server.Inner.Acquire(r.Context(), backend.Lease{Key: key, Owner: "owner of " + key, TTL: ttl, Start: time.Now()})
 	r.wantErr(err, nil)
 	return r.pool.Keep(Term{Lease: got, Start: r.pool.cfg.Clock.Now()}, r.policy)
 }
 
-// begin begins the next section.
+// begin begins the next hold.
 func (r *rig) begin() {
 	r.Helper()
-	r.section = new(Section)
-	claim := Claim{Seat: &r.gate, Policy: r.policy}
-	err := r.keeper.Begin(r.Context(), r.section, claim)
-	if errors.Is(err, ErrNoToken) && r.keeper.ReserveTokens(r.Context()) {
-		err = r.keeper.Begin(r.Context(), r.section, claim)
+	r.hold = new(Hold)
+	claim := Claim{Callbacks: &r.callbacks, Policy: r.policy}
+	err := r.manager.Begin(r.Context(), r.hold, claim)
+	if errors.Is(err, ErrNoToken) && r.manager.ReserveTokens(r.Context()) {
+		err = r.manager.Begin(r.Context(), r.hold, claim)
 	}
 	r.wantErr(err, nil)
 }
 
-func (r *rig) unlock() error { return r.section.Unlock(r.Context(), time.Now()) }
+func (r *rig) unlock() error { return r.hold.Unlock(r.Context(), time.Now()) }
 
 func (r *rig) restore()  { r.server.OnRequest(nil) }
 func (r *rig) cutOff()   { r.answer(errLinkDown) }
@@ -101,12 +101,12 @@ func (r *rig) answer(err error) {
 	r.server.OnRequest(func(context.Context, backendtest.Call) error { return err })
 }
 
-// state returns the keeper's state when the background has come to rest.
+// state returns the manager's state when the background has come to rest.
 func (r *rig) state() state {
 	synctest.Wait()
-	r.keeper.mu.Lock()
-	defer r.keeper.mu.Unlock()
-	return r.keeper.state
+	r.manager.mu.Lock()
+	defer r.manager.mu.Unlock()
+	return r.manager.state
 }
 
 func (r *rig) wantErr(got, want error) {
@@ -124,28 +124,28 @@ func (r *rig) wantVerbs(want ...string) {
 	}
 }
 
-// gate is a Seat that notes what it is told.
-type gate struct {
+// callbacks implements HoldCallbacks, and notes what it is told.
+type callbacks struct {
 	awaited bool // a goroutine waits for the lease
 	told    []string
 }
 
-func (g *gate) note(what string) { g.told = append(g.told, what) }
+func (c *callbacks) note(what string) { c.told = append(c.told, what) }
 
-func (g *gate) Shut() bool { return true }
-func (g *gate) Overdue()   { g.note("overdue") }
-func (g *gate) Forget()    { g.note("forget") }
+func (c *callbacks) Attach() bool { return true }
+func (c *callbacks) Overdue()     { c.note("overdue") }
+func (c *callbacks) Forget()      { c.note("forget") }
 
-func (g *gate) Open(repeatable bool) {
-	g.note("open")
+func (c *callbacks) Unlock(repeatable bool) {
+	c.note("unlock")
 	if repeatable {
-		g.note("repeatable")
+		c.note("repeatable")
 	}
 }
 
-func (g *gate) Offer(o Offer) Answer {
+func (c *callbacks) Offer(o Offer) Answer {
 	switch {
-	case g.awaited && !o.TurnIsOver:
+	case c.awaited && !o.TurnIsOver:
 		return Awaited
 	case o.MayLinger:
 		return Lingers

@@ -1,20 +1,20 @@
 package lease
 
-// state says who is responsible for a lease. Only Keeper.enter changes it.
+// state says who is responsible for a lease. Only Manager.enter changes it.
 type state uint8
 
 const (
-	idle           state = iota // no section has it: one is about to begin, or it waits at the gate
-	held                        // a section has it, and it is renewed
-	releasePending              // its section has ended, and Unlock or Close has to release it
+	idle           state = iota // no hold has it: one is about to begin, or it waits for the next caller
+	held                        // a hold has it, and it is renewed
+	releasePending              // its hold has ended, and Unlock or Close has to release it
 	unconfirmed                 // the release of an Unlock got no answer; Unlock or Close may repeat it
-	minHolding                  // its section has ended, and MinHold keeps the key locked
+	minHolding                  // its hold has ended, and MinHold keeps the key locked
 	discarded                   // the pool releases it in the background
 	done                        // it is released, taken or exported, or left to end on the server
 )
 
-// successors is the whole state machine: the states that may follow each state, and their causes.
-var successors = [...][]state{
+// transitions is the whole state machine: the states that may follow each state, and their causes.
+var transitions = [...][]state{
 	idle: {
 		held,           // Begin
 		releasePending, // Close
@@ -30,7 +30,7 @@ var successors = [...][]state{
 	releasePending: {
 		done,        // the release was answered
 		unconfirmed, // it was not
-		discarded,   // Unlock does not wait: the section was lost or provisional, or AsyncUnlock applies
+		discarded,   // Unlock does not wait: the hold was lost or provisional, or AsyncUnlock applies
 		minHolding,  // Close comes before the end of MinHold
 	},
 	unconfirmed: {

@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// The events of TestKeeperStates.
+// The events of TestManagerStates.
 
 func (r *rig) unlockAnyhow() { _ = r.unlock() }
-func (r *rig) export()       { _, _, _ = r.section.Export(r.Context(), time.Hour) }
+func (r *rig) export()       { _, _, _ = r.hold.Export(r.Context(), time.Hour) }
 func (r *rig) closePool()    { _ = r.pool.Close(r.Context()) }
-func (r *rig) giveUp()       { r.keeper.Discard(r.Context()) }
-func (r *rig) retryRelease() { r.section.RetryRelease(r.Context()) }
+func (r *rig) giveUp()       { r.manager.Discard(r.Context()) }
+func (r *rig) retryRelease() { r.hold.RetryRelease(r.Context()) }
 
 func wait(d time.Duration) func(*rig) { return func(*rig) { time.Sleep(d) } }
 
 // Each row is a life of a lease: events, the state after each, and the verbs that reach the backend.
-func TestKeeperStates(t *testing.T) {
+func TestManagerStates(t *testing.T) {
 	type step struct {
 		event func(*rig)
 		want  state
@@ -77,11 +77,11 @@ func TestKeeperStates(t *testing.T) {
 				if !slices.Equal(got, c.verbs) {
 					t.Errorf("the backend got %v; want %v", got, c.verbs)
 				}
-				keepers, _ := r.pool.list()
+				managers, _ := r.pool.list()
 				ended, end := context.WithCancel(t.Context())
 				end()
-				if jobs := r.pool.cfg.Work.Wait(ended); len(keepers) > 0 || jobs > 0 {
-					t.Errorf("the pool still has %d leases and %d jobs", len(keepers), jobs)
+				if jobs := r.pool.cfg.Work.Wait(ended); len(managers) > 0 || jobs > 0 {
+					t.Errorf("the pool still has %d leases and %d jobs", len(managers), jobs)
 				}
 			})
 		})

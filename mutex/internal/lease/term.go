@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// LossMargin ends a section shortly before its validity, so that its listeners learn of the loss in time.
+// LossMargin ends a hold shortly before its validity, so that its listeners learn of the loss in time.
 const LossMargin = time.Millisecond
 
 // Term is a lease that was granted or renewed, and the moment from which it counts.

@@ -10,101 +10,101 @@ import (
 
 // schedule sets the timer for the next thing that is due. A timer that fires too early does no
 // harm, so one that is set for an earlier time is left alone.
-func (k *Keeper) schedule(now clock.Moment) {
-	at, ok := k.stateEnd(now)
+func (m *Manager) schedule(now clock.Moment) {
+	at, ok := m.stateEnd(now)
 	if !ok {
 		return
 	}
-	if k.renewAt != 0 {
-		at = min(at, k.renewAt)
+	if m.renewAt != 0 {
+		at = min(at, m.renewAt)
 	}
-	if k.describeAt != 0 {
-		at = min(at, k.describeAt)
+	if m.describeAt != 0 {
+		at = min(at, m.describeAt)
 	}
-	if k.timerAt != 0 && k.timerAt <= at {
+	if m.timerAt != 0 && m.timerAt <= at {
 		return
 	}
 
 	wait := sleep.Later(at - now.At)
-	k.timerAt = now.At + wait
-	if k.timer == nil {
-		k.timer = time.AfterFunc(wait, k.tick)
+	m.timerAt = now.At + wait
+	if m.timer == nil {
+		m.timer = time.AfterFunc(wait, m.tick)
 	} else {
-		k.timer.Reset(wait)
+		m.timer.Reset(wait)
 	}
 }
 
 // stateEnd returns the time at which the present state runs out, if it is one that does.
-func (k *Keeper) stateEnd(now clock.Moment) (at time.Duration, ok bool) {
-	switch k.state {
+func (m *Manager) stateEnd(now clock.Moment) (at time.Duration, ok bool) {
+	switch m.state {
 	case idle:
-		return k.lingerEnd, k.lingerEnd != 0
+		return m.lingerEnd, m.lingerEnd != 0
 	case held:
-		return k.section.validUntil(now) - LossMargin, true
+		return m.hold.validUntil(now) - LossMargin, true
 	case unconfirmed:
-		return k.term.validUntil(now), true
+		return m.term.validUntil(now), true
 	case minHolding:
-		return min(k.section.minHoldEnd, k.lockedUntil(now)), true
+		return min(m.hold.minHoldEnd, m.lockedUntil(now)), true
 	}
 	return 0, false
 }
 
-func (k *Keeper) stopTimer() {
-	if k.timerAt != 0 {
-		k.timerAt = 0
-		k.timer.Stop()
+func (m *Manager) stopTimer() {
+	if m.timerAt != 0 {
+		m.timerAt = 0
+		m.timer.Stop()
 	}
 }
 
 // tick does what is due. It never waits for the backend, so a loss is noticed in time.
-func (k *Keeper) tick() {
-	k.mu.Lock()
-	defer k.unlockAndReport(k.section)
-	k.timerAt = 0
-	now := k.now()
+func (m *Manager) tick() {
+	m.mu.Lock()
+	defer m.unlockAndReport(m.hold)
+	m.timerAt = 0
+	now := m.now()
 
-	if end, ok := k.stateEnd(now); ok && now.At >= end {
-		k.runOut(now)
+	if end, ok := m.stateEnd(now); ok && now.At >= end {
+		m.runOut(now)
 		return
 	}
-	if k.state == held {
-		k.checkHandles()
+	if m.state == held {
+		m.checkHandles()
 	}
-	if k.describeAt != 0 && now.At >= k.describeAt {
-		k.startDescription()
+	if m.describeAt != 0 && now.At >= m.describeAt {
+		m.startDescription()
 	}
-	if k.renewAt != 0 && now.At >= k.renewAt {
-		k.startRenewal(now)
+	if m.renewAt != 0 && now.At >= m.renewAt {
+		m.startRenewal(now)
 	}
-	k.schedule(now)
+	m.schedule(now)
 }
 
 // runOut acts when the time of stateEnd has come.
-func (k *Keeper) runOut(now clock.Moment) {
-	switch k.state {
+func (m *Manager) runOut(now clock.Moment) {
+	switch m.state {
 	case idle:
-		if k.pool.cfg.EndLinger(k.key, k) {
-			k.discard(context.Background())
+		if m.pool.cfg.EndLinger(m.key, m) {
+			m.discard(context.Background())
 		}
 	case held:
-		k.section.endIfDue(now)
+		m.hold.endIfDue(now)
 	case unconfirmed:
-		k.endUnconfirmed(now)
+		m.endUnconfirmed(now)
 	case minHolding:
-		k.endMinHold(now)
+		m.endMinHold(now)
 	}
 }
 
-// renewNow brings the next renewal of a section forward, if one is planned. In any case the section ends
+// renewNow brings the next renewal of a hold forward, if one is planned. In any case the hold ends
 // if it has expired, as it may have while the machine was suspended.
-func (k *Keeper) renewNow() {
-	k.mu.Lock()
-	isHeld := k.state == held
-	if isHeld && k.renewAt != 0 {
-		k.renewAt = k.elapsed()
+func (m *Manager) renewNow() {
+	m.mu.Lock()
+	isHeld := m.state == held
+	if isHeld && m.renewAt != 0 {
+		m.renewAt = m.elapsed()
 	}
-	k.mu.Unlock()
+	m.mu.Unlock()
 	if isHeld {
-		k.tick()
+		m.tick()
 	}
 }

@@ -14,89 +14,89 @@ import (
 // UnlockTimeout is the time that a release may take although the caller's context has ended.
 const UnlockTimeout = time.Second
 
-// Unlock ends the section, and then hands the lease over, keeps it for MinHold or releases it. It waits
+// Unlock ends the hold, and then hands the lease over, keeps it for MinHold or releases it. It waits
 // for the backend until ctx has ended and UnlockTimeout has passed since begun, but not past validity.
 //
-// It returns the error of the loss if the section was lost. After any other error the release is not
+// It returns the error of the loss if the hold was lost. After any other error the release is not
 // confirmed, and Unlock or RetryRelease can repeat it. Once the release goes on in the background, a
 // further Unlock returns nil without waiting for it.
-func (s *Section) Unlock(ctx context.Context, begun time.Time) error {
-	k := s.keeper
-	k.mu.Lock()
-	s.busy++ // the observer learns of the end when it is clear whether the lock was lost
+func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
+	m := h.manager
+	m.mu.Lock()
+	h.busy++ // the observer learns of the end when it is clear whether the lock was lost
 	defer func() {
-		s.busy--
-		k.unlockAndReport(s)
+		h.busy--
+		m.unlockAndReport(h)
 	}()
-	s.endWatch()
-	if s.cohort != nil {
-		return s.cohort.unlock(ctx, s, begun)
+	h.endWatch()
+	if h.group != nil {
+		return h.group.unlock(ctx, h, begun)
 	}
-	return k.unlock(ctx, s, begun)
+	return m.unlock(ctx, h, begun)
 }
 
-// unlock is Unlock of a section that has, or had, the lease to itself.
-func (k *Keeper) unlock(ctx context.Context, s *Section, begun time.Time) (err error) {
-	now := k.now()
-	endsNow := s.lasts(now) // otherwise it was lost, exported or unlocked before
+// unlock is Unlock of a hold that has, or had, the lease to itself.
+func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err error) {
+	now := m.now()
+	endsNow := h.lasts(now) // otherwise it was lost, exported or unlocked before
 	if endsNow {
-		s.end(now.At)
-		k.afterSection(s, now)
+		h.end(now.At)
+		m.afterHold(h, now)
 	}
-	if k.section != s {
+	if m.hold != h {
 		return nil // the lease was handed over
 	}
 
 	defer func() { // also if the backend panics
-		repeatable := err != nil && k.state == unconfirmed
-		s.seat.Open(repeatable)
+		repeatable := err != nil && m.state == unconfirmed
+		h.callbacks.Unlock(repeatable)
 	}()
-	if s.loss != nil {
+	if h.loss != nil {
 		// No answer could change the result, so the caller does not wait for one.
-		if k.state == releasePending {
-			k.discard(ctx)
+		if m.state == releasePending {
+			m.discard(ctx)
 		}
-		return s.loss.err
+		return h.loss.err
 	}
-	if s.provisional {
-		k.giveBack(ctx, now)
+	if h.provisional {
+		m.giveBack(ctx, now)
 		return nil
 	}
-	if endsNow && k.releaseAsync(ctx) {
+	if endsNow && m.releaseAsync(ctx) {
 		return nil
 	}
 
-	left := k.term.validFor(now)
+	left := m.term.validFor(now)
 	if left <= 0 {
 		left = UnlockTimeout // a repeated Unlock
 	}
-	bound, stop := withUnlockTimeout(ctx, begun, k.pool.cfg.Clock.Time(now.At+left))
+	bound, stop := withUnlockTimeout(ctx, begun, m.pool.cfg.Clock.Time(now.At+left))
 	defer bound.Cancel(nil)
 	defer stop()
 
 	switch {
-	case k.state.awaitsRelease():
-		err = k.releaseAndWait(ctx, bound)
-	case k.state == minHolding && endsNow:
-		err = k.beginMinHold(ctx, bound)
-	case k.state == minHolding && s.busy > 1:
-		_ = k.awaitTurn(bound) // the first Unlock is still at work, and may find a loss
+	case m.state.awaitsRelease():
+		err = m.releaseAndWait(ctx, bound)
+	case m.state == minHolding && endsNow:
+		err = m.beginMinHold(ctx, bound)
+	case m.state == minHolding && h.busy > 1:
+		_ = m.awaitTurn(bound) // the first Unlock is still at work, and may find a loss
 	}
 	if errors.Is(err, backend.ErrLost) {
-		s.noteLoss(taken, err)
+		h.noteLoss(taken, err)
 	}
-	return cmp.Or(s.lossError(), err)
+	return cmp.Or(h.lossError(), err)
 }
 
-// afterSection decides what becomes of the lease when its holder has unlocked it in time. The lease leaves
+// afterHold decides what becomes of the lease when its holder has unlocked it in time. The lease leaves
 // the state held in each case, which cancels a renewal in progress.
-func (k *Keeper) afterSection(s *Section, now clock.Moment) {
-	if now.At < s.minHoldEnd {
-		k.enter(minHolding)
+func (m *Manager) afterHold(h *Hold, now clock.Moment) {
+	if now.At < h.minHoldEnd {
+		m.enter(minHolding)
 		return
 	}
-	if !k.handOver(s, now) {
-		k.enter(releasePending)
+	if !m.handOver(h, now) {
+		m.enter(releasePending)
 	}
 }
 

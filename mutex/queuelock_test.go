@@ -31,7 +31,7 @@ func keepAsking(t *testing.T, do doFunc, deadline, pause time.Duration) {
 	})
 }
 
-func TestImpatientProcessesQueueAtTheDoor(t *testing.T) {
+func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		const slots, processes = 4, 5
 		b := memory.New(nil)
@@ -51,7 +51,7 @@ func TestImpatientProcessesQueueAtTheDoor(t *testing.T) {
 }
 
 // Its calls end before the store answers, and the grant is given back before the next one comes.
-func TestCallerThatCannotGetASlotGivesUpTheDoor(t *testing.T) {
+func TestCallerThatCannotGetASlotGivesUpTheQueueLock(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := backendtest.Waiting{Double: newNetwork()}
 		w.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestCancelAtTheLocalGateShowsBoth(t *testing.T) {
+func TestCancelAtTheLocalLockShowsBoth(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		n := newNetwork()
 		m := newMutex(t, n, nil)
@@ -23,7 +23,7 @@ func TestCancelAtTheLocalGateShowsBoth(t *testing.T) {
 		wantNow(t, begin, time.Second)
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		if got := len(n.Calls("acquire")); got != 1 {
-			t.Errorf("%d attempts; want none for those who did not pass the gate", got-1)
+			t.Errorf("%d attempts; want none for those who did not get the local lock", got-1)
 		}
 	})
 }
@@ -60,7 +60,7 @@ func TestGoroutinesOfASessionExcludeEachOtherInOrder(t *testing.T) {
 		if !slices.IsSorted(order) || len(order) != 20 {
 			t.Errorf("in order %v", order)
 		}
-		if got := s.Gates(); got != 0 {
+		if got := s.LocalLocks(); got != 0 {
 			t.Errorf("%d keys are remembered; want 0", got)
 		}
 	})
@@ -88,11 +88,11 @@ func TestKeysTakeNoMemoryWhenNobodyUsesThem(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := s.Gates(); got != 1 {
+		if got := s.LocalLocks(); got != 1 {
 			t.Errorf("%d keys are remembered; want the one that is not confirmed", got)
 		}
 		time.Sleep(10 * time.Second)
-		if got := s.Gates(); got != 0 {
+		if got := s.LocalLocks(); got != 0 {
 			t.Errorf("%d keys are remembered after the term; want 0", got)
 		}
 	})

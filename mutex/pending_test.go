@@ -54,7 +54,7 @@ func forReadersAndWriters(t *testing.T, test func(t *testing.T, w backendtest.Wa
 	}
 }
 
-func TestPlacePassesToTheNextGoroutine(t *testing.T) {
+func TestQueueEntryPassesToTheNextCaller(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		keepQueueBusy(t, w.Inner)
 		begin := time.Now()
@@ -127,7 +127,7 @@ func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 	})
 }
 
-func TestPlaceEndsWithTheLastGoroutineThatWaited(t *testing.T) {
+func TestQueueEntryEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
 		hold(t, newMutex(t, w.Inner, nil))
 		ctx, cancel := context.WithCancel(t.Context())
@@ -175,7 +175,7 @@ func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
 	})
 }
 
-func TestPlaceServesOnlyItsOwnModeAndTerm(t *testing.T) {
+func TestQueueEntryServesOnlyItsOwnModeAndTerm(t *testing.T) {
 	for name, leaver := range map[string]func(*mutex.Session) doFunc{
 		"mode": func(s *mutex.Session) doFunc { return s.RWMutex("k").RDo },
 		"term": func(s *mutex.Session) doFunc { return s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do },

@@ -12,11 +12,11 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-func (r *rig) wantGateTold(want ...string) {
+func (r *rig) wantCallbacks(want ...string) {
 	r.Helper()
 	synctest.Wait()
-	if !slices.Equal(r.gate.told, want) {
-		r.Fatalf("the gate was told %v, want %v", r.gate.told, want)
+	if !slices.Equal(r.callbacks.told, want) {
+		r.Fatalf("the local lock was told %v, want %v", r.callbacks.told, want)
 	}
 }
 
@@ -25,7 +25,7 @@ func (r *rig) wantGateTold(want ...string) {
 func TestUnlockWhileTheReplyOfARenewalIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: time.Hour})
-		r.gate.awaited = true
+		r.callbacks.awaited = true
 		arrived := make(chan struct{})
 		r.server.OnReply(func(ctx context.Context, c backendtest.Call) error {
 			if c.Verb != backendtest.Renew {
@@ -44,7 +44,7 @@ func TestUnlockWhileTheReplyOfARenewalIsLost(t *testing.T) {
 		r.grant("k") // the key is free
 		time.Sleep(time.Minute)
 		r.wantVerbs("renew", "release")
-		r.wantGateTold("open")
+		r.wantCallbacks("unlock")
 		if got := r.server.Calls("release")[0].At.Sub(called); got != 3*ms {
 			t.Errorf("the release was sent after %v, want when the renewal had returned, after 3ms", got)
 		}
@@ -58,7 +58,7 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 	}{
 		expired: {(*rig).cutOff, validity - LossMargin},
 		maxHold: {func(*rig) {}, time.Minute - LossMargin},
-		"other": {func(r *rig) { r.section.Lose("other", nil) }, 0},
+		"other": {func(r *rig) { r.hold.Lose("other", nil) }, 0},
 	} {
 		t.Run(string(why), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,13 +66,13 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 				r.begin()
 				began := time.Now()
 				ended := make(chan error, 1)
-				r.section.Listen(&Listener{Ended: func(err error) { ended <- err }})
+				r.hold.Listen(&Listener{Ended: func(err error) { ended <- err }})
 				c.cause(r)
 				r.wantErr(<-ended, lostError{why})
 				if got := time.Since(began); got != c.after {
 					t.Errorf("told after %v, want %v", got, c.after)
 				}
-				r.wantGateTold("overdue")
+				r.wantCallbacks("overdue")
 				if len(r.server.Calls("release")) > 0 {
 					t.Error("the lease was released under its holder")
 				}
@@ -83,7 +83,7 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 				r.wantVerbs()
 				r.wantErr(r.unlock(), lostError{why})
 				r.wantVerbs("release")
-				r.wantGateTold("overdue", "open")
+				r.wantCallbacks("overdue", "unlock")
 			})
 		})
 	}
@@ -97,72 +97,72 @@ func TestRepeatedReleaseThatFindsAnotherOwnerIsNoLoss(t *testing.T) {
 		r.wantErr(r.unlock(), errLinkDown)
 		r.takeAway()
 		r.wantErr(r.unlock(), nil)
-		r.wantGateTold("open", "repeatable", "open")
+		r.wantCallbacks("unlock", "repeatable", "unlock")
 	})
 }
 
-func TestHandOverGivesEachSectionALargerToken(t *testing.T) {
+func TestHandOverGivesEachHoldALargerToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
-		r.gate.awaited = true
+		r.callbacks.awaited = true
 		var last backend.Token
 		for range 1 + 16 + 64 { // the grant's token, and two reservations
 			r.begin()
-			if got := r.section.Token(); got <= last {
+			if got := r.hold.Token(); got <= last {
 				t.Fatalf("token %d follows %d", got, last)
 			}
-			last = r.section.Token()
+			last = r.hold.Token()
 			r.wantErr(r.unlock(), nil)
 		}
 		r.wantVerbs("acquire", "acquire")
 
-		shorter := Claim{Seat: &r.gate, Policy: &Policy{TTL: ttl / 2}}
-		r.wantErr(r.keeper.Begin(t.Context(), new(Section), shorter), errOtherPolicy)
+		shorter := Claim{Callbacks: &r.callbacks, Policy: &Policy{TTL: ttl / 2}}
+		r.wantErr(r.manager.Begin(t.Context(), new(Hold), shorter), errOtherPolicy)
 	})
 }
 
-func TestNoSectionBeginsWithoutValidity(t *testing.T) {
+func TestNoHoldBeginsWithoutValidity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
 		time.Sleep(validity - LossMargin)
-		r.wantErr(r.keeper.Begin(t.Context(), new(Section), Claim{Seat: &r.gate, Policy: r.policy}), fail.ErrLate)
+		r.wantErr(r.manager.Begin(t.Context(), new(Hold), Claim{Callbacks: &r.callbacks, Policy: r.policy}), fail.ErrLate)
 	})
 }
 
-// room is a Room in which one reader waits.
-type room struct {
-	gate   *gate
-	waiter Reader
+// readerCallbacks stands for a local lock for which one reader waits.
+type readerCallbacks struct {
+	callbacks *callbacks
+	waiter    Reader
 }
 
-func (r room) AdmitWaiters(add func(Reader)) { add(r.waiter) }
-func (r room) Overdue(*Section)              { r.gate.note("reader overdue") }
-func (r room) Returned(*Section)             { r.gate.note("returned") }
-func (r room) Emptied()                      { r.gate.note("emptied") }
-func (r room) Gone()                         { r.gate.note("gone") }
+func (r readerCallbacks) AdmitWaiters(add func(Reader)) { add(r.waiter) }
+func (r readerCallbacks) Overdue(*Hold)                 { r.callbacks.note("reader overdue") }
+func (r readerCallbacks) Returned(*Hold)                { r.callbacks.note("returned") }
+func (r readerCallbacks) Emptied()                      { r.callbacks.note("emptied") }
+func (r readerCallbacks) Gone()                         { r.callbacks.note("gone") }
 
 func TestReadersEndSinglyAndTheLastOneReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: -1, Reader: true})
 		ctx := t.Context()
-		var carrier, long, short Section
-		var cohort Cohort
-		r.wantErr(r.keeper.Begin(ctx, &carrier, Claim{Seat: &r.gate, Policy: r.policy, Provisional: true}), nil)
-		waiter := Reader{Section: &short, Policy: &Policy{TTL: ttl, MaxHold: ttl}}
-		cohort.Begin(ctx, &carrier, room{&r.gate, waiter}, Reader{Section: &long, Policy: r.policy})
+		var sharedLease, long, short Hold
+		var group ReaderGroup
+		r.wantErr(r.manager.Begin(ctx, &sharedLease, Claim{Callbacks: &r.callbacks, Policy: r.policy, Provisional: true}), nil)
+		waiter := Reader{Hold: &short, Policy: &Policy{TTL: ttl, MaxHold: ttl}}
+		group.Begin(ctx, &sharedLease, readerCallbacks{&r.callbacks, waiter}, Reader{Hold: &long, Policy: r.policy})
 
 		time.Sleep(2 * ttl)
-		r.wantGateTold("reader overdue")
+		r.wantCallbacks("reader overdue")
 		r.server.Forget()
 		r.wantErr(long.Unlock(ctx, time.Now()), nil)
 		time.Sleep(ttl / 2)
 		r.wantVerbs() // an overdue reader gets no renewal, and keeps the lease from being released
-		if cohort.Admit(Reader{Section: new(Section), Policy: r.policy}) {
+		if group.Admit(Reader{Hold: new(Hold), Policy: r.policy}) {
 			t.Error("a reader has joined a lease that is not renewed")
 		}
 
 		r.wantErr(short.Unlock(ctx, time.Now()), lostError{maxHold})
 		r.wantVerbs("release")
-		r.wantGateTold("reader overdue", "overdue", "returned", "emptied", "open", "gone")
+		r.wantCallbacks("reader overdue", "overdue", "returned", "emptied", "unlock", "gone")
 	})
 }

@@ -1,0 +1,127 @@
+package mutex
+
+import (
+	"time"
+
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+// bargingWindow is the waiting time after which a lease is passed directly to the first waiter. Until
+// then the local lock is free while that waiter wakes, and a goroutine that comes just then may take it first:
+// waking one often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
+// which is less fair.
+const bargingWindow = 200 * time.Microsecond
+
+// holdCallbacks implements lease.HoldCallbacks: it keeps the local lock in step with a hold. The hold on the
+// shared lease of a reader group has no local lock, and its lease is never offered.
+type holdCallbacks struct{ h *Hold }
+
+func (c holdCallbacks) table() *localLockTable { return &c.h.s.locals }
+
+// Attach makes the hold the holder of its local lock, unless the session was closed meanwhile.
+func (c holdCallbacks) Attach() bool {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.work.Closed() {
+		return false
+	}
+	l := c.h.localLock
+	if l == nil {
+		return true
+	}
+	l.holder = c.h
+	l.backendCtx = nil
+	l.current = nil // an earlier Leased.Unlock can't be repeated any more
+	if c.h.current {
+		l.current = c.h
+	}
+	return true
+}
+
+// Overdue notes that the hold is over although its holder has not unlocked it.
+func (c holdCallbacks) Overdue() {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := c.h.localLock; l != nil {
+		t.overdue[l.key] = struct{}{}
+	}
+}
+
+// Offer passes the lease to the first waiter, or leaves it in the free local lock if it may linger.
+func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := c.h.localLock
+	first := l.first()
+	awaited := first != nil
+	reachable := l.key == c.h.Key() // no other caller uses the local lock of an Import
+
+	switch {
+	case t.work.Closed():
+		return lease.Declined
+	case awaited && !first.opts.CanFollow(o.Policy):
+		return lease.Declined
+	case o.TurnIsOver:
+		if awaited || o.WouldLinger { // the session would ask again before any other process could
+			l.yield = true
+		}
+		return lease.Declined
+
+	case awaited:
+		if o.Now-first.since >= bargingWindow {
+			l.passToFirst(o.Lease)
+		} else {
+			l.unlockWith(o.Lease)
+			first.wake()
+		}
+		c.detach()
+		return lease.Awaited
+	case o.MayLinger && reachable:
+		l.unlockWith(o.Lease)
+		c.detach()
+		return lease.Lingers
+	}
+	return lease.Declined
+}
+
+// Unlock frees the local lock, unless another Unlock of the hold has done so. If the Unlock can be
+// repeated, the local lock remembers the hold for Leased.Unlock.
+func (c holdCallbacks) Unlock(repeatable bool) {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := c.h.localLock
+	if l == nil {
+		return
+	}
+	if l.holder == c.h {
+		delete(t.overdue, l.key)
+		l.passToFirst(nil)
+	}
+	if !repeatable {
+		c.detach()
+	}
+}
+
+// Forget ends the time in which Leased.Unlock can repeat the Unlock of the hold.
+func (c holdCallbacks) Forget() {
+	t := c.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := c.h.localLock; l != nil && l.holder != c.h { // otherwise its Unlock is still to come
+		c.detach()
+	}
+}
+
+// detach drops the references between the hold and its local lock. localLockTable.mu is locked.
+func (c holdCallbacks) detach() {
+	l := c.h.localLock
+	if l.current == c.h {
+		l.current = nil
+	}
+	c.table().unref(l)
+	c.h.localLock = nil
+}

@@ -1,0 +1,123 @@
+package acquire
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/willwait"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
+)
+
+// verb names a kind of request to the backend.
+type verb uint8
+
+const (
+	acquireVerb verb = iota
+	waitVerb
+	reserveVerb // Manager.ReserveTokens, for the unused lease
+)
+
+// send calls the backend. It changes nothing in a.
+func (a *attemptState) send(ctx context.Context, v verb) (backend.Lease, error) {
+	cfg := &a.client.cfg
+	switch v {
+	case waitVerb:
+		ctx = bypass.WithReport(ctx, cfg.Report)
+		ctx = limit.WithPolls(ctx, cfg.Pool.Requests)
+		want := a.want.Lease
+		if want.Ticket == "" {
+			want.Ticket = backend.RankTicket(a.rank)
+		}
+		return a.client.waiter.Wait(ctx, want)
+	case reserveVerb:
+		a.unused.ReserveTokens(ctx) // Manager.Begin shows whether it has failed
+		return backend.Lease{}, nil
+	}
+	if a.prefersWait() {
+		ctx = willwait.Mark(ctx)
+	}
+	return cfg.Backend.Acquire(ctx, a.want.Lease)
+}
+
+// prefersWait reports whether this is a reader that has yet to try Wait. After a mere hint from there, it
+// depends on Acquire.
+func (a *attemptState) prefersWait() bool {
+	return a.policy.Reader && a.waits && a.client.waiter != nil && !a.contended
+}
+
+// asyncRequest is a call of the backend that can outlive its caller. Passing a rank on would not do: not every
+// backend has ranks, and joining the queue again may take longer than the next caller has.
+type asyncRequest struct {
+	verb   verb
+	ctx    asyncContext
+	onDone atomic.Pointer[func()] // see Pending.OnTurn
+	done   chan struct{}          // closed when the rest is set
+
+	got     backend.Lease
+	err     error
+	aborted error // from parallel.Catch, if the backend has panicked
+}
+
+// startAsync calls the backend on a goroutine of its own. Only the values of ctx are used.
+func (a *attemptState) startAsync(ctx context.Context, v verb) {
+	snapshot := *a // the state may pass to the next caller meanwhile
+	req := &asyncRequest{verb: v, done: make(chan struct{})}
+	req.ctx.Context = context.WithoutCancel(ctx)
+	req.ctx.life, req.ctx.cancel = context.WithCancel(context.Background())
+	go parallel.Catch(func() { req.got, req.err = snapshot.send(&req.ctx, v) }, func(aborted error) {
+		if aborted != nil {
+			req.aborted = aborted
+			req.err = aborted
+		}
+		close(req.done)
+		if tell := req.onDone.Load(); tell != nil {
+			(*tell)()
+		}
+	})
+	a.inFlight = req
+}
+
+// asyncContext has the values of an asyncRequest's first caller, and ends with the error and the cause of its
+// last one. So the backend and its layers can still tell a deadline from a cancellation.
+type asyncContext struct {
+	context.Context
+	life   context.Context
+	cancel context.CancelFunc
+	ended  context.Context // says why; read only after life has ended
+}
+
+// endLike ends c as last has ended, or else cancels it.
+func (c *asyncContext) endLike(last context.Context) {
+	c.ended = c.life
+	if last.Err() != nil {
+		c.ended = last
+	}
+	c.cancel()
+}
+
+func (c *asyncContext) Done() <-chan struct{} { return c.life.Done() }
+
+func (c *asyncContext) Err() error {
+	if c.life.Err() == nil {
+		return nil
+	}
+	return c.ended.Err()
+}
+
+func (c *asyncContext) Value(key any) any {
+	value := c.Context.Value(key)
+	if value == nil && c.life.Err() != nil {
+		return c.ended.Value(key) // context.Cause finds the cause in this way
+	}
+	return value
+}
+
+// String keeps loggers and mocks that print a context from reading its fields. Users may have
+// the text in their logs, so it does not follow the name of the type.
+func (c *asyncContext) String() string { return "acquire.flightContext" }
+
+// AfterFunc saves package context a goroutine for each derived context.
+func (c *asyncContext) AfterFunc(fn func()) func() bool { return context.AfterFunc(c.life, fn) }

@@ -1,0 +1,49 @@
+package lease
+
+import "time"
+
+// HoldCallbacks tell the local lock what happens to a hold. The local lock stays locked until the holder
+// unlocks, whatever becomes of the lease.
+//
+// The manager calls Attach first. During Hold.Unlock it calls Unlock, unless an Offer was accepted.
+type HoldCallbacks interface {
+	// Attach says that the hold begins. It reports false if none may begin any more.
+	Attach() bool
+
+	// Overdue says that the hold is over, although its holder has not unlocked it.
+	Overdue()
+
+	// Offer proposes the lease of the hold, which was just unlocked, for the next one.
+	Offer(Offer) Answer
+
+	// Unlock says that a Hold.Unlock is about to return, and whether it can be repeated because its release
+	// got no answer. It is called for each repetition too.
+	Unlock(repeatable bool)
+
+	// Forget says that a repeated Unlock has nothing to do any more.
+	Forget()
+}
+
+// Offer is a lease that is good enough for another hold. The goroutine that gets it from the local lock has
+// to begin a hold on it, or give it up.
+type Offer struct {
+	Lease  *Manager
+	Policy *Policy // of the hold that has ended: see Policy.CanFollow
+	Now    time.Duration
+
+	// TurnIsOver says that Policy.HandOver has passed, so the local lock has to decline. It learns from such an
+	// offer that other processes should have the key next.
+	TurnIsOver bool
+
+	WouldLinger bool // the hold's policy asks that the lease wait if nobody wants it yet
+	MayLinger   bool // there is time for that too
+}
+
+// Answer is the local lock's answer to an Offer.
+type Answer uint8
+
+const (
+	Declined Answer = iota // the manager releases the lease
+	Awaited                // a goroutine that waits will take it
+	Lingers                // it stays in the free local lock, until Config.EndLinger takes it back
+)

@@ -1,0 +1,152 @@
+package lease
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+)
+
+// Hold is one critical section under a lease. Its user allocates it, so that it can be a part of a
+// larger value, and Manager.Begin or a ReaderGroup starts it. From then on its methods may be called
+// concurrently, and also after it has ended.
+type Hold struct {
+	manager   *Manager
+	token     backend.Token
+	callbacks HoldCallbacks // nil for a member of a reader group
+	group     *ReaderGroup  // nil for any other hold
+
+	// The rest is guarded by manager.mu.
+
+	since      time.Duration // when the caller got the hold
+	maxHoldEnd time.Duration
+	minHoldEnd time.Duration
+	ended      time.Duration // set when it is over
+
+	loss      *loss         // nil unless it was lost
+	lostCh    chan struct{} // made by the first call of Lost
+	listeners map[*Listener]struct{}
+	watch     unlockWatch
+
+	link     context.Context // for the observer; nil if that does not know the hold
+	busy     int32           // calls in progress; the observer learns of the end only after them
+	reported bool            // the observer knows of the end
+
+	provisional bool // see Claim.Provisional
+	over        bool // it was unlocked, lost or exported
+	unwatched   bool // no caller looks for a loss, so Config.Report is told
+	muted       bool // see Mute
+	watchEnded  bool // Unlock was called, or was reported as missing
+}
+
+// Key returns the key that is locked.
+func (h *Hold) Key() string { return h.manager.key }
+
+// Token returns the hold's own token. It is zero for a member of a reader group, and if the backend has none.
+func (h *Hold) Token() backend.Token { return h.token }
+
+// Status is a snapshot of a Hold.
+type Status struct {
+	Over  bool
+	Loss  error     // from Errors.Lost; nil while the hold lasts, and after an Unlock in time
+	Until time.Time // the end of validity, or the time at which the hold has ended
+
+	// These two are by Config.Clock.
+	Since time.Duration // when it began
+	Limit time.Duration // it ends by then, however well its renewals go
+}
+
+// Status returns the state of the hold. If its time is over, it ends now.
+func (h *Hold) Status() Status {
+	m := h.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(h)
+	wall := time.Now()
+	now := m.pool.cfg.Clock.Moment(wall)
+	h.endIfDue(now)
+
+	end := h.validUntil(now)
+	if h.over {
+		end = h.ended
+	}
+	limit := h.maxHoldEnd
+	if m.policy.RenewEvery < 0 {
+		limit = end
+	}
+	return Status{Over: h.over, Loss: h.lossError(), Until: wall.Add(end - now.At), Since: h.since, Limit: limit}
+}
+
+// Deliver makes a provisional hold the caller's: MaxHold and MinHold count from now.
+func (h *Hold) Deliver() {
+	m := h.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(h)
+	now := m.now()
+	if h.lasts(now) {
+		h.setLimits(now.At, now.At, m.policy)
+		m.schedule(now)
+	}
+}
+
+// Listener learns of the end of holds.
+type Listener struct {
+	// Ended gets the error of the loss, or context.Canceled if there was none.
+	Ended func(why error)
+}
+
+// Listen has l told when the hold ends, or at once if it has ended.
+func (h *Hold) Listen(l *Listener) {
+	m := h.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(h)
+	if h.lasts(m.now()) {
+		h.addListener(l)
+	} else {
+		h.tell(l)
+	}
+}
+
+// StopListening undoes Listen.
+func (h *Hold) StopListening(l *Listener) {
+	h.manager.mu.Lock()
+	defer h.manager.mu.Unlock()
+	delete(h.listeners, l)
+}
+
+func (h *Hold) addListener(l *Listener) {
+	if h.listeners == nil {
+		h.listeners = make(map[*Listener]struct{})
+	}
+	h.listeners[l] = struct{}{}
+}
+
+func (h *Hold) tell(l *Listener) { l.Ended(cmp.Or(h.lossError(), context.Canceled)) }
+
+// setLimits gives the hold to its caller now.
+func (h *Hold) setLimits(now, maxHoldFrom time.Duration, p *Policy) {
+	h.provisional = false
+	h.since = now
+	h.minHoldEnd = now + p.MinHold
+	h.maxHoldEnd = maxHoldFrom + p.MaxHold
+}
+
+// validUntil returns the time at which the hold ends unless the lease is renewed.
+func (h *Hold) validUntil(now clock.Moment) time.Duration {
+	return min(h.manager.term.validUntil(now), h.maxHoldEnd)
+}
+
+// end ends the hold, and tells its listeners. The caller decides what becomes of the lease.
+func (h *Hold) end(at time.Duration) {
+	h.over = true
+	h.ended = at
+	h.manager.pool.leaps.holdEnds()
+	for l := range h.listeners {
+		h.tell(l)
+	}
+	h.listeners = nil
+}
+
+// background returns the parent context of calls that nobody waits for.
+func (h *Hold) background() context.Context { return cmp.Or(h.link, context.Background()) }

@@ -1,0 +1,179 @@
+package lease
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/receipt"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// Manager owns one lease from its grant to its end. Its exported methods are for the goroutine that has
+// the idle lease, from Pool.Keep or from an Offer. Once a hold has begun, the Hold is the handle.
+type Manager struct {
+	pool *Pool
+	key  string
+
+	mu           sync.Mutex // guards the rest, and the holds of the lease
+	state        state
+	afterClose   bool         // it was made after Close began, so Close does not know it
+	handedOver   bool         // an earlier hold has had the lease
+	described    bool         // the backend may know who the holder is
+	hold         *Hold        // the latest one; nil while the lease is idle
+	group        *ReaderGroup // nil unless that hold carries readers
+	policy       *Policy      // of the latest hold
+	renewalState              // the term, and the plan for its renewal (plan.go)
+	demand       *demand      // nil unless Renew has asked for a renewal that has not begun
+
+	// Hand-overs (handover.go).
+	granted   time.Duration // when the grant came; Policy.HandOver counts from it
+	nextToken backend.Token // the first token that no hold has had; zero if the backend has no tokens
+	raises    int           // the number of token reservations
+
+	// The timer (timer.go). A time is zero if nothing is planned.
+	timer      *time.Timer
+	timerAt    time.Duration
+	describeAt time.Duration
+	lingerEnd  time.Duration
+
+	// The call of the backend that is in progress (call.go).
+	returned      chan struct{}      // closed when it returns; made by the first goroutine that waits for that
+	cancelRenewal context.CancelFunc // ends it if it is a renewal
+	calling       bool
+
+	// A Describe may overlap that call (describe.go).
+	cancelDescription context.CancelFunc
+
+	// The release (release.go).
+	releaseSent  bool            // a Release may have arrived; only the call in progress uses this, without mu
+	firstReceipt receipt.Receipt // see newReceipt
+	unawaited    bool            // Unlock has not waited for it, so Config.Report learns of a failure
+
+	// News that has to wait until mu is unlocked (report.go).
+	reports     []error     // for Config.Report
+	lostReaders []*Hold     // for the observer
+	minHoldNews fail.Series // what Config.Report was told about MinHold
+}
+
+// enter changes the state. It drops what was planned in the last one, and cancels a renewal or a
+// description in progress.
+func (m *Manager) enter(next state) {
+	if next == m.state {
+		return
+	}
+	if !slices.Contains(transitions[m.state], next) {
+		panic(fmt.Sprintf("mutex: a lease in state %v cannot enter state %v", m.state, next))
+	}
+	m.state = next
+
+	m.renewAt = 0
+	m.lingerEnd = 0
+	m.stopDescription()
+	if m.cancelRenewal != nil {
+		m.cancelRenewal()
+	}
+	// The timer keeps running from one hold to the next: setting it is half the cost of a hand-over.
+	if next != idle && next != held {
+		m.stopTimer()
+	}
+	if next == done {
+		m.pool.forget(m)
+		m.pool.async.remove(m)
+	}
+}
+
+// Claim asks for a hold.
+type Claim struct {
+	Callbacks HoldCallbacks
+	Policy    *Policy
+
+	// Provisional says that no caller gets the hold yet, as while more keys are being locked. MaxHold,
+	// MinHold and Linger do not apply before Hold.Deliver.
+	Provisional bool
+}
+
+var (
+	// ErrNoToken says that a lease that was handed over has no unused token: see Manager.ReserveTokens.
+	ErrNoToken = errors.New("no token is left")
+
+	errOtherPolicy = errors.New("the lease was granted for other options")
+)
+
+// Begin starts the hold h, which must be new, on the idle lease. It calls the backend, with ctx, only
+// if the term of a new grant is too short for MinHold.
+//
+// After an error the caller still has the lease. The error is fail.ErrLate if no validity is left.
+func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.handedOver && !c.Policy.CanFollow(m.policy) {
+		return errOtherPolicy
+	}
+	maxHoldFrom := m.term.Start.At // before topUp moves it
+	if c.Policy.MinHold > 0 {
+		if err := m.topUp(ctx); err != nil {
+			return err
+		}
+	}
+	now := m.now()
+	if m.handedOver {
+		maxHoldFrom = now.At
+	}
+	*h = Hold{manager: m, callbacks: c.Callbacks, token: m.nextToken, since: now.At, maxHoldEnd: Unbounded, provisional: true}
+	if !c.Provisional {
+		h.setLimits(now.At, maxHoldFrom, c.Policy)
+	}
+
+	tooLate := h.validUntil(now)-now.At <= LossMargin
+	switch {
+	case m.state != idle:
+		return m.pool.cfg.Errors.Closed // only Close takes an idle lease away
+	case tooLate:
+		return fail.ErrLate
+	case m.nextToken > m.term.Lease.Token:
+		return ErrNoToken
+	}
+	if !c.Callbacks.Attach() {
+		return m.pool.cfg.Errors.Closed
+	}
+
+	m.enter(held)
+	m.hold = h
+	m.policy = c.Policy
+	if m.nextToken > 0 {
+		m.nextToken++
+	}
+	m.pool.leaps.holdBegins()
+	m.planRenewal(m.need(), now)
+	m.planDescription(now)
+	m.schedule(now)
+	return nil
+}
+
+// need returns what the lease is kept for at present.
+func (m *Manager) need() need {
+	n := need{state: m.state, policy: m.policy}
+	if m.hold != nil {
+		n.minHoldEnd = m.hold.minHoldEnd
+		n.maxHoldEnd = m.hold.maxHoldEnd
+	}
+	return n
+}
+
+func (m *Manager) now() clock.Moment { return m.pool.cfg.Clock.Now() }
+
+// elapsed is now().At, but cheaper.
+func (m *Manager) elapsed() time.Duration { return m.pool.cfg.Clock.Elapsed() }
+
+// withoutLock runs f while mu is unlocked.
+func (m *Manager) withoutLock(f func()) {
+	m.mu.Unlock()
+	defer m.mu.Lock()
+	f()
+}

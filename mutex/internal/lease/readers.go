@@ -1,0 +1,238 @@
+package lease
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/clock"
+)
+
+// ReaderGroup is the readers that share one lease. To the manager they are a single hold without a MaxHold:
+// sharedLease. Each reader has a Hold and a MaxHold of its own, and ends with sharedLease at the latest.
+// The last reader to unlock unlocks sharedLease.
+//
+// Like a Hold, a ReaderGroup is allocated by its user, and Begin starts it.
+type ReaderGroup struct {
+	manager     *Manager
+	sharedLease *Hold
+	callbacks   ReaderCallbacks
+
+	// The rest is guarded by manager.mu.
+	readers map[*Hold]*time.Timer // those that have not unlocked, each with the timer of its MaxHold
+	live    int                   // the number of them that have not ended
+	last    *Hold                 // the reader that unlocked last; nil until all have
+	pinned  bool                  // the lease stays even without readers
+}
+
+// Reader asks to join a ReaderGroup.
+type Reader struct {
+	Hold   *Hold // a new one, which the reader group starts
+	Policy *Policy
+}
+
+// ReaderCallbacks tell the local lock what happens to a reader group.
+type ReaderCallbacks interface {
+	// AdmitWaiters calls add for each reader that waits for the local lock and may join now.
+	AdmitWaiters(add func(Reader))
+
+	// Overdue says that a reader has ended without an Unlock, and Returned that it has unlocked at last.
+	Overdue(reader *Hold)
+	Returned(reader *Hold)
+
+	// Emptied says that all readers have unlocked. Gone follows when the last one has tried the release.
+	Emptied()
+	Gone()
+}
+
+// Begin starts the group on sharedLease, a provisional hold, with the first reader and those that wait for the
+// local lock. If the lease is lost already, so is the first reader. ctx is as for Hold.Announce.
+func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks ReaderCallbacks, first Reader) {
+	m := sharedLease.manager
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*g = ReaderGroup{manager: m, sharedLease: sharedLease, callbacks: callbacks, readers: make(map[*Hold]*time.Timer)}
+	m.group = g
+	sharedLease.muted = true        // each reader reports for itself
+	sharedLease.provisional = false // so its Unlock returns the result of the release
+	if m.pool.cfg.Observe != nil {
+		// The observer sees the shared lease's renewals and its release, but the ends of the readers only.
+		sharedLease.link = context.WithoutCancel(ctx)
+		sharedLease.reported = true
+	}
+
+	g.add(first)
+	if sharedLease.over { // the process has stalled since the grant, or the pool was closed
+		g.loseAll()
+		return
+	}
+	sharedLease.addListener(&Listener{Ended: func(error) { g.loseAll() }})
+	callbacks.AdmitWaiters(g.add)
+}
+
+// Admit adds r and the readers that wait for the local lock. It reports false, and adds nobody, if the lease is
+// not good enough for new readers.
+func (g *ReaderGroup) Admit(r Reader) bool {
+	m := g.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(nil)
+	now := m.now()
+	if g.isEmpty() || !g.sharedLease.lasts(now) {
+		return false
+	}
+	if m.failures > 0 || !r.Policy.WorthHolding(m.term, now) {
+		return false // it may be lost soon
+	}
+	g.add(r)
+	g.callbacks.AdmitWaiters(g.add)
+	return true
+}
+
+// Pin keeps the lease for a caller that has to ask the backend before Admit, even if all readers unlock
+// meanwhile. It reports false if the lease has ended. Otherwise Unpin has to follow, before the next Pin.
+func (g *ReaderGroup) Pin() bool {
+	m := g.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(nil)
+	g.pinned = !g.isEmpty() && g.sharedLease.lasts(m.now())
+	return g.pinned
+}
+
+// Unpin releases the lease if it has no readers. When ctx ends, that goes on in the background.
+func (g *ReaderGroup) Unpin(ctx context.Context) {
+	m := g.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(nil)
+	g.pinned = false
+	if g.isEmpty() {
+		g.callbacks.Emptied()
+		defer g.callbacks.Gone()
+		g.sharedLease.provisional = true // no caller would repeat this Unlock
+		m.withoutLock(func() { _ = g.sharedLease.Unlock(ctx, time.Now()) })
+	}
+}
+
+func (g *ReaderGroup) isEmpty() bool { return len(g.readers) == 0 && !g.pinned }
+
+// HasReaderSince reports whether a reader that began by the given time has not unlocked.
+func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
+	g.manager.mu.Lock()
+	defer g.manager.mu.Unlock()
+	for h := range g.readers {
+		if h.since <= t {
+			return true
+		}
+	}
+	return false
+}
+
+// Nest adds r alone to the group of the reader h, within whose hold it runs. It reports false if h has
+// ended.
+func (h *Hold) Nest(r Reader) bool {
+	m := h.manager
+	m.mu.Lock()
+	defer m.unlockAndReport(nil)
+	if !h.lasts(m.now()) {
+		return false
+	}
+	h.group.add(r)
+	return true
+}
+
+// add begins the hold of one more reader.
+func (g *ReaderGroup) add(r Reader) {
+	m := g.manager
+	h := r.Hold
+	*h = Hold{manager: m, group: g}
+	now := m.elapsed()
+	h.setLimits(now, now, r.Policy)
+	m.pool.leaps.holdBegins()
+
+	// The manager's timer knows only the shared lease. Status ends a hold whose time is over.
+	g.readers[h] = time.AfterFunc(r.Policy.MaxHold-LossMargin, func() { h.Status() })
+	g.live++
+}
+
+// unlock is Hold.Unlock of a reader.
+func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) error {
+	_, firstUnlock := g.readers[h]
+	if firstUnlock {
+		g.remove(h)
+	}
+	if g.last != h {
+		return h.lossError() // the release is up to another reader
+	}
+
+	if firstUnlock {
+		defer g.callbacks.Gone() // also if the backend panics
+	}
+	var err error
+	g.manager.withoutLock(func() { err = g.sharedLease.Unlock(ctx, begun) })
+	if errors.Is(err, backend.ErrLost) {
+		h.noteLoss(g.sharedLease.loss.why, g.sharedLease.loss.cause)
+	}
+	return cmp.Or(h.lossError(), err)
+}
+
+// remove takes a reader that unlocks out of the reader group.
+func (g *ReaderGroup) remove(h *Hold) {
+	now := g.manager.now()
+	if h.lasts(now) {
+		g.end(h, now.At)
+	} else {
+		g.callbacks.Returned(h)
+	}
+	delete(g.readers, h)
+	if !g.isEmpty() {
+		g.stopIfAllOverdue(now)
+		return
+	}
+	g.last = h
+	g.callbacks.Emptied()
+}
+
+// endIfDue is Hold.endIfDue for a reader that has not ended.
+func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
+	pastMaxHold := now.At >= h.maxHoldEnd-LossMargin
+	leaseEndsFirst := g.sharedLease.validUntil(now) < h.maxHoldEnd
+	if !pastMaxHold || leaseEndsFirst {
+		g.sharedLease.endIfDue(now) // its end is that of all readers
+		return
+	}
+	g.lose(h, min(now.At, h.maxHoldEnd), maxHold, nil)
+	g.stopIfAllOverdue(now)
+}
+
+// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. It is not
+// released before they unlock, since they may still be at work.
+func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
+	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.lasts(now) {
+		g.manager.lose(now.At, maxHold, nil)
+	}
+}
+
+// loseAll ends the readers when the shared lease has ended. If any are left, the shared lease was lost.
+func (g *ReaderGroup) loseAll() {
+	for h := range g.readers {
+		if !h.over {
+			g.lose(h, g.sharedLease.ended, g.sharedLease.loss.why, g.sharedLease.loss.cause)
+		}
+	}
+}
+
+// lose ends one reader as lost. It stays in the reader group until it unlocks.
+func (g *ReaderGroup) lose(h *Hold, at time.Duration, why Reason, cause error) {
+	h.noteLoss(why, cause)
+	g.end(h, at)
+	g.callbacks.Overdue(h)
+	h.expectUnlock()
+	g.manager.lostReaders = append(g.manager.lostReaders, h)
+}
+
+func (g *ReaderGroup) end(h *Hold, at time.Duration) {
+	g.readers[h].Stop()
+	g.live--
+	h.end(at)
+}

@@ -1,0 +1,411 @@
+package mutex
+
+import (
+	"cmp"
+	"container/list"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/clock"
+	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+// localLockTable has the local locks of one session. A goroutine calls lock, and then unlock if it gets no hold.
+// Otherwise the manager of its lease unlocks for it, through holdCallbacks.
+//
+// mu may be locked after a manager's mutex, and never before it.
+type localLockTable struct {
+	clock *clock.Clock
+	work  *inflight.Counter // of the session; closed before close is called
+
+	mu      sync.Mutex // guards the local locks, their waiters and Hold.localLock too
+	byKey   map[string]*localLock
+	overdue map[string]struct{} // the keys whose holds are over, but not unlocked
+}
+
+func newLocalLockTable(clock *clock.Clock, work *inflight.Counter) localLockTable {
+	return localLockTable{clock: clock, work: work, byKey: make(map[string]*localLock), overdue: make(map[string]struct{})}
+}
+
+// localLock is the lock of one key among the goroutines of one session. A goroutine takes it before it asks the
+// backend, nearly first come, first served (see bargingWindow). It stays locked until the holder has unlocked,
+// whatever became of the lease. It exists while somebody needs it.
+//
+// Unlike an ordinary mutex, it can carry a lease from one holder to the next (see holdCallbacks.Offer).
+type localLock struct {
+	key     string
+	refs    int            // callers, holds and idle leases that refer to it
+	locked  bool           // a goroutine has it, and asks the backend or holds the key
+	waiters list.List      // of *localWaiter, in order
+	holder  *Hold          // the hold for which it is locked; nil while the backend is asked
+	current *Hold          // the hold that Unlock and Current of a Leased refer to
+	idle    *lease.Manager // while it is free: a lease that the next caller takes over
+	yield   bool           // the next caller lets other processes have the key first
+	grace   *grace         // it stays locked for a caller that is expected back (pending.go)
+
+	reading       *reading    // nil unless goroutines of the session read (rwlocal.go)
+	ahead         aheadStatus // of the goroutine that has it, for the readers that wait
+	behindReaders bool        // that goroutine is a writer, and took it while others of the session read
+
+	backendCtx *lazy.Context  // of the caller that has it, until its hold begins; close cancels it
+	outage     acquire.Outage // of this key; needs no lock
+}
+
+// localWaiter is a goroutine that waits for a local lock.
+type localWaiter struct {
+	opts        *settings
+	since       time.Duration   // when it came
+	hasDeadline bool            // its context has one
+	waits       acquire.WaitFor // only a reader can be here without waiting for a holder
+	wakeUp      chan struct{}   // has an element when the caller has to look at the local lock again
+	element     *list.Element
+
+	grant  localGrant // zero until the wait has succeeded
+	failed error      // the wait has ended with this error
+}
+
+// localGrant is the result of taking a local lock.
+type localGrant struct {
+	lock          *localLock
+	inherited     acquire.Inheritance // from the last holder
+	pending       *pending            // from a caller that has given up; or nil
+	behindReaders bool                // it is a writer, and goroutines of the session still read
+	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
+}
+
+// lock takes the local lock of key. It fails if ctx ends or the session is closed. A caller that only tries
+// fails with ErrHeld, or with the error of an outage that the goroutine ahead is waiting out. The result
+// names the local lock even after an error.
+func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, error) {
+	g, me, err := t.lockOrQueue(ctx, key, opts, waits)
+	if me == nil {
+		return g, err
+	}
+	granted := false
+	for !granted && err == nil {
+		select {
+		case <-me.wakeUp:
+		case <-ctx.Done():
+		}
+		err = ctx.Err()
+		if t.work.Closed() {
+			err = ErrClosed
+		}
+		granted, err = t.recheck(g.lock, me, err)
+	}
+	switch {
+	case !granted:
+		return g, err
+	case err != nil && me.grant.joined == nil: // its turn came just as it gave up, and goes to the next
+		t.unlock(ctx, me.grant)
+		return g, err
+	}
+	return me.grant, nil
+}
+
+// lockOrQueue takes the local lock if it is free. Otherwise it joins the queue, and returns the waiter.
+func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, *localWaiter, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.byKey[key]
+	if l == nil {
+		l = &localLock{key: key}
+		t.byKey[key] = l
+	}
+	if waits != acquire.ForHolder && l.refusesTry(opts, waits) {
+		return localGrant{lock: l}, nil, l.refusal()
+	}
+
+	if waits == acquire.ForHolder {
+		if g, ok := t.resume(l, opts); ok {
+			return g, nil, nil
+		}
+	}
+
+	// A free lock has waiters while the first one wakes. Only a writer may overtake them, and a try was refused above.
+	mayBarge := !opts.Reader
+	mayTake := !l.locked && (mayBarge || l.first() == nil)
+	if mayTake {
+		l.refs++
+		return t.take(l, opts), nil, nil
+	}
+	if t.work.Closed() { // nobody would wake it
+		return localGrant{lock: l}, nil, ErrClosed
+	}
+
+	me := &localWaiter{opts: opts, since: t.clock.Elapsed(), waits: waits, wakeUp: make(chan struct{}, 1)}
+	_, me.hasDeadline = ctx.Deadline()
+	me.element = l.waiters.PushBack(me)
+	l.refs++
+	return localGrant{lock: l}, me, nil
+}
+
+// recheck takes the local lock if it is free, or was passed to me. Otherwise the caller stays in the
+// queue, or leaves it if there is an error: its own, or one from the goroutine ahead.
+func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (granted bool, _ error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	err = cmp.Or(err, me.failed)
+	switch {
+	case me.grant.lock != nil:
+		return true, err
+	case !l.locked && me.failed == nil:
+		// It takes the lock even if it gives up, since nobody else would wake the next waiter.
+		l.dequeue(me, t.take(l, me.opts))
+		return true, err
+	case err != nil:
+		l.waiters.Remove(me.element)
+		t.unref(l)
+	}
+	return false, err
+}
+
+// untilClosed returns a context for calls of the backend that ends with parent, and when the session
+// is closed. Storing it in the local lock is much cheaper than context.AfterFunc.
+func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy.Context {
+	ctx := lazy.WithCancel(parent)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.backendCtx = ctx
+	if t.work.Closed() {
+		ctx.Cancel(ErrClosed)
+	}
+	return ctx
+}
+
+// failWaiters ends the wait of those whose patience is over too. They have no deadline and came
+// before the last call began, so a call of their own would only take as long again.
+func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.fail(err, func(w *localWaiter) bool { return !w.hasDeadline && w.since <= called })
+}
+
+// unlock undoes lock for a reader, or for a writer that has got no hold. If nobody
+// takes over its inherited lease or pending acquisition, that is released in the background.
+func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
+	if g.pending != nil {
+		if t.passOn(g) {
+			return
+		}
+		g.pending.abandon(ctx)
+	}
+	idle := g.inherited.Lease
+	t.mu.Lock()
+	admitted := g.lock.passToFirst(idle)
+	t.unref(g.lock)
+	t.mu.Unlock()
+	if idle != nil && !admitted {
+		idle.Discard(ctx)
+	}
+}
+
+// endLinger takes the lease of m from its local lock, unless somebody has come for it.
+func (t *localLockTable) endLinger(key string, m *lease.Manager) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.byKey[key]
+	if l == nil || l.idle != m || l.first() != nil {
+		return false
+	}
+	t.takeIdle(l)
+	return true
+}
+
+// takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets it.
+func (t *localLockTable) takeCurrent(key string) (h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := t.byKey[key]; l != nil {
+		h = l.current
+		l.current = nil
+	}
+	return h
+}
+
+// restoreCurrent undoes takeCurrent after an Unlock with an unknown outcome, so that the Unlock can
+// be repeated. It does nothing if the key was locked again, or the lease has ended.
+func (t *localLockTable) restoreCurrent(h *Hold) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := h.localLock; l != nil && l.current == nil && l.holder == nil {
+		l.current = h
+	}
+}
+
+// localState is a snapshot of one local lock.
+type localState struct {
+	current *Hold // the hold that Lock or TryLock began, or nil
+	waiters int   // while goroutines read, only the writers
+	inUse   bool  // a goroutine has the local lock, waits for it, or reads
+	lingers bool  // an idle lease waits for the next caller
+}
+
+// state returns a snapshot of the local lock of key, which need not exist.
+func (t *localLockTable) state(key string) localState {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.byKey[key]
+	if l == nil {
+		return localState{}
+	}
+	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), lingers: l.idle != nil}
+	if l.holder != nil { // otherwise l.current is kept only for a repeated Unlock
+		s.current = l.current
+	}
+	if l.reading != nil {
+		s.waiters = l.writers()
+	}
+	return s
+}
+
+// overdueKeys returns the keys whose holds are over, but not unlocked.
+func (t *localLockTable) overdueKeys() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Keys(t.overdue))
+}
+
+// close wakes all waiters, ends each grace, and returns the contexts that untilClosed has made. It drops the
+// idle leases, which lease.Pool.Close releases.
+func (t *localLockTable) close() (calls []*lazy.Context) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, l := range t.byKey {
+		for w := range l.inOrder {
+			l.waiters.Remove(w.element)
+			w.wake()
+		}
+		if l.backendCtx != nil {
+			calls = append(calls, l.backendCtx)
+		}
+		if l.grace != nil {
+			l.grace.endWithin(0)
+		}
+		t.takeIdle(l)
+	}
+	return calls
+}
+
+// The methods below expect mu locked.
+
+// take locks l for the caller, which inherits the idle lease if there is one.
+func (t *localLockTable) take(l *localLock, opts *settings) localGrant {
+	l.locked = true
+	return l.newGrant(t.takeIdle(l), opts)
+}
+
+// takeIdle removes the idle lease from l, if there is one. The caller has to use it or release it.
+func (t *localLockTable) takeIdle(l *localLock) *lease.Manager {
+	m := l.idle
+	if m != nil {
+		l.idle = nil
+		t.unref(l)
+	}
+	return m
+}
+
+// unref deletes the local lock when nothing refers to it any more.
+func (t *localLockTable) unref(l *localLock) {
+	l.refs--
+	if l.refs == 0 {
+		delete(t.byKey, l.key)
+	}
+}
+
+func (l *localLock) inUse() bool { return l.locked || l.first() != nil || l.reading != nil }
+
+// first returns the waiter that came first, or nil.
+func (l *localLock) first() *localWaiter {
+	if front := l.waiters.Front(); front != nil {
+		return front.Value.(*localWaiter)
+	}
+	return nil
+}
+
+// passToFirst gives l to the first waiter, with the idle lease, which may be nil. If nobody waits, it
+// unlocks l and returns false.
+func (l *localLock) passToFirst(idle *lease.Manager) bool {
+	l.holder = nil
+	l.backendCtx = nil
+	first := l.first()
+	if first == nil {
+		l.locked = false
+		return false
+	}
+	l.dequeue(first, l.newGrant(idle, first.opts))
+	first.wake()
+	return true
+}
+
+// unlockWith unlocks l, and leaves an idle lease in it for the next caller.
+func (l *localLock) unlockWith(idle *lease.Manager) {
+	l.holder = nil
+	l.locked = false
+	l.idle = idle
+	l.refs++ // for the lease, until takeIdle
+}
+
+// newGrant notes what kind of goroutine takes l now, and returns what it gets.
+func (l *localLock) newGrant(idle *lease.Manager, opts *settings) localGrant {
+	l.ahead = keyTaken
+	if opts.Reader {
+		l.ahead = readerAhead
+	}
+	l.behindReaders = !opts.Reader && l.reading != nil
+
+	inherited := acquire.Inheritance{Lease: idle, Yield: l.yield}
+	l.yield = false
+	return localGrant{lock: l, inherited: inherited, behindReaders: l.behindReaders}
+}
+
+// dequeue ends the wait of w with success.
+func (l *localLock) dequeue(w *localWaiter, g localGrant) {
+	l.waiters.Remove(w.element)
+	w.grant = g
+}
+
+// refusal returns the error of a try that can't have l.
+func (l *localLock) refusal() error {
+	if failure := l.outage.Failure(); failure != nil {
+		return fmt.Errorf("%w: %w", errBehindOutage, failure)
+	}
+	return ErrHeld
+}
+
+// inOrder yields the waiters from first to last. The one that it yields may be removed.
+func (l *localLock) inOrder(yield func(*localWaiter) bool) {
+	for e := l.waiters.Front(); e != nil; {
+		next := e.Next()
+		if !yield(e.Value.(*localWaiter)) {
+			return
+		}
+		e = next
+	}
+}
+
+// fail ends the wait of the chosen waiters.
+func (l *localLock) fail(err error, chosen func(*localWaiter) bool) {
+	for w := range l.inOrder {
+		if chosen(w) {
+			l.waiters.Remove(w.element)
+			w.failed = err
+			w.wake()
+		}
+	}
+}
+
+// wake makes the waiter check the local lock again.
+func (w *localWaiter) wake() {
+	select {
+	case w.wakeUp <- struct{}{}:
+	default: // it is being woken already
+	}
+}

@@ -1,0 +1,267 @@
+package mutex
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+// reading is the part of a local lock that exists while goroutines of the session read.
+//
+// A reader has the local lock only until its hold begins. So a writer can take it, and waits at the backend,
+// where it stops the new readers of all processes. The new readers of its own session wait for the local lock.
+type reading struct {
+	groups  []*localReaders          // whose readers have not all unlocked, oldest first
+	current []currentReader          // the holds that RUnlock ends, by their limits
+	overdue map[*lease.Hold]struct{} // readers that have ended, and not unlocked
+}
+
+// currentReader is the hold of an RLock.
+type currentReader struct {
+	hold  *Hold
+	limit time.Duration // the hold ends by then, however well its renewals go
+}
+
+// localReaders ties a lease.ReaderGroup to its local lock, and has what decides whether more readers may join.
+// It implements lease.ReaderCallbacks.
+type localReaders struct {
+	members     lease.ReaderGroup
+	sharedLease *Hold // the hold on the lease that the members share; no caller gets it
+	localLock   *localLock
+	ttl         time.Duration // that its readers asked for
+	shared      bool          // the backend lets the readers of other sessions have the key too
+	gone        chan struct{} // closed when all readers have unlocked, and the last has tried the release
+
+	writerCheck writerCheck // used only if shared, and by the goroutine that has the local lock
+}
+
+// newReader returns a reader's hold that has not begun, and the request with which a reader group begins it.
+func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
+	h := newHold(s)
+	h.reader = true
+	return h, lease.Reader{Hold: &h.inner, Policy: &opts.Policy}
+}
+
+// admit adds the caller, which has the local lock, and the readers behind it. It returns nil if the
+// lease is not good enough for new readers.
+func (rs *localReaders) admit(opts *settings) *Hold {
+	h, reader := newReader(rs.sharedLease.s, opts)
+	if !rs.members.Admit(reader) {
+		return nil
+	}
+	return h
+}
+
+// confirmedBy reports whether a new shared lease with this token shows that the reader group's own is still good.
+// With an equal token the key has had no writer in between, and was not lost.
+func (rs *localReaders) confirmedBy(token backend.Token) bool {
+	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.contradicted()
+}
+
+func (rs *localReaders) table() *localLockTable { return &rs.sharedLease.s.locals }
+
+// AdmitWaiters gives a hold to each reader that waits before the first writer, and has the reader group's TTL.
+func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
+	t := rs.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := rs.localLock
+	l.ahead = readerAhead
+	for w := range l.inOrder {
+		if !w.opts.Reader {
+			break
+		}
+		if w.opts.TTL != rs.ttl {
+			continue
+		}
+		h, reader := newReader(rs.sharedLease.s, w.opts)
+		add(reader)
+		l.dequeue(w, localGrant{lock: l, joined: h})
+		t.unref(l) // for the waiter, which will not call unlock
+		w.wake()
+	}
+}
+
+// Overdue notes that a reader has ended without an Unlock.
+func (rs *localReaders) Overdue(reader *lease.Hold) {
+	t := rs.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	rs.localLock.reading.overdue[reader] = struct{}{}
+	t.overdue[rs.localLock.key] = struct{}{}
+}
+
+// Returned notes that such a reader has unlocked at last.
+func (rs *localReaders) Returned(reader *lease.Hold) {
+	t := rs.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	overdue := rs.localLock.reading.overdue
+	delete(overdue, reader)
+	if len(overdue) == 0 {
+		delete(t.overdue, rs.localLock.key)
+	}
+}
+
+// Emptied undoes addReaders, when all readers have unlocked.
+func (rs *localReaders) Emptied() {
+	t := rs.table()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := rs.localLock
+	l.reading.groups = slices.DeleteFunc(l.reading.groups, func(other *localReaders) bool { return other == rs })
+	if len(l.reading.groups) == 0 {
+		l.reading = nil
+		t.unref(l)
+	}
+}
+
+// Gone wakes the goroutine that waits for the reader group's end.
+func (rs *localReaders) Gone() { close(rs.gone) }
+
+// addReaders notes a new reader group. The caller has the local lock.
+func (t *localLockTable) addReaders(rs *localReaders) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := rs.localLock
+	if l.reading == nil {
+		l.reading = &reading{overdue: make(map[*lease.Hold]struct{})}
+		l.refs++
+	}
+	l.reading.groups = append(l.reading.groups, rs)
+}
+
+// anyTTL makes newestReaders look at all reader groups.
+const anyTTL time.Duration = 0
+
+// newestReaders returns the latest reader group of l that has this TTL, or nil.
+func (t *localLockTable) newestReaders(l *localLock, ttl time.Duration) *localReaders {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l.reading != nil {
+		for _, rs := range slices.Backward(l.reading.groups) {
+			if ttl == anyTTL || ttl == rs.ttl {
+				return rs
+			}
+		}
+	}
+	return nil
+}
+
+// aheadStatus tells waiting readers how the goroutine that has the local lock is doing.
+type aheadStatus uint8
+
+const (
+	keyTaken    aheadStatus = iota // it is a writer, or a reader that was refused
+	noServer                       // it is a reader whose last attempt has failed otherwise
+	readerAhead                    // it is a reader that makes its first attempt, or has the key
+)
+
+// deters reports whether a reader with this wait mode should give up.
+func (a aheadStatus) deters(waits acquire.WaitFor) bool {
+	switch a {
+	case keyTaken:
+		return waits != acquire.ForHolder
+	case noServer:
+		return waits == acquire.ForNothing
+	}
+	return false
+}
+
+// failTries ends the wait of the readers that would give up after the error of the attempt ahead.
+func (t *localLockTable) failTries(l *localLock, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := l.ahead
+	if errors.Is(err, ErrHeld) {
+		l.ahead = keyTaken
+		err = ErrHeld
+	} else {
+		l.ahead = noServer
+		err = fmt.Errorf("%w: %w", errBehindOutage, errmask.Context(err))
+	}
+	if l.ahead != before { // otherwise refusesTry has kept such readers out
+		l.fail(err, func(w *localWaiter) bool { return l.ahead.deters(w.waits) })
+	}
+}
+
+// putCurrentReader leaves h for an RUnlock.
+func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.byKey[h.Key()].reading
+	i := sort.Search(len(r.current), func(i int) bool { return r.current[i].limit > limit })
+	r.current = slices.Insert(r.current, i, currentReader{h, limit})
+}
+
+// takeCurrentReader returns the hold that RUnlock ends, or nil. It is one that is lost, or else the one
+// with the earliest limit. Whoever calls, the readers that remain then have holds as good as their own.
+func (t *localLockTable) takeCurrentReader(key string) *Hold {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l := t.byKey[key]
+	if l == nil || l.reading == nil || len(l.reading.current) == 0 {
+		return nil
+	}
+	r := l.reading
+	i := 0
+	if len(r.overdue) > 0 {
+		i = max(slices.IndexFunc(r.current, r.isOverdue), 0)
+	}
+	h := r.current[i].hold
+
+	// The gap is closed from the front. Mostly i is 0, and slices.Delete would move all other readers.
+	copy(r.current[1:], r.current[:i])
+	r.current[0] = currentReader{}
+	r.current = r.current[1:]
+	return h
+}
+
+// The methods below expect localLockTable.mu locked.
+
+func (r *reading) isOverdue(c currentReader) bool {
+	_, overdue := r.overdue[&c.hold.inner]
+	return overdue
+}
+
+// refusesTry reports whether a caller that only tries fails without asking the backend. Readers are no obstacle
+// to a reader, so it waits for the backend's answer to the reader that has l.
+func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
+	if !opts.Reader {
+		return l.inUse()
+	}
+	if !l.locked {
+		return l.first() != nil
+	}
+	// A writer anywhere in the queue comes first.
+	for e := l.waiters.Back(); e != nil; e = e.Prev() {
+		w := e.Value.(*localWaiter)
+		if !w.opts.Reader {
+			return true
+		}
+		if w.waits != acquire.ForHolder { // a try has no writer before it
+			break
+		}
+	}
+	return l.ahead.deters(waits)
+}
+
+// writers counts the writers that wait for the readers of l.
+func (l *localLock) writers() (n int) {
+	if l.locked && l.behindReaders { // it waits at the backend
+		n++
+	}
+	for w := range l.inOrder {
+		if !w.opts.Reader {
+			n++
+		}
+	}
+	return n
+}
