@@ -200,7 +200,7 @@ var slips = []schedule{
 		{mutexPkg.in("sendRenew"), "!backend.Unsent(err)", "err == nil"},
 	}},
 	{"an attempt overtakes the release of AsyncUnlock", "mutex", "TestAsyncUnlockRefusesNoCallOfItsSession/mutex", "try 2", []edit{
-		{mutexPkg.in("FinishRelease"), "k == nil", "true"},
+		{mutexPkg.in("FinishRelease"), "m == nil", "true"},
 	}},
 	{"an import counts validity from the reply", "mutex", "TestImportCountsValidityFromItsRequest", "valid for", []edit{
 		{mutexPkg.in("Transfer"), "c.attempt.keep(", "got.Start = time.Now()\nc.attempt.keep("},
