@@ -28,12 +28,12 @@ type attemptState struct {
 	unused   *lease.Manager // a lease that no caller has; it is released before the next attempt
 
 	// What the backend's answers have said.
-	holder    backend.Token // of the hold that has refused the last attempt; zero if unknown
-	rank      int64         // see backend.RankTicket; or zero
-	shared    bool          // the last grant was a shared lease, or readers have refused the last attempt
-	contended bool          // another owner was seen to hold the key
-	queued    bool          // Wait has granted the key, or says that it has waited in a queue
-	unseen    bool          // Wait says that new readers overtake this waiter
+	holder      backend.Token // of the hold that has refused the last attempt; zero if unknown
+	rank        int64         // see backend.RankTicket; or zero
+	shared      bool          // the last grant was a shared lease, or readers have refused the last attempt
+	contended   bool          // another owner was seen to hold the key
+	queued      bool          // Wait has granted the key, or says that it has waited in a queue
+	readersPass bool          // Wait says that new readers overtake this waiter
 }
 
 // doubt says whether the request of an attempt may have been granted without our knowledge.
@@ -141,20 +141,31 @@ func (a *attemptState) granted(got backend.Lease) lease.Term {
 	return t
 }
 
+// waitAnswer names what the fields of a Lease mean when Wait returns it.
+type waitAnswer struct {
+	granted     bool // otherwise it is only a hint that an Acquire may succeed
+	sawOthers   bool // without a grant: the waiter has been behind another owner
+	readersPass bool // with a hint: the queue does not stop new readers
+}
+
+func waitAnswerOf(got backend.Lease) waitAnswer {
+	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersPass: got.Shared}
+}
+
 // waited notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
 func (a *attemptState) waited(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
 		a.inQueue = true
 	}
-	sawOthers := got.Key != ""
+	answer := waitAnswerOf(got)
 	switch {
 	case err != nil:
-		a.contended = a.contended || sawOthers
+		a.contended = a.contended || answer.sawOthers
 		a.rank = cmp.Or(backend.RankOf(got.Ticket), a.rank)
 		return lease.Term{}, false
-	case got.TTL <= 0: // a hint
-		a.queued = a.queued || sawOthers
-		a.unseen = got.Shared
+	case !answer.granted:
+		a.queued = a.queued || answer.sawOthers
+		a.readersPass = answer.readersPass
 		a.want.Lease.Ticket = got.Ticket
 		return lease.Term{}, false
 	}
@@ -204,7 +215,7 @@ func (a *attemptState) settle() {
 
 // starves reports, after a refusal, whether this is a writer that new readers could pass for ever.
 func (a *attemptState) starves() bool {
-	hasNoTicket := a.client.waiter == nil || a.unseen
+	hasNoTicket := a.client.waiter == nil || a.readersPass
 	behindReaders := a.shared && !a.policy.Reader
 	return behindReaders && hasNoTicket
 }
