@@ -46,7 +46,7 @@ func (*noCopy) Unlock() {}
 // There is nothing to close. What an Unlock may leave running, a timer or a
 // release that was not confirmed, ends by itself within a TTL. A Lock that
 // gives up leaves the store's queue in the background. To wait for that before
-// the process exits, close the mutex's [Leased.Session].
+// the process exits, use [NewSession] and [Session.Close] instead.
 func New(b backend.Backend, key string, o *Options) (*Leased, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return nil, err
