@@ -61,14 +61,14 @@ func (s *Session) inBatch(ctx context.Context, n int, try func(ctx context.Conte
 	sendWhenReady := func(context.Context) {
 		defer close(b.answered)
 		b.expected.Wait()
-		b.send(ctx, entries)
+		b.sendJoined(ctx, entries)
 	}
 	parallel.Alongside(ctx, tryAll, sendWhenReady)
 }
 
-// send asks for the leases of the calls that have joined, and stores the results in their
+// sendJoined asks for the leases of the calls that have joined, and stores the results in their
 // entries. The request ends when none of the calls waits for it any more.
-func (b *batch) send(caller context.Context, entries []batchEntry) {
+func (b *batch) sendJoined(caller context.Context, entries []batchEntry) {
 	var joined []*batchEntry
 	var wants []backend.Lease
 	for i := range entries {

@@ -75,15 +75,13 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	if s.closed() {
 		return nil, fail.WithKey("import", from.Key, ErrClosed)
 	}
-	r := request{key: from.Key, opts: s.opts, waits: acquire.ForNothing}
-	h, err := s.admit(ctx, &r, func(ctx context.Context) (*Hold, error) {
-		// With the key's own local lock it would wait for the hold that it takes over. No key has a NUL byte.
-		localKey := "\x00" + acquire.NewOwner()
-		c := lockCall{request: r, s: s, ctx: ctx}
-		return c.run(localKey, func() (*Hold, error) {
-			err := c.call.Transfer(from, &acquire.Hooks{Context: c.backendContext, Begin: c.begin})
-			return c.hold, err
-		})
-	})
-	return handOut(h, err)
+	return handOut(s.lock(ctx, request{key: from.Key, opts: s.opts, waits: acquire.ForNothing, exported: &from}))
+}
+
+// importHold gets a hold on r.exported. It takes a local lock of its own, since the key's local lock may
+// belong to the hold that it takes over.
+func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
+	localKey := "\x00" + acquire.NewOwner() // no key has a NUL byte
+	c := lockCall{request: r, s: s, ctx: ctx}
+	return c.run(localKey)
 }

@@ -1,6 +1,9 @@
 package mutex
 
-import "github.com/distmutex/distmutex/mutex/internal/acquire"
+import (
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+)
 
 // request says which lock a caller wants, and how.
 type request struct {
@@ -8,9 +11,10 @@ type request struct {
 	opts       *settings
 	waits      acquire.WaitFor
 	kind       holdKind
-	unobserved bool          // don't tell the observer
-	oneOfMany  bool          // of a Group or a Semaphore, which may do without a slot that the caller holds
-	via        acquire.Route // nil: Acquire goes straight to the backend
+	unobserved bool           // don't tell the observer
+	oneOfMany  bool           // of a Group or a Semaphore, which may do without a slot that the caller holds
+	via        acquire.Route  // nil: Acquire goes straight to the backend
+	exported   *backend.Lease // the lease that an Import takes over; or nil
 
 	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers
 	onRetry   func(error) // if set, gets the error of any other attempt that is repeated after a pause

@@ -14,7 +14,7 @@ import (
 // Exclusion does not depend on it, since a reader group admits readers only while its lease is valid.
 
 // join returns a hold in the older reader group, or nil and nil if the caller has to ask for a lease.
-func (c *readCall) join(older *localReaders) (*Hold, error) {
+func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	if older.shared {
 		return c.joinShared(older), nil
 	}
@@ -48,10 +48,10 @@ func (c *writerCheck) confirm(now, openFor time.Duration) {
 func (c *writerCheck) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
 
 // renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
-func (c *readCall) renews() bool { return c.opts.RenewEvery >= 0 }
+func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
 // joinShared joins by reading from the store, where a second lease would cost two writes.
-func (c *readCall) joinShared(older *localReaders) *Hold {
+func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
 	if now < known.openUntil && !c.try() { // a try promises to fail if a writer waits
@@ -120,7 +120,7 @@ func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
 }
 
 // joinExclusive joins a reader group whose lease is not shared.
-func (c *readCall) joinExclusive(older *localReaders) (*Hold, error) {
+func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
 	left, length := older.drain(c.s.clock.Elapsed())
 	if left == 0 {
 		return older.admit(c.opts), nil

@@ -7,8 +7,14 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// read gets a reader's hold. A reader takes the local lock as a writer does, and then joins or begins a
-// reader group (rwlocal.go), for itself and for the readers that wait right behind it.
+// A reader takes the local lock as a writer does. Then it joins or begins a reader group (rwlocal.go), together
+// with the readers that wait right behind it. Three kinds of Hold take part:
+//
+//   - Each reader has its own, which is the only kind that a caller gets.
+//   - A group has one on its shared lease. The last reader to unlock ends it.
+//   - A spare is on a second lease, whose grant has shown that no writer waits. It is unlocked at once.
+
+// read gets a reader's hold.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 	for {
 		h, err := s.readOnce(ctx, r)
@@ -37,22 +43,16 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 		}
 	}
 	r.kind = provisionalHold // of the hold on the lease, which no caller gets
-	c := readCall{lockCall: lockCall{request: r, s: s, ctx: ctx}}
-	h, err := c.run(r.key, c.obtain)
+	c := lockCall{request: r, s: s, ctx: ctx, inGroup: true}
+	h, err := c.run(r.key)
 	if c.spare != nil {
 		c.giveBackSpare(h)
 	}
 	return h, err
 }
 
-// readCall is the lockCall of a reader.
-type readCall struct {
-	lockCall
-	spare *Hold // a grant that only served to show that no writer waits
-}
-
-// obtain returns the caller's hold, and gives the readers behind it theirs.
-func (c *readCall) obtain() (*Hold, error) {
+// holdInGroup returns the caller's hold in a reader group, and gives the readers behind it theirs.
+func (c *lockCall) holdInGroup() (*Hold, error) {
 	older := c.s.locals.newestReaders(c.local.lock, c.opts.TTL)
 	if older != nil && older.sharedLease.Err() == nil {
 		if h, err := c.join(older); h != nil || err != nil {
@@ -63,28 +63,28 @@ func (c *readCall) obtain() (*Hold, error) {
 	if err := c.passTurnstile(); err != nil {
 		return nil, err
 	}
-	sharedLease, err := c.lockCall.obtain()
+	granted, err := c.holdLease()
 	if err != nil {
 		return nil, err
 	}
 	shared := c.call.Findings().Shared
 	if shared {
-		c.s.runs.granted(c.key, sharedLease.Token(), c.s.clock.Elapsed())
+		c.s.runs.granted(c.key, granted.Token(), c.s.clock.Elapsed())
 	}
 
 	// If the readers can move under the older lease, the process takes only one entry in the store.
-	if shared && older != nil && older.confirmedBy(sharedLease.Token()) && c.renews() {
+	if shared && older != nil && older.confirmedBy(granted.Token()) && c.renews() {
 		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
-			c.spare = sharedLease
+			c.spare = granted
 			return h, nil
 		}
 	}
-	return c.beginReaderGroup(sharedLease, shared), nil
+	return c.beginReaderGroup(granted, shared), nil
 }
 
 // beginReaderGroup makes a reader group of the caller, whose hold it returns, and the readers behind it.
-func (c *readCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
+func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	readers := &localReaders{sharedLease: sharedLease, localLock: c.local.lock, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
 	readers.writerCheck.acquireAt = c.s.clock.Elapsed() + acquireEvery
 	c.s.locals.addReaders(readers)
@@ -94,7 +94,7 @@ func (c *readCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 }
 
 // holdBack notes that the caller has to make way for writers. It returns ErrHeld if the caller only tries.
-func (c *readCall) holdBack() error {
+func (c *lockCall) holdBack() error {
 	c.setback(ErrHeld)
 	c.heldBack = true
 	if c.try() {
@@ -104,7 +104,7 @@ func (c *readCall) holdBack() error {
 }
 
 // giveBackSpare waits for the release, so that the key is free when the last reader has unlocked.
-func (c *readCall) giveBackSpare(h *Hold) {
+func (c *lockCall) giveBackSpare(h *Hold) {
 	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)
 	defer cancel()
 	returned := false

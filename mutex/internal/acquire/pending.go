@@ -46,10 +46,10 @@ func (p *Pending) OnTurn(tell func()) {
 }
 
 // Left returns the pending acquisition that Run has left for the next caller, or nil.
-func (c *Call) Left() *Pending { return c.left }
+func (c *Call[H]) Left() *Pending { return c.left }
 
 // passOnOrAbandon follows a call that has failed. It leaves the attempt to the next caller, or gives it up.
-func (c *Call) passOnOrAbandon(hooks *Hooks) {
+func (c *Call[H]) passOnOrAbandon(hooks *Hooks[H]) {
 	if c.attempt.isPending() && c.wasCutShort() && hooks.HasNextCaller() {
 		c.left = &Pending{c.attempt}
 		c.attempt.unused = nil // c.left has it now
@@ -59,6 +59,6 @@ func (c *Call) passOnOrAbandon(hooks *Hooks) {
 }
 
 // wasCutShort reports whether the caller's context has ended a wait for the holder, and not one for the server.
-func (c *Call) wasCutShort() bool {
+func (c *Call[H]) wasCutShort() bool {
 	return c.patience.waits == ForHolder && c.patience.ctx.Err() != nil && c.patience.unavailable == nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/willwait"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
@@ -20,8 +21,38 @@ const (
 	reserveVerb // Manager.ReserveTokens, for the unused lease
 )
 
-// send calls the backend. It changes nothing in a.
-func (a *attemptState) send(ctx context.Context, v verb) (backend.Lease, error) {
+// send makes a request, or waits for the one that an earlier caller has left in flight. If the caller gives up,
+// the request may stay in flight for the next caller, and looks like one that got no answer.
+func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Lease, error) {
+	a := &c.attempt
+	if a.inFlight == nil {
+		// A free lock should cost no goroutine. But where callers give up in turn, each may have less time
+		// left than an Acquire takes.
+		mayOutlive := (v != acquireVerb || c.isNextCaller) && c.patience.ctx.Done() != nil
+		if !mayOutlive {
+			return a.callBackend(ctx, v)
+		}
+		a.startAsync(c.patience.ctx, v)
+	}
+	select {
+	case <-a.inFlight.done:
+	case <-ctx.Done():
+	}
+	wanted := c.wasCutShort() && hooks.HasNextCaller()
+	stalled := v != waitVerb && a.age() >= fail.SlowCall // its connection may be dead
+	if wanted && !stalled {
+		a.contended = a.contended || v == waitVerb
+		return backend.Lease{}, c.patience.ctx.Err()
+	}
+	req := a.finishAsync(ctx)
+	if req.aborted != nil {
+		parallel.Raise(req.aborted)
+	}
+	return req.got, req.err
+}
+
+// callBackend makes the request v, and returns its answer. It does not change the attempt state.
+func (a *attemptState) callBackend(ctx context.Context, v verb) (backend.Lease, error) {
 	cfg := &a.client.cfg
 	switch v {
 	case waitVerb:
@@ -67,7 +98,7 @@ func (a *attemptState) startAsync(ctx context.Context, v verb) {
 	req := &asyncRequest{verb: v, done: make(chan struct{})}
 	req.ctx.Context = context.WithoutCancel(ctx)
 	req.ctx.life, req.ctx.cancel = context.WithCancel(context.Background())
-	go parallel.Catch(func() { req.got, req.err = snapshot.send(&req.ctx, v) }, func(aborted error) {
+	go parallel.Catch(func() { req.got, req.err = snapshot.callBackend(&req.ctx, v) }, func(aborted error) {
 		if aborted != nil {
 			req.aborted = aborted
 			req.err = aborted

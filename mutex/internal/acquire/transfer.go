@@ -15,7 +15,7 @@ var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * 
 
 // Transfer is Run for a lease that another process has exported: it has the backend make a new owner its
 // holder. It waits for no holder, and uses only the hooks Context and Begin.
-func (c *Call) Transfer(exported backend.Lease, hooks *Hooks) error {
+func (c *Call[H]) Transfer(exported backend.Lease, hooks *Hooks[H]) (*H, error) {
 	defer c.attempt.discardUnused(c.patience.ctx) // also if the backend panics
 	ctx := hooks.Context()
 	defer ctx.Cancel(nil)
@@ -23,15 +23,16 @@ func (c *Call) Transfer(exported backend.Lease, hooks *Hooks) error {
 	got, err := c.sendTransfer(ctx, exported)
 	if err != nil {
 		c.attempt.abandon()
-		return err
+		return nil, err
 	}
 	c.attempt.keep(c.attempt.granted(got))
-	return fail.WithKey("acquire", c.attempt.key, c.offer(ctx, hooks))
+	h, err := c.beginHold(ctx, hooks)
+	return h, fail.WithKey("acquire", c.attempt.key, err)
 }
 
 // sendTransfer repeats one request while the backend is unavailable, for as long as its grant would be
 // worth holding. No new attempt can follow, since the first may have used the exported lease up.
-func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backend.Lease, error) {
+func (c *Call[H]) sendTransfer(ctx context.Context, exported backend.Lease) (backend.Lease, error) {
 	a := &c.attempt
 	cfg := &a.client.cfg
 	a.startOver()
