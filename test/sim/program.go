@@ -215,7 +215,7 @@ func (c *client) getsLock(key int) {
 	}
 	switch {
 	case err != nil && !w.plan.progress():
-		time.Sleep(250 * ms) // after a second missed deadline, the session keeps its place for so long
+		time.Sleep(250 * ms) // longer than any grace, for which the session keeps its place after missed deadlines
 		return
 	case err != nil:
 		w.log.breach(Progress, "client %d did not get lock %d in %v: %v", c.id, key, patience, err)
