@@ -251,3 +251,15 @@ func layerListsOwnKeys(t *layerTrial) error {
 	_ = t.peer.Release(t.ctx, want)
 	return require(err != nil, nil, "it shows another application's lock as %q: Unkey has to refuse what Key can't return", want.Key)
 }
+
+// layerReceipt checks that a layer passes on what the store tells of a lost key.
+func layerReceipt(t *layerTrial) error {
+	if t.peer.Release(t.ctx, t.held) != nil || t.state().Held {
+		return nil // the check of Release names that
+	}
+	ctx, r := backend.WithReceipt(t.ctx)
+	if t.b.Release(ctx, t.held) == nil && !r.Gone() {
+		return errors.ErrUnsupported
+	}
+	return nil
+}

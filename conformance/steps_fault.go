@@ -69,9 +69,6 @@ func (t *faultSteps) during(what string, begin func(testing.TB, backend.Backend)
 	return end
 }
 
-// recovery is how long a store may take until it serves again.
-const recovery = 40 * time.Second
-
 // recovered waits until the store serves both clients again after a fault. It returns false if one
 // of the given leases may have run out by then.
 func (t *faultSteps) recovered(before ...backend.Lease) bool {
@@ -214,4 +211,19 @@ func (t *faultSteps) forget() {
 func (t *faultSteps) moveClock(by time.Duration) {
 	t.record("the store's clock moves by " + by.String())
 	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
+}
+
+// mostAnswers is more than any verb takes of a store.
+const mostAnswers = 20
+
+func heldBack(t *trial) func() { return t.faults.holdBack(t.b) }
+
+func paused(t *trial) func() {
+	t.faults.silence = "Pause"
+	return t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+}
+
+func disconnected(t *trial) func() {
+	t.faults.silence = "Disconnect"
+	return t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
 }

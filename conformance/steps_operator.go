@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -122,4 +123,8 @@ func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err erro
 		return err
 	})
 	return left, err
+}
+
+func holderOf(held backend.Lease) backend.Holder {
+	return backend.Holder{Host: "host", Label: fmt.Sprintf("%+q", held.Key)}
 }

@@ -6,6 +6,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
+// longPark is a park that does not end while a case runs.
+const longPark = time.Hour
+
+// parker is the holder that the cases park with.
+var parker = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
+
 // parkSteps call the Parker of a backend.
 type parkSteps struct{ *trial }
 
@@ -74,4 +80,16 @@ func (t parkSteps) restarted(r restart, held backend.Lease) (backend.Lease, bool
 		t.Fatalf("%s by the owner of a parked key: token %d, want %d as before", r.verb, got.Token, held.Token)
 	}
 	return got, true
+}
+
+// restart is a verb that starts the holder's term anew. It returns the lease with that term.
+type restart struct {
+	verb string
+	call func(t *trial, held backend.Lease) (backend.Lease, error)
+}
+
+// isParked reports whether seen describes held, parked for longPark some minutes ago at most.
+func isParked(seen backend.Inspection, held backend.Lease) bool {
+	return seen.Held && seen.Parked && !seen.Revoked && !seen.Endless && (seen.Left-longPark).Abs() < 10*time.Minute &&
+		seen.Token == held.Token && seen.Holder != nil && *seen.Holder == parker
 }

@@ -12,10 +12,6 @@ import (
 // waiterSteps take the key through the Waiter of a backend.
 type waiterSteps struct{ *trial }
 
-// waitLimit is how long a case waits for a wake-up. A backend chooses after what time its Wait
-// returns, but that must be less.
-const waitLimit = 10 * time.Second
-
 // lock takes the key as package mutex does. It alternates Wait and Acquire, uses a new owner after
 // each refusal, and keeps its place in the queue.
 func (t waiterSteps) lock(ctx context.Context, b backend.Backend, ttl time.Duration, floor backend.Token) (backend.Lease, error) {
@@ -120,4 +116,11 @@ func (t waiterSteps) cancelled(b backend.Backend) {
 	if _, err := t.lock(ctx, b, long, 0); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled Wait: %v, want context.Canceled", err)
 	}
+}
+
+// needsWakes is the finding of a case that has seen what is right only for a Waiter that polls.
+func needsWakes(seen string) finding {
+	f := needsField("Harness.Wakes")
+	f.Why += " if a Release wakes the waiters: " + seen
+	return f
 }

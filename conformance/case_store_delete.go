@@ -1,0 +1,116 @@
+package conformance
+
+import (
+	"errors"
+	"strconv"
+
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// remover is one of the store's ways to delete a record. claimed says that the store has answered
+// as it does for a removal.
+type remover struct {
+	name   string
+	remove func(key, version string) (claimed bool, err error)
+}
+
+func (t *storeTrial) removers(s cas.Store) (all []remover) {
+	if d, ok := s.(cas.BatchDeleter); ok {
+		all = append(all, remover{"DeleteBatch", func(key, version string) (bool, error) {
+			deleted, _, err := t.deleteBatch(d, map[string]string{key: version})
+			return deleted > 0, err
+		}})
+	}
+	if d, ok := s.(cas.Deleter); ok {
+		all = append(all, remover{"Delete", func(key, version string) (bool, error) {
+			_, err := t.request(func() error { return d.Delete(t.ctx, key, version) })
+			if errors.Is(err, cas.ErrConflict) {
+				return false, nil
+			}
+			return err == nil, err
+		}})
+	}
+	return all
+}
+
+func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string) (deleted int, repeated bool, err error) {
+	repeated, err = t.request(func() (err error) {
+		deleted, err = d.DeleteBatch(t.ctx, versions)
+		return err
+	})
+	return deleted, repeated, err
+}
+
+func deleteRemoves(t *storeTrial) {
+	for _, r := range t.removers(t.mine) {
+		key := t.key + r.name
+		old, neighbour := t.create(key), t.create(key+"'")
+		for _, when := range []string{"with the present version", "of a record that is gone"} {
+			if _, err := r.remove(key, old.Version); err != nil {
+				t.Fatalf("%s %s: %v, want no error", r.name, when, err)
+			}
+			t.expect("after "+r.name+" "+when, key, cas.Entry{})
+		}
+		t.expect("after "+r.name+" of another key", key+"'", neighbour)
+		t.conflicts("with the version of a deleted record", key, old.Version, cas.Entry{})
+	}
+}
+
+func deleteVersion(t *storeTrial) {
+	for _, r := range t.removers(t.mine) {
+		key := t.key + r.name
+		old := t.create(key)
+		present := t.put(t.other, key, old, t.record(""))
+		claimed, err := r.remove(key, old.Version)
+		t.expect("after "+r.name+" with a version that is out of date", key, present)
+		if claimed || err != nil {
+			t.Fatalf("%s with a version that is out of date: error %v, removal reported: %v; want cas.ErrConflict of Delete, and 0 of DeleteBatch", r.name, err, claimed)
+		}
+	}
+}
+
+func deleteAtomic(t *storeTrial) {
+	for _, r := range t.removers(t.mine) {
+		for round := range 20 {
+			key := t.key + r.name + strconv.Itoa(round)
+			old, written := t.create(key), cas.Entry{Data: t.record("")}
+			var err error
+			t.together(2, func(i int, _ cas.Store) {
+				if i == round%2 {
+					_, _ = r.remove(key, old.Version)
+				} else {
+					written.Version, err = t.swap(t.other, key, old.Version, written.Data)
+				}
+			})
+			if err == nil {
+				t.expect("after a Swap that succeeded beside a "+r.name+" with the same version", key, written)
+			}
+		}
+	}
+}
+
+func deleteBatch(t *storeTrial) {
+	const size, every = 1024, 100
+	versions, want, removed := make(map[string]string), make(map[string]cas.Entry), 0
+	gone := t.create(t.key)
+	t.put(t.mine, t.key, gone, t.record(""))
+	for i := range size {
+		switch key := t.key + "\xff" + strconv.Itoa(i); i % every {
+		case 0:
+			versions[key], want[key] = t.create(key).Version, cas.Entry{}
+			removed++
+		case 1:
+			old := t.create(key)
+			versions[key], want[key] = old.Version, t.put(t.mine, key, old, t.record(""))
+		default: // as if another sweep had removed the record
+			versions[key] = gone.Version
+		}
+	}
+	deleted, repeated, err := t.deleteBatch(t.mine.(cas.BatchDeleter), versions)
+	if err != nil || deleted != removed && !repeated {
+		t.Fatalf("DeleteBatch of %d keys, of which %d have their versions: %d and %v", size, removed, deleted, err)
+	}
+	for key, e := range want {
+		t.expect("after DeleteBatch", key, e)
+	}
+}

@@ -1,0 +1,33 @@
+package conformance
+
+import "fmt"
+
+// judgeHistory looks for what is wrong in the history of the trial's key.
+func judgeHistory(t *trial) {
+	t.Helper()
+	if v := t.history.of(t.key).scan(t.unfenced); v != nil {
+		t.found = v
+		t.Fatalf("%s", v.text)
+	}
+}
+
+// showHistory prints the end of the history, and draws it where there is a folder for
+// that.
+func showHistory(t *trial) {
+	t.Helper()
+	h := t.history.of(t.key)
+	if len(h.calls) == 0 {
+		return
+	}
+	t.Logf("%s", h.timeline(t.found))
+	if t.h.Dir == "" {
+		return
+	}
+	heading := fmt.Sprintf("%s: %s", t.id, t.rule)
+	path, err := save(t.h.Dir, t.Name()+".svg", []byte(h.picture(heading, t.found, t.h.Seed)))
+	if err != nil {
+		t.Logf("the picture could not be written: %v", err)
+		return
+	}
+	t.Logf("a picture of it: %s", path)
+}
