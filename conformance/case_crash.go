@@ -42,7 +42,7 @@ func crashClient(t *trial) {
 // cutOff has a client of its own begin a verb, and says whether it was cut off in it.
 func cutOff(t *trial, verb string, answers int, wait time.Duration) bool {
 	t.Helper()
-	b := &recorded{t.h.Peer(t.TB, raw(t.b)), "victim", &t.history}
+	b := t.history.Record("victim", t.h.Peer(t.TB, raw(t.b)))
 	call := verbsOf(b)[verb]
 	other := t.lease(long)
 	other.Key += "~"

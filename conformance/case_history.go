@@ -47,14 +47,14 @@ func historyLong(t *trial) {
 func explained(t *trial) {
 	t.Helper()
 	judgeHistory(t)
-	h := t.history.of(t.key)
-	v, done := h.explain(t.unfenced)
+	h := t.history.Of(t.key)
+	v, done := h.Explain(t.unfenced)
 	if v != nil {
-		if other, done := h.explain(true); done && other == nil {
-			v.law, v.text = 5, v.text+"; but for the tokens, one does"
+		if other, done := h.Explain(true); done && other == nil {
+			v.Law, v.Text = 5, v.Text+"; but for the tokens, one does"
 		}
 		t.found = v
-		t.Fatalf("%s", v.text)
+		t.Fatalf("%s", v.Text)
 	}
 	if !done {
 		t.Logf("the history was too long to look for an order of its calls; its holds were compared")

@@ -72,7 +72,7 @@ func asksOften(t *trial, window time.Duration) bool {
 	t.Helper()
 	t.key += "?"
 	t.acquire(t.b, t.lease(long))
-	b := &recorded{t.h.Peer(t.TB, raw(t.b)), "victim", &t.history}
+	b := t.history.Record("victim", t.h.Peer(t.TB, raw(t.b)))
 	t.waiters.cancelled(b) // it makes its connections
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()

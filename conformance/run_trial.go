@@ -60,14 +60,14 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t.operator = operatorSteps{t}
 	t.long = min(long, backend.MaxTTLOf(raw))
 	t.short = min(h.Term, t.long)
-	t.b = &recorded{raw, "client", &t.history}
+	t.b = t.history.Record("client", raw)
 	t.peer = t.b
 	if h.Peer != nil {
 		peer := h.Peer(tb, raw)
 		if peer == nil {
 			tb.Fatalf("Harness.Peer returned nil, want another client of the store")
 		}
-		t.peer = &recorded{peer, "peer", &t.history}
+		t.peer = t.history.Record("peer", peer)
 	}
 	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
 	t.stall = func() time.Duration { return 0 }

@@ -101,7 +101,7 @@ func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	var verb string
 	last := w.trial.Load()
 	if last != nil {
-		verb = last.history.pendingVerb()
+		verb = last.history.PendingVerb()
 	}
 	switch {
 	case last != nil && last.out.failed():

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/history"
 )
 
 // batchSteps call the Batcher of a backend.
@@ -40,10 +41,10 @@ func (t batchSteps) about(l backend.Lease, checks func()) {
 
 // send makes one call, which the history shows as an Acquire of each lease.
 func (t batchSteps) send(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	calls := make([]*call, len(wants))
+	calls := make([]*history.Call, len(wants))
 	for i, want := range wants {
 		t.note(want)
-		calls[i] = t.history.begin("client", "acquire", want)
+		calls[i] = t.history.Begin("client", "acquire", want)
 	}
 	results, err := raw(t.b).(backend.Batcher).AcquireBatch(ctx, slices.Clone(wants))
 	if err == nil && len(results) != len(wants) {
@@ -51,9 +52,9 @@ func (t batchSteps) send(ctx context.Context, wants []backend.Lease) ([]backend.
 	}
 	for i, c := range calls {
 		if err != nil {
-			t.history.end(c, backend.Lease{}, err)
+			t.history.End(c, backend.Lease{}, err)
 		} else {
-			t.history.end(c, results[i].Lease, results[i].Err)
+			t.history.End(c, results[i].Lease, results[i].Err)
 		}
 	}
 	return results, err

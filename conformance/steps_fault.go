@@ -25,7 +25,7 @@ type faultSteps struct {
 func (t *faultSteps) record(what string) { t.recordOf(what, "") }
 
 func (t *faultSteps) recordOf(what, owner string) {
-	t.history.end(t.history.begin(what, "fault", backend.Lease{Key: t.key, Owner: owner}), backend.Lease{}, nil)
+	t.history.Fault(what, t.key, owner)
 }
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/conformance/internal/history"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
@@ -21,7 +22,7 @@ import (
 // from the goroutines of tests that run in parallel.
 type shortLived struct {
 	testing.TB
-	b     *recorded
+	b     *history.Client
 	trial *trial
 	name  string
 
@@ -40,7 +41,7 @@ func newShortLived(t *trial) *shortLived {
 	t.key += "." + m.name
 	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
 	t.atEnd = append(t.atEnd, func() { m.hasEnded() }) // if the case does not come so far
-	m.run(func() { m.b = &recorded{t.h.New(m), "short-lived", &t.history} })
+	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
 	return m
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/history"
 )
 
 // trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
@@ -36,7 +37,7 @@ type trial struct {
 	slack       time.Duration // added to late in the scenario that runs
 
 	instead    sync.Map // maps an owner that met a split vote to the owner that replaced it
-	history    history
+	history    history.History
 	background sync.WaitGroup // the goroutines that still use the trial
 	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
 
@@ -63,14 +64,14 @@ func (t *trial) note(l backend.Lease) {
 // waiterOf is the Waiter of a client, nil if it has none.
 func waiterOf(b backend.Backend) backend.Waiter {
 	w := backend.Resolve(raw(b)).Waiter()
-	if r, is := b.(*recorded); is && w != nil {
-		return recordedWaiter{r, w}
+	if r, is := b.(*history.Client); is && w != nil {
+		return r.RecordWaits(w)
 	}
 	return w
 }
 
 // raw returns the client as the harness made it.
-func raw(b backend.Backend) backend.Backend { return b.(*recorded).Backend }
+func raw(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
 
 // lease is a new attempt at the key of the trial, for a term that the backend takes.
 func (t *trial) lease(ttl time.Duration) backend.Lease {

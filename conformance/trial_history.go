@@ -5,9 +5,9 @@ import "fmt"
 // judgeHistory looks for what is wrong in the history of the trial's key.
 func judgeHistory(t *trial) {
 	t.Helper()
-	if v := t.history.of(t.key).scan(t.unfenced); v != nil {
+	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
 		t.found = v
-		t.Fatalf("%s", v.text)
+		t.Fatalf("%s", v.Text)
 	}
 }
 
@@ -15,16 +15,16 @@ func judgeHistory(t *trial) {
 // that.
 func showHistory(t *trial) {
 	t.Helper()
-	h := t.history.of(t.key)
-	if len(h.calls) == 0 {
+	h := t.history.Of(t.key)
+	if h.Empty() {
 		return
 	}
-	t.Logf("%s", h.timeline(t.found))
+	t.Logf("%s", h.Timeline(t.found))
 	if t.h.Dir == "" {
 		return
 	}
 	heading := fmt.Sprintf("%s: %s", t.id, t.rule)
-	path, err := save(t.h.Dir, t.Name()+".svg", []byte(h.picture(heading, t.found, t.h.Seed)))
+	path, err := save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.found, t.h.Seed)))
 	if err != nil {
 		t.Logf("the picture could not be written: %v", err)
 		return

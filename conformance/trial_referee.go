@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/history"
 )
 
 // referee is the testing.TB of a trial. It decides whether a failure is the backend's, the harness's
@@ -24,8 +26,8 @@ type referee struct {
 	decide       sync.Once
 	excuse       excuse // for the first failure
 
-	found    *violation // what the history shows to be wrong
-	unjudged finding    // the reason why the case could not be judged
+	found    *history.Violation // what the history shows to be wrong
+	unjudged finding            // the reason why the case could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -111,7 +113,7 @@ func (r *referee) forgives(format string, args ...any) bool {
 func (r *referee) excused() bool {
 	r.decide.Do(func() {
 		switch {
-		case r.found != nil && r.found.call == nil: // no stall explains two holders, or tokens that go back
+		case r.found != nil && r.found.BetweenHolds(): // no stall explains two holders, or tokens that go back
 		case r.h.pastDeadline() && !r.virtual:
 			r.excuse = timeIsUp
 		default:
@@ -123,8 +125,8 @@ func (r *referee) excused() bool {
 
 // breaks is the law that the case has seen broken, if any.
 func (r *referee) breaks() int {
-	if r.found != nil && r.found.law > 0 {
-		return r.found.law
+	if r.found != nil && r.found.Law > 0 {
+		return r.found.Law
 	}
 	return r.law
 }

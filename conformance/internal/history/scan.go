@@ -1,4 +1,4 @@
-package conformance
+package history
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ type hold struct {
 
 // holds are those of the key, in the order in which their owners were told. A
 // grant that came after the end of its validity is none.
-func (h *history) holds() []*hold {
+func (h *History) holds() []*hold {
 	asked, of := make(map[string]int), make(map[string]*hold)
 	var all []*hold
 	for _, c := range h.calls {
@@ -57,7 +57,7 @@ func (h *history) holds() []*hold {
 
 // mayBeginAnew reports whether others may have had the key between a hold and a later grant to its owner:
 // the answer came after the end of the validity, and no equal token shows that the lease went on.
-func (h *history) mayBeginAnew(grant *call, a *hold) bool {
+func (h *History) mayBeginAnew(grant *Call, a *hold) bool {
 	lapsed := !h.time(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.last)
 }
@@ -69,18 +69,21 @@ func (a *hold) extend(l backend.Lease) {
 	}
 }
 
-// violation is what a history shows to be wrong, and whose holds or calls they
+// Violation is what a history shows to be wrong, and whose holds or calls they
 // are.
-type violation struct {
-	text   string
-	law    int // zero: that of the case
+type Violation struct {
+	Text   string
+	Law    int // zero: that of the case
 	owners []string
-	call   *call // the answer that cannot be, if it is one
+	call   *Call // the answer that cannot be, if it is one
 }
 
-// scan looks through all holds of a key, however many, in one sweep over the
-// events.
-func (h *history) scan(unfenced bool) *violation {
+// BetweenHolds reports whether two holds contradict each other. Otherwise one answer is wrong.
+func (v *Violation) BetweenHolds() bool { return v.call == nil }
+
+// Scan looks for holds that overlap and tokens that go back, and returns nil if there are none.
+// It makes one sweep over the events, so the history may be long.
+func (h *History) Scan(unfenced bool) *Violation {
 	all := h.holds()
 	if v := h.overlap(all); v != nil || unfenced {
 		return v
@@ -89,13 +92,13 @@ func (h *history) scan(unfenced bool) *violation {
 }
 
 // overlap finds two that held the key at once.
-func (h *history) overlap(all []*hold) *violation {
+func (h *History) overlap(all []*hold) *Violation {
 	var last *hold // of those before, the one that ends last
 	for _, b := range all {
 		if last != nil && h.beforeEnd(b.told, last) {
-			return &violation{
-				law:    1,
-				text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", last.first, b.first),
+			return &Violation{
+				Law:    1,
+				Text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", last.first, b.first),
 				owners: []string{last.owner, b.owner},
 			}
 		}
@@ -108,11 +111,11 @@ func (h *history) overlap(all []*hold) *violation {
 
 // beforeEnd reports whether an event came before the end of a hold: before its Release
 // began, and within its validity.
-func (h *history) beforeEnd(event int, a *hold) bool {
+func (h *History) beforeEnd(event int, a *hold) bool {
 	return h.time(event).Before(a.until) && (a.gave == 0 || event < a.gave)
 }
 
-func (h *history) endsBefore(a, b *hold) bool {
+func (h *History) endsBefore(a, b *hold) bool {
 	at := func(x *hold) (time.Time, int) {
 		if x.gave > 0 && h.time(x.gave).Before(x.until) {
 			return h.time(x.gave), x.gave
@@ -154,7 +157,7 @@ func larger(a, b *hold) *hold {
 
 // tokensBack finds two holds with one token, or a token that is not above those
 // of the holds that had ended, or were told of, before its own was asked for.
-func tokensBack(all []*hold) *violation {
+func tokensBack(all []*hold) *Violation {
 	var told, gave *hold            // of all so far, the one with the largest token
 	before := make(map[*hold]*hold) // what told was when the hold was asked for
 	of := make(map[backend.Token]*hold)
@@ -167,13 +170,13 @@ func tokensBack(all []*hold) *violation {
 			gave = larger(gave, b)
 		default:
 			if a := of[b.first]; a != nil {
-				return &violation{law: 5, text: fmt.Sprintf("two holds share the token %d", b.first), owners: []string{a.owner, b.owner}}
+				return &Violation{Law: 5, Text: fmt.Sprintf("two holds share the token %d", b.first), owners: []string{a.owner, b.owner}}
 			}
 			for _, a := range []*hold{before[b], gave} {
 				if a != nil && a.last >= b.first {
-					return &violation{
-						law:    5,
-						text:   fmt.Sprintf("the token went back: %d, and in a later hold %d", a.last, b.first),
+					return &Violation{
+						Law:    5,
+						Text:   fmt.Sprintf("the token went back: %d, and in a later hold %d", a.last, b.first),
 						owners: []string{a.owner, b.owner},
 					}
 				}

@@ -1,4 +1,4 @@
-package conformance
+package history
 
 import (
 	"testing"
@@ -22,19 +22,19 @@ func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var h history
+				var h History
 				grant := func(owner string, token backend.Token, took time.Duration) {
-					c := h.begin("client", "acquire", backend.Lease{Key: "k", Owner: owner, TTL: time.Second})
+					c := h.Begin("client", "acquire", backend.Lease{Key: "k", Owner: owner, TTL: time.Second})
 					got := c.asked
 					got.Token = token
 					time.Sleep(took)
-					h.end(c, got, nil)
+					h.End(c, got, nil)
 					time.Sleep(time.Second)
 				}
 				grant("a", 1, 0)
 				grant("b", 5, 0)
 				grant("a", test.token, test.took)
-				if v := h.scan(false); (v != nil) != test.broken {
+				if v := h.Scan(false); (v != nil) != test.broken {
 					t.Errorf("got the violation %+v; want one: %t", v, test.broken)
 				}
 			})

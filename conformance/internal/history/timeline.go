@@ -1,14 +1,10 @@
-package conformance
+package history
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/distmutex/distmutex/backend"
 )
 
 // shown is how many calls a timeline has at most.
@@ -18,7 +14,7 @@ const shown = 50
 // history whole, since the harmful call may come from an owner that never held the key. Of a long
 // one it shows the last calls, or those up to shortly after a violation, without the attempts that
 // had no effect.
-func (h *history) window(v *violation) (calls []*call, out int) {
+func (h *History) window(v *Violation) (calls []*Call, out int) {
 	if len(h.calls) <= shown {
 		return h.calls, 0
 	}
@@ -40,7 +36,7 @@ func (h *history) window(v *violation) (calls []*call, out int) {
 
 // telling are the owners that got the key, or may have. An attempt that was undone
 // did not, unless it is unknown what was wrong: then it may be what is left behind.
-func (h *history) telling(v *violation) map[string]bool {
+func (h *History) telling(v *Violation) map[string]bool {
 	all := make(map[string]bool)
 	granted := make(map[string]bool)
 	for _, c := range h.calls {
@@ -63,11 +59,11 @@ func (h *history) telling(v *violation) map[string]bool {
 }
 
 // is reports whether the call is the answer that cannot be.
-func (v *violation) is(c *call) bool { return v != nil && v.call != nil && v.call.began == c.began }
+func (v *Violation) is(c *Call) bool { return v != nil && v.call != nil && v.call.began == c.began }
 
 // names gives each owner a letter, in the order of their first calls: owners are
 // secrets, and long.
-func (h *history) names() map[string]string {
+func (h *History) names() map[string]string {
 	names := make(map[string]string)
 	for _, c := range h.calls {
 		if names[c.asked.Owner] == "" && c.verb != "fault" {
@@ -85,8 +81,8 @@ func letters(n int) string {
 	return name
 }
 
-// timeline is the history as a table.
-func (h *history) timeline(v *violation) string {
+// Timeline is the history as a table.
+func (h *History) Timeline(v *Violation) string {
 	calls, out := h.window(v)
 	names, holds := h.names(), h.holds()
 	var b strings.Builder
@@ -111,12 +107,12 @@ func (h *history) timeline(v *violation) string {
 }
 
 // since is when an event was, in milliseconds since the first.
-func (h *history) since(event int) string {
+func (h *History) since(event int) string {
 	return fmt.Sprintf("%.2f", float64(h.time(event).Sub(h.at[0]).Microseconds())/1000)
 }
 
 // holding is who holds the key after a call.
-func (h *history) holding(holds []*hold, names map[string]string, c *call) string {
+func (h *History) holding(holds []*hold, names map[string]string, c *Call) string {
 	at := cmp.Or(c.ended, c.began)
 	var who []string
 	for _, a := range holds {
@@ -128,46 +124,4 @@ func (h *history) holding(holds []*hold, names map[string]string, c *call) strin
 		return strings.Join(who, " AND ")
 	}
 	return strings.Join(who, "")
-}
-
-// question is what was asked.
-func (c *call) question() string {
-	s := c.verb
-	switch {
-	case c.asks():
-		s += " for " + c.asked.TTL.String()
-		if c.asked.Token > 0 {
-			s += fmt.Sprintf(", from %d", c.asked.Token)
-		}
-	case c.verb == "renew":
-		s += " for " + c.asked.TTL.String()
-	}
-	return s
-}
-
-// answer is what was answered. It gives no owner away.
-func (c *call) answer() string {
-	switch {
-	case c.ended == 0:
-		return "none"
-	case c.err == nil && c.asks() && c.got.TTL == 0:
-		return "a hint"
-	case c.err == nil && c.asks() && c.got.Token > 0:
-		return fmt.Sprintf("granted, token %d", c.got.Token)
-	case c.err == nil && c.asks():
-		return "granted"
-	case c.err == nil:
-		return "nil"
-	case errors.Is(c.err, backend.ErrHeld):
-		return "held by another"
-	case errors.Is(c.err, backend.ErrLost):
-		return "lease lost"
-	case c.invalid():
-		return "invalid"
-	case errors.Is(c.err, context.Canceled):
-		return "unknown (cancelled)"
-	case errors.Is(c.err, context.DeadlineExceeded):
-		return "unknown (deadline)"
-	}
-	return "unknown"
 }

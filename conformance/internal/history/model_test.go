@@ -1,4 +1,4 @@
-package conformance
+package history
 
 import (
 	"testing"
@@ -16,15 +16,15 @@ type said struct {
 }
 
 // historyOf has two events for each call, in order of time.
-func historyOf(calls ...said) *history {
-	h := new(history)
+func historyOf(calls ...said) *History {
+	h := new(History)
 	zero := time.Now()
 	for ms := range 2000 {
 		h.at = append(h.at, zero.Add(time.Duration(ms)*time.Millisecond))
 	}
 	for _, s := range calls {
 		l := backend.Lease{Key: "k", Owner: s.owner, TTL: 200 * time.Millisecond, Token: s.floor, Start: h.at[s.began]}
-		c := &call{client: s.owner, verb: s.verb, asked: l, err: s.err, began: s.began + 1, ended: s.ended + 1}
+		c := &Call{client: s.owner, verb: s.verb, asked: l, err: s.err, began: s.began + 1, ended: s.ended + 1}
 		if s.err == nil && s.verb == "acquire" {
 			c.got = l
 			c.got.Token = s.token
@@ -57,7 +57,7 @@ func TestModelOfLeasesThatEnd(t *testing.T) {
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v, judged := historyOf(c.calls...).explain(false)
+			v, judged := historyOf(c.calls...).Explain(false)
 			if !judged || (v == nil) != c.good {
 				t.Errorf("judged %v: %v", judged, v)
 			}

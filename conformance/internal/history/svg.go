@@ -1,4 +1,4 @@
-package conformance
+package history
 
 import (
 	"cmp"
@@ -19,9 +19,9 @@ const (
 // event, so that what happened in a microsecond and what took a second can both
 // be read.
 type canvas struct {
-	*history
-	v       *violation
-	calls   []*call
+	*History
+	v       *Violation
+	calls   []*Call
 	columns map[int]int // by event
 	events  []int
 	rows    map[string]int // by owner
@@ -32,8 +32,9 @@ type canvas struct {
 	b       strings.Builder
 }
 
-func (h *history) picture(heading string, v *violation, seed uint64) string {
-	c := &canvas{history: h, v: v, columns: make(map[int]int), rows: make(map[string]int), names: h.names()}
+// Picture returns the history as SVG, with v marked unless it is nil.
+func (h *History) Picture(heading string, v *Violation, seed uint64) string {
+	c := &canvas{History: h, v: v, columns: make(map[int]int), rows: make(map[string]int), names: h.names()}
 	c.choose()
 	text := wrap(heading, 110)
 	c.top = 30 + 18*len(text) + 50
@@ -44,7 +45,7 @@ func (h *history) picture(heading string, v *violation, seed uint64) string {
 		c.text(12, 24+18*i, 14, "black", "bold", line)
 	}
 	if v != nil {
-		c.text(12, 24+18*len(text), 14, "#c00000", "bold", v.text)
+		c.text(12, 24+18*len(text), 14, "#c00000", "bold", v.Text)
 	}
 	c.text(12, c.top-28, 12, "#606060", "normal", fmt.Sprintf("Seed %d. A column is an event (acq, wt, ren and rel are short for the verbs); %d other calls are left out.", seed, c.left))
 	c.axis()
@@ -62,7 +63,7 @@ func (h *history) picture(heading string, v *violation, seed uint64) string {
 
 // choose picks the calls that are drawn.
 func (c *canvas) choose() {
-	var calls []*call
+	var calls []*Call
 	calls, c.left = c.window(c.v)
 	for _, x := range calls {
 		switch {
@@ -158,7 +159,7 @@ func (c *canvas) lane(owner string) {
 }
 
 // box is a call, from its begin to its end.
-func (c *canvas) box(x *call) {
+func (c *canvas) box(x *Call) {
 	if x.verb == "fault" {
 		at := c.x(x.began)
 		c.line(at, c.top-6, at, c.bottom()+4, "#8000c0")

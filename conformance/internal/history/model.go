@@ -1,4 +1,4 @@
-package conformance
+package history
 
 import (
 	"errors"
@@ -22,19 +22,19 @@ type state struct {
 
 // step is one call in the eyes of the model.
 type step struct {
-	*call
+	*Call
 	lapse bool   // no call: the end of the owner's lease
 	maybe bool   // which may not have happened
 	bit   uint64 // of a call with an unknown outcome
 	after uint64 // which of these come before it: those of its owner
 }
 
-// explain looks for an order of the calls in which each answer is as the
+// Explain looks for an order of the calls in which each answer is as the
 // contract says. A lease may end by itself once its validity has ended, and a
 // call with an unknown outcome has its effect before its owner's next one, or
 // never. It takes time that may grow exponentially with the calls that are on
 // their way at once, and gives up, with false, after a bound.
-func (h *history) explain(unfenced bool) (*violation, bool) {
+func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	ops := h.operations()
 	budget := 1_000_000
 	gaveUp := false
@@ -53,8 +53,8 @@ func (h *history) explain(unfenced bool) (*violation, bool) {
 		return nil, !gaveUp
 	}
 	c := firstUnexplained(ops, info.PartialLinearizations())
-	return &violation{
-		text:   fmt.Sprintf("no order of the calls explains all answers; this one is left over: %s, %s", c.verb, c.answer()),
+	return &Violation{
+		Text:   fmt.Sprintf("no order of the calls explains all answers; this one is left over: %s, %s", c.verb, c.answer()),
 		owners: []string{c.asked.Owner},
 		call:   c,
 	}, true
@@ -62,7 +62,7 @@ func (h *history) explain(unfenced bool) (*violation, bool) {
 
 // firstUnexplained is the call that ended first among those that the longest
 // order found leaves out.
-func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *call {
+func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *Call {
 	var longest []int
 	for _, o := range orders[0] {
 		if len(o) > len(longest) {
@@ -79,13 +79,13 @@ func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *call {
 			first = i
 		}
 	}
-	return ops[first].Input.(step).call
+	return ops[first].Input.(step).Call
 }
 
 // operations returns the calls of the owners that were told of a grant, and the ends of their
 // leases if nobody released them. A grant that its owner never saw only blocks others for a while,
 // which breaks no rule. Each event has two moments, so that a lease can end between two events.
-func (h *history) operations() (ops []porcupine.Operation) {
+func (h *History) operations() (ops []porcupine.Operation) {
 	told := make(map[string]bool)
 	for _, c := range h.calls {
 		if c.granted() {
@@ -95,7 +95,7 @@ func (h *history) operations() (ops []porcupine.Operation) {
 	unknown := make(map[string]uint64) // by owner
 	bits := 0
 	for _, c := range h.calls {
-		s := step{call: c, after: unknown[c.asked.Owner]}
+		s := step{Call: c, after: unknown[c.asked.Owner]}
 		op := porcupine.Operation{Call: int64(2 * c.began), Return: int64(2 * c.ended)}
 		switch {
 		case c.verb == "fault", !told[c.asked.Owner], c.invalid(), c.hint(), c.verb == "renew" && c.unknown():
@@ -117,10 +117,10 @@ func (h *history) operations() (ops []porcupine.Operation) {
 // lapses are the ends of the leases that may have ended by themselves: one for each
 // lease, after all of its terms, and one for each grant that came so late that it
 // may have ended before, until the owner's next term begins.
-func (h *history) lapses(told map[string]bool) (ops []porcupine.Operation) {
+func (h *History) lapses(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
 	from := make(map[string]int) // by owner, the event from which on its lease may end
-	sample := make(map[string]*call)
+	sample := make(map[string]*Call)
 	var owners []string
 	for i, c := range h.calls {
 		owner := c.asked.Owner
@@ -130,7 +130,7 @@ func (h *history) lapses(told map[string]bool) (ops []porcupine.Operation) {
 			from[owner] = max(from[owner], end)
 			if c.ended >= end {
 				ops = append(ops, porcupine.Operation{
-					Input: step{call: c, lapse: true, maybe: true}, Call: int64(2*end - 1), Return: nextTerm(owner, h.calls[i+1:]),
+					Input: step{Call: c, lapse: true, maybe: true}, Call: int64(2*end - 1), Return: nextTerm(owner, h.calls[i+1:]),
 				})
 			}
 		case c.verb == "renew" && c.ended > 0 && c.err == nil && from[owner] > 0:
@@ -147,7 +147,7 @@ func (h *history) lapses(told map[string]bool) (ops []porcupine.Operation) {
 			continue
 		}
 		ops = append(ops, porcupine.Operation{
-			Input: step{call: sample[owner], lapse: true}, Call: int64(2*from[owner] - 1), Return: math.MaxInt64,
+			Input: step{Call: sample[owner], lapse: true}, Call: int64(2*from[owner] - 1), Return: math.MaxInt64,
 		})
 	}
 	return ops
@@ -155,7 +155,7 @@ func (h *history) lapses(told map[string]bool) (ops []porcupine.Operation) {
 
 // nextTerm is until when the owner's lease may have ended before the first of the
 // calls that begins a term: a renewal finds it, another grant need not.
-func nextTerm(owner string, calls []*call) int64 {
+func nextTerm(owner string, calls []*Call) int64 {
 	for _, c := range calls {
 		switch {
 		case c.asked.Owner != owner || c.ended == 0 || c.err != nil:
@@ -169,7 +169,7 @@ func nextTerm(owner string, calls []*call) int64 {
 }
 
 // atOrAfter is the first event at a time or after it.
-func (h *history) atOrAfter(end time.Time) int {
+func (h *History) atOrAfter(end time.Time) int {
 	return sort.Search(len(h.at), func(i int) bool { return !h.at[i].Before(end) }) + 1
 }
 

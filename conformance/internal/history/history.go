@@ -1,0 +1,165 @@
+// Package history records the calls of a conformance case, judges them, and shows them.
+//
+// [History.Scan] compares the holds of a key. [History.Explain] checks that all answers are
+// linearizable. [History.Timeline] and [History.Picture] show what led to a failure.
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// History is what the clients of a case asked, and what they were answered. Its
+// moments are positions in one sequence of events, which orders them even where
+// a clock does not. The zero value is empty.
+//
+// Any goroutine may record. Judge and show only a copy, which [History.Of] makes.
+type History struct {
+	mu    sync.Mutex
+	calls []*Call     // as they began
+	at    []time.Time // of each event; they never go back
+}
+
+// Call is one call of a verb, or with the verb fault something that the harness
+// was asked to do.
+type Call struct {
+	client     string
+	verb       string
+	asked, got backend.Lease
+	err        error
+	began      int
+	ended      int // zero: it has not returned
+}
+
+// now is the next event. h.mu is held. The first is 1.
+func (h *History) now() int {
+	h.at = append(h.at, time.Now())
+	return len(h.at)
+}
+
+func (h *History) time(event int) time.Time { return h.at[event-1] }
+
+// Begin records the start of a call.
+func (h *History) Begin(client, verb string, asked backend.Lease) *Call {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c := &Call{client: client, verb: verb, asked: asked, began: h.now()}
+	if asked.Start.IsZero() {
+		c.asked.Start = h.time(c.began)
+	}
+	h.calls = append(h.calls, c)
+	return c
+}
+
+// End records the answer to a call.
+func (h *History) End(c *Call, got backend.Lease, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c.got = got
+	c.err = err
+	c.ended = h.now()
+	if got.Start.IsZero() {
+		c.got.Start = c.asked.Start
+	}
+}
+
+// Fault records what the harness was asked to do. owner is empty unless the fault hits one lease.
+func (h *History) Fault(what, key, owner string) {
+	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
+	h.End(c, backend.Lease{}, nil)
+}
+
+// Empty reports whether nothing was recorded.
+func (h *History) Empty() bool { return len(h.calls) == 0 }
+
+// Of returns a copy of the part of the history that is about one key.
+func (h *History) Of(key string) *History {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	part := &History{at: h.at}
+	for _, c := range h.calls {
+		if c.asked.Key == key || c.verb == "fault" {
+			copied := *c
+			part.calls = append(part.calls, &copied)
+		}
+	}
+	return part
+}
+
+// PendingVerb returns the verb of the latest call that has not returned, or "".
+func (h *History) PendingVerb() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, c := range slices.Backward(h.calls) {
+		if c.ended == 0 {
+			return c.verb
+		}
+	}
+	return ""
+}
+
+// asks reports whether the call may end in a grant.
+func (c *Call) asks() bool { return c.verb == "acquire" || c.verb == "wait" }
+
+func (c *Call) granted() bool { return c.asks() && c.ended > 0 && c.err == nil && c.got.TTL > 0 }
+
+// hint reports whether a Wait ended without a grant.
+func (c *Call) hint() bool { return c.verb == "wait" && c.err == nil && c.ended > 0 && c.got.TTL == 0 }
+
+// unknown reports whether the call may have had its effect or not, or may have it yet.
+func (c *Call) unknown() bool {
+	return c.ended == 0 || c.err != nil && !errors.Is(c.err, backend.ErrHeld) && !errors.Is(c.err, backend.ErrLost) && !c.invalid()
+}
+
+func (c *Call) invalid() bool {
+	var invalid *backend.InvalidError
+	return errors.As(c.err, &invalid)
+}
+
+// question is what was asked.
+func (c *Call) question() string {
+	s := c.verb
+	switch {
+	case c.asks():
+		s += " for " + c.asked.TTL.String()
+		if c.asked.Token > 0 {
+			s += fmt.Sprintf(", from %d", c.asked.Token)
+		}
+	case c.verb == "renew":
+		s += " for " + c.asked.TTL.String()
+	}
+	return s
+}
+
+// answer is what was answered. It gives no owner away.
+func (c *Call) answer() string {
+	switch {
+	case c.ended == 0:
+		return "none"
+	case c.err == nil && c.asks() && c.got.TTL == 0:
+		return "a hint"
+	case c.err == nil && c.asks() && c.got.Token > 0:
+		return fmt.Sprintf("granted, token %d", c.got.Token)
+	case c.err == nil && c.asks():
+		return "granted"
+	case c.err == nil:
+		return "nil"
+	case errors.Is(c.err, backend.ErrHeld):
+		return "held by another"
+	case errors.Is(c.err, backend.ErrLost):
+		return "lease lost"
+	case c.invalid():
+		return "invalid"
+	case errors.Is(c.err, context.Canceled):
+		return "unknown (cancelled)"
+	case errors.Is(c.err, context.DeadlineExceeded):
+		return "unknown (deadline)"
+	}
+	return "unknown"
+}
