@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 var endingsChecks = []check{
@@ -77,7 +78,7 @@ func endCutOff(t *trial) {
 	for _, m := range all {
 		m.beginEnd()
 	}
-	eventually(soon, func() bool { return !slices.ContainsFunc(all, (*shortLived).isEnding) })
+	stall.Eventually(soon, func() bool { return !slices.ContainsFunc(all, (*shortLived).isEnding) })
 	for _, d := range deliver {
 		d()
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // methods returns a call of each method except Watch. Each that writes has a record of its own.
@@ -49,7 +50,7 @@ func (t *storeTrial) methods() []method {
 func outlasts(limit time.Duration, call func() error) (running bool, _ error) {
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()
-	if eventually(limit, func() bool { return len(answer) > 0 }) {
+	if stall.Eventually(limit, func() bool { return len(answer) > 0 }) {
 		return false, <-answer
 	}
 	return true, nil

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // enumerator is one of the store's ways to read many records. It passes them on in batches.
@@ -185,7 +186,7 @@ func scanReentrant(t *storeTrial) {
 			_, err := t.swap(t.mine, key, e.Version, t.record(""))
 			answer <- err
 		})
-		if t.virtual && waitsForMutex(<-goroutine) || !eventually(waitLimit, func() bool { return len(answer) > 0 }) {
+		if t.virtual && waitsForMutex(<-goroutine) || !stall.Eventually(waitLimit, func() bool { return len(answer) > 0 }) {
 			return blocked
 		}
 		return <-answer

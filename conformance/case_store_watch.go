@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // turnOf returns a record for which cas.Turn returns waiter.
@@ -28,7 +29,7 @@ func watchWakes(t *storeTrial) {
 		go func() { answer <- t.mine.(cas.Watcher).Watch(ctx, t.key, version, waiter) }()
 		time.Sleep(pause)
 		last = t.put(t.other, t.key, last, t.turnOf(waiter))
-		if eventually(soon, func() bool { return len(answer) > 0 }) {
+		if stall.Eventually(soon, func() bool { return len(answer) > 0 }) {
 			if failure = <-answer; failure == nil {
 				return
 			}

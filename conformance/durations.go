@@ -1,16 +1,20 @@
 package conformance
 
-import "time"
+import (
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
 
 const (
 	long   = 20 * time.Second       // a term that does not pass while a case runs; less where the backend takes less
 	short  = 200 * time.Millisecond // a term that has to pass
-	soon   = 3 * time.Second        // a prompt call takes less, even on a very busy machine
+	soon   = stall.Soon             // a prompt call takes less, even on a very busy machine
 	budget = 60 * time.Second       // no case waits much longer, whatever the backend does
 )
 
-// briefly is how long a call is waited for that cannot be answered.
-const briefly = 50 * time.Millisecond
+// briefly is how long a call is waited for that cannot be answered. No case has a shorter limit.
+const briefly = stall.Minor
 
 // waitLimit is how long a case waits for a wake-up. A backend chooses after what time its Wait
 // returns, but that must be less.

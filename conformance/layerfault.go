@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // layerCall is one call through a layer, to be made while the link has a fault.
@@ -91,7 +92,7 @@ func inBackground(call func() error) <-chan error {
 }
 
 func answered(answer <-chan error) bool {
-	return eventually(soon, func() bool { return len(answer) > 0 })
+	return stall.Eventually(soon, func() bool { return len(answer) > 0 })
 }
 
 // errOnlyHint stands for a Wait that has returned without a grant, as it always may.

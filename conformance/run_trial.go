@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
@@ -19,12 +20,12 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	t := newTrial(tb, h, c)
 	o.backend = raw(t.b)
 	t.play()
-	for t.excuse == repeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
+	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
 		number := t.number + 1
-		stall := max(t.stall(), t.earlierStall)
+		longest := max(t.stall(), t.earlierStall)
 		t = newTrial(tb, h, c)
 		t.number = number
-		t.earlierStall = stall
+		t.earlierStall = longest
 		t.play()
 	}
 	if h.watchdog.abandoned.Load() {
@@ -75,7 +76,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		t.stall = h.stall
 	} else if !t.virtual {
 		var stop func()
-		t.stall, stop = watchStalls()
+		t.stall, stop = stall.Watch()
 		t.atEnd = append(t.atEnd, stop)
 	}
 	t.startBudget()

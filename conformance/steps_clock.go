@@ -1,6 +1,10 @@
 package conformance
 
-import "time"
+import (
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
 
 // caseClock is the time that has passed for the store, on the scale of the client's clock.
 type caseClock interface {
@@ -71,6 +75,6 @@ func (c *movedClock) endsTerms() bool {
 	defer t.faults.recovered()
 	defer c.restore()
 	c.advanceTo(c.now().Add(held.TTL + t.late + soon))
-	ended := eventually(10*briefly, func() bool { return peerGets(t, ":clock") })
+	ended := stall.Eventually(10*briefly, func() bool { return peerGets(t, ":clock") })
 	return ended && time.Now().Before(held.Until())
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // These steps end calls that are on their way. Many client libraries watch only a context's
@@ -55,7 +56,7 @@ func (t *faultSteps) cancelled(m method) error {
 	case <-time.After(briefly):
 	}
 	cancel()
-	if !eventually(cancelLimit, func() bool { return len(answer) > 0 }) {
+	if !stall.Eventually(cancelLimit, func() bool { return len(answer) > 0 }) {
 		t.Fatalf("%s goes on %v after it was cancelled: each wait has to watch ctx.Done(), not just the deadline", m.name, cancelLimit)
 	}
 	return <-answer

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
@@ -95,7 +95,7 @@ func (m *shortLived) end() {
 
 func (m *shortLived) hasEnded() bool {
 	m.beginEnd()
-	return eventually(recovery, func() bool { return !m.isEnding() })
+	return stall.Eventually(recovery, func() bool { return !m.isEnding() })
 }
 
 // isEnding reports whether the client's cleanups are still running.
@@ -108,25 +108,11 @@ func (m *shortLived) isEnding() bool {
 	}
 }
 
-// eventually polls ok for a time. It adds up the pauses that it asked for, not the time that has
-// passed, so a stall of the machine costs only one pause.
-func eventually(bound time.Duration, ok func() bool) bool {
-	pause := time.Millisecond
-	for slept := time.Duration(0); slept < bound; slept += pause {
-		if ok() {
-			return true
-		}
-		time.Sleep(pause)
-		pause = min(2*pause, 100*time.Millisecond)
-	}
-	return ok()
-}
-
 // noLeaks checks that the ended clients have left no goroutine behind.
 func noLeaks(t *trial, all []*shortLived) {
 	t.Helper()
 	var left []string
-	if !eventually(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {
+	if !stall.Eventually(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {
 		t.Fatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
 			len(all), waitLimit, strings.Join(left, "\n"))
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // termSteps let terms pass, and check that they last and end.
@@ -40,7 +41,7 @@ func (t termSteps) timed(scenario func(term time.Duration) string) {
 		t.Logf("with a term of %v: %s", term, missed)
 		t.slack = term
 	}
-	if missed == refused || missed == stalled && t.stall() >= minorStall {
+	if missed == refused || missed == stalled && t.stall() >= stall.Minor {
 		t.notChecked(missed)
 	}
 	if missed == stalled {

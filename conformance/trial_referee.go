@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // referee is the testing.TB of a trial. It decides whether a failure is the backend's, the harness's
@@ -24,7 +25,7 @@ type referee struct {
 	stall        func() time.Duration // returns the machine's longest stall in this trial
 	earlierStall time.Duration        // the longest stall in the trials before
 	decide       sync.Once
-	excuse       excuse // for the first failure
+	excuse       stall.Excuse // for the first failure
 
 	found    *history.Violation // what the history shows to be wrong
 	unjudged finding            // the reason why the case could not be judged
@@ -88,9 +89,9 @@ func (r *referee) ruling() finding {
 		return finding{Result: broken}
 	case r.Skipped():
 		return aborted(skippedByHarness)
-	case r.excuse == stalledTooOften:
+	case r.excuse == stall.TooOften:
 		return unchecked(stalled)
-	case r.excuse == timeIsUp:
+	case r.excuse == stall.TimeIsUp:
 		return aborted(outOfTime)
 	}
 	return cmp.Or(r.unjudged, finding{Result: held})
@@ -115,12 +116,12 @@ func (r *referee) excused() bool {
 		switch {
 		case r.found != nil && r.found.BetweenHolds(): // no stall explains two holders, or tokens that go back
 		case r.h.pastDeadline() && !r.virtual:
-			r.excuse = timeIsUp
+			r.excuse = stall.TimeIsUp
 		default:
-			r.excuse = excuseFor(r.number, r.stall(), r.earlierStall)
+			r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
 		}
 	})
-	return r.excuse != noExcuse
+	return r.excuse != stall.NoExcuse
 }
 
 // breaks is the law that the case has seen broken, if any.

@@ -1,0 +1,103 @@
+// Package stall tells a failure of a backend from a stall of the machine.
+//
+// A stall can make a sound backend miss any limit. So each trial of a conformance case watches for
+// stalls, and a failure that follows one counts only if the case keeps failing.
+package stall
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	maxTrials = 3
+
+	// Minor is the shortest stall that leads to another trial: the shortest limit of any case.
+	Minor = 50 * time.Millisecond
+
+	// major is the shortest stall that may explain a failure in every trial. The cases allow
+	// several times as much for whatever has to happen, so a machine that is only busy hides no fault.
+	major = time.Second
+
+	// Soon is a time within which a prompt call returns, even on a very busy machine.
+	Soon = 3 * time.Second
+)
+
+// Excuse is what becomes of a trial's failure.
+type Excuse int
+
+const (
+	NoExcuse   Excuse = iota // the rule is broken
+	RepeatCase               // the case gets another trial
+	TooOften                 // the case is not checked
+	TimeIsUp                 // the case is not checked
+)
+
+// ExcuseFor judges a failure in the nth trial of a case, from 1. stall is the longest stall of this
+// trial, and earlier that of the trials before it.
+func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
+	switch {
+	case stall < Minor:
+		return NoExcuse
+	case n < maxTrials:
+		return RepeatCase
+	case max(stall, earlier) >= major:
+		return TooOften
+	}
+	return NoExcuse
+}
+
+// Watch measures how late a goroutine is woken, until stop is called. longest includes a stall
+// that has only just ended, since the caller may be woken before the watcher.
+func Watch() (longest func() time.Duration, stop func()) {
+	const interval = 10 * time.Millisecond
+	var (
+		mu      sync.Mutex
+		last    = time.Now()
+		worst   time.Duration
+		stopped bool
+	)
+	longest = func() time.Duration {
+		mu.Lock()
+		defer mu.Unlock()
+		if now := time.Now(); !stopped {
+			worst, last = max(worst, now.Sub(last)-interval), now
+		}
+		return worst
+	}
+	done := make(chan struct{})
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				longest()
+			case <-done:
+				return
+			}
+		}
+	})
+	return longest, func() {
+		close(done)
+		watcher.Wait()
+		mu.Lock()
+		defer mu.Unlock()
+		stopped = true
+	}
+}
+
+// Eventually polls ok for a time. It adds up the pauses that it asked for, not the time that has
+// passed, so a stall of the machine costs only one pause.
+func Eventually(bound time.Duration, ok func() bool) bool {
+	pause := time.Millisecond
+	for slept := time.Duration(0); slept < bound; slept += pause {
+		if ok() {
+			return true
+		}
+		time.Sleep(pause)
+		pause = min(2*pause, 100*time.Millisecond)
+	}
+	return ok()
+}
