@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/layercheck"
 )
 
 var disconnectChecks = []check{
@@ -21,7 +22,7 @@ func failMany(t *trial) {
 	}
 	end := time.Now().Add(length)
 	var asked []backend.Lease
-	for len(asked) < layerCrowd && time.Now().Before(end) {
+	for len(asked) < layercheck.CrowdSize && time.Now().Before(end) {
 		want := t.lease(t.short) // so that it ends soon if its Release fails
 		asked = append(asked, want)
 		ctx, cancel := context.WithTimeout(t.ctx, briefly)

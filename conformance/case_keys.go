@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
 var keysChecks = []check{
@@ -15,30 +15,8 @@ var keysChecks = []check{
 	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
 }
 
-// odd are bytes that mean something to some parser, glob, hash-tag rule or
-// encoding. Each ends a key of its own.
-var odd = []string{
-	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
-	"{", "}", "{}", "{a}", "}{", "{{a}}", "$", "#", "|", "_", "-", "+", "%20", "a", "A", "ä", "a\u0308", "\x7f", "\x80", "\xff\xfe", "\u202e", "0", "00", "-1",
-	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
-}
-
-// oddKeys returns keys that contain key, and differ in little.
-func oddKeys(key string) []string {
-	var keys []string
-	for _, s := range odd {
-		keys = append(keys, key+s)
-	}
-	filler := strings.Repeat("k", backend.MaxKey-len(key)-1)
-	keys = append(keys,
-		"{"+key+"}", "{"+key, "}"+key, "\xff"+key, " "+key, // and what comes before a key
-		"a:b"+key, "a:"+"b:"+key, "a"+":"+key+"b", // parts that meet elsewhere
-		key+filler, key+filler+"1", key+filler+"2") // the longest
-	return keys
-}
-
 func anyBytes(t *trial) {
-	for _, key := range oddKeys(t.key) {
+	for _, key := range oddkeys.Containing(t.key) {
 		want := t.lease(long)
 		want.Key = key
 		got := t.acquire(t.b, want)
@@ -52,7 +30,7 @@ func anyBytes(t *trial) {
 
 func keysApart(t *trial) {
 	var all []backend.Lease
-	for _, key := range oddKeys(t.key) {
+	for _, key := range oddkeys.Containing(t.key) {
 		want := t.lease(long)
 		want.Key = key
 		got, err := t.tryAcquire(t.b, want)

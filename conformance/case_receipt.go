@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/layercheck"
 )
 
 // Release returns nil for a free key. Only the receipt in its context tells a session that the
@@ -17,7 +18,6 @@ var receiptChecks = []check{
 
 const (
 	receiptsFeature = "receipts"
-	withoutReceipt  = "Unlock and Do return nil if the store has lost the key since the last renewal"
 	falseLoss       = "its receipt says that the lease was gone, so Unlock reports a loss that has not happened"
 )
 
@@ -95,6 +95,6 @@ func takesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) 
 }
 
 func endWithoutReceipts(t *trial, why string) {
-	t.seen.lostKey = why + ": " + withoutReceipt
+	t.seen.lostKey = why + ": " + layercheck.WithoutReceipt
 	t.end(notOffered(receiptsFeature))
 }

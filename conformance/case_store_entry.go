@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
 // possible returns what Get returns for key, with bounds of the clock that hold for an hour.
@@ -39,7 +40,7 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 
 func entryWrites(t *storeTrial) {
 	t.create(t.key + "'") // a store may leave it to Swap to set itself up
-	for _, key := range oddKeys(t.key) {
+	for _, key := range oddkeys.Containing(t.key) {
 		for range 2 { // without a record, and with one
 			old, parts := t.possible(key), t.parts(`,"retired":["' \\ ? ä 🔒"]`)
 			before := t.get(t.mine, key).Earliest.UnixMicro()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
 func storeAbsent(t *storeTrial) { t.expect("before any Swap", t.key, cas.Entry{}) }
@@ -104,7 +105,7 @@ func storeVersions(t *storeTrial) {
 
 func storeKeys(t *storeTrial) {
 	written := make(map[string]cas.Entry)
-	for _, key := range oddKeys(t.key) {
+	for _, key := range oddkeys.Containing(t.key) {
 		if _, again := written[key]; !again {
 			t.expect("after Swaps of similar keys only", key, cas.Entry{})
 			written[key] = t.create(key)

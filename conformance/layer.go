@@ -1,11 +1,12 @@
 package conformance
 
 import (
-	"errors"
-	"fmt"
-	"slices"
+	"testing"
+	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance/internal/layercheck"
 )
 
 // LayerFault is something that works on the memory backend, and not through a layer over it.
@@ -34,68 +35,59 @@ func (f LayerFault) String() string {
 // that has not returned after about half a minute. In a test call [RunLayer], which checks more.
 func CheckLayer(layer backend.Middleware, refused ...string) []LayerFault {
 	var faults []LayerFault
-	for _, m := range layerMethods {
-		err := m.firstFailure(layer, refused)
-		switch {
-		case err == nil:
-		case errors.Is(err, errors.ErrUnsupported) && m.cost != "":
-			faults = append(faults, LayerFault{m.name, true, m.cost})
-		case m.name == "Acquire", errors.Is(err, errDeadlock): // every later check would meet the same
-			return append(faults, LayerFault{m.name, false, err.Error()})
-		default:
-			faults = append(faults, LayerFault{m.name, false, err.Error()})
-		}
+	for _, f := range layercheck.Run(layer, refused) {
+		faults = append(faults, LayerFault(f))
 	}
 	return faults
 }
 
-// layerCheck returns what is wrong with a layer, or errors.ErrUnsupported for what it lacks.
-type layerCheck func(*layerTrial) error
-
-// layerMethod is a method of a backend with its checks.
-type layerMethod struct {
-	name   string
-	checks []layerCheck
-	call   func(*layerTrial) layerCall // to be made under faults; nil if the method changes no lock
-	cost   string                      // of the method's absence
-}
-
-var layerMethods = []layerMethod{
-	{"Acquire", []layerCheck{layerTokens, layerAcquire, layerRefusal, layerKeysApart, layerReaders, layerOneAttempt, refusalsBlockNothing}, acquireCall, ""},
-	{"Renew", []layerCheck{layerRenew, layerEveryRenewal, queuedCallEnds}, renewCall, ""},
-	{"Release", []layerCheck{layerRelease}, releaseCall, ""},
-	{"Receipt", []layerCheck{layerReceipt}, nil, withoutReceipt + "; pass on each Release once, with the values of its context"},
-	{"Unwrap", []layerCheck{layerUnwrap}, nil, "the backend's largest term, its Close and its observer are hidden"},
-	{"Wait", []layerCheck{layerWait, waitsBlockNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
-	{"AcquireBatch", []layerCheck{layerBatch}, batchCall, "groups and semaphores need a request for each key"},
-	{"Probe", []layerCheck{layerProbe}, nil, "large semaphores need a request for each slot"},
-	{"Park", []layerCheck{layerPark}, parkCall, "MinHold and Export end one term after the program does"},
-	{"Transfer", []layerCheck{layerTransfer}, transferCall, "Export and Import fail"},
-	{"Inspect", []layerCheck{layerInspect}, nil, "Session.Inspect and Hold.Wanted fail"},
-	{"Describe", []layerCheck{layerDescribe}, nil, "Inspect does not say who holds a key"},
-	{"Revoke", []layerCheck{layerRevoke}, revokeCall, "Session.Revoke fails"},
-	{"List", []layerCheck{layerList, layerListsOwnKeys}, nil, "Session.List fails"},
-}
-
-func (m layerMethod) firstFailure(layer backend.Middleware, refused []string) error {
-	all := m.checks
-	if m.call != nil {
-		all = slices.Concat(all, underFaults(m.call))
-	}
-	for _, check := range all {
-		link := new(layerLink)
-		if err := catchDeadlock(link, func() error { return runLayerCheck(layer, link, refused, check) }); err != nil {
-			return err
+// RunLayer is the whole test of a layer. It fails t for each wrong call that [CheckLayer] finds, and
+// logs the calls that the layer does not offer. If none is wrong, it passes the layer over the memory
+// backend to [Run], with lost replies and outages below it. That finds the mistakes that take time
+// or several callers to show.
+//
+// The layer has to accept every key except the refused ones. The cases run in bubbles of
+// testing/synctest, so the layer has to make its channels and timers when it wraps a backend, and
+// leave no goroutine behind. For any other layer, call CheckLayer, and Run with a Harness of your own.
+func RunLayer(t *testing.T, layer backend.Middleware, refused ...string) {
+	t.Helper()
+	wrong := false
+	for _, f := range CheckLayer(layer, refused...) {
+		if f.Missing {
+			t.Log(f)
+			continue
 		}
+		t.Error(f)
+		wrong = true
 	}
-	return nil
+	if !wrong {
+		Run(t, layerHarness(layer))
+	}
 }
 
-func catchPanic(call func() error) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("it panics: %v", p)
-		}
-	}()
-	return call()
+// layerHarness has one store at a time, since its cases run one after the other. Its faults hit both
+// clients: a layer need not be comparable, so it can't tell them apart.
+func layerHarness(layer backend.Middleware) Harness {
+	link := new(layercheck.Link)
+	store := link.To(memory.New(nil))
+	return Harness{
+		Server: "memory",
+		Around: func(t *testing.T, run func(*testing.T)) {
+			synctest.Test(t, func(t *testing.T) {
+				link = new(layercheck.Link)
+				store = link.To(memory.New(nil))
+				run(t)
+			})
+		},
+		New:  func(testing.TB) backend.Backend { return layer(store) },
+		Peer: func(testing.TB, backend.Backend) backend.Backend { return layer(store) },
+		Faults: Faults{
+			LoseReply:  func(testing.TB, backend.Backend, backend.Lease) func() bool { return link.LoseReply() },
+			Disconnect: func(testing.TB, backend.Backend) func() { return link.Disconnect() },
+			Deny:       func(testing.TB, backend.Backend) func() { return link.Deny() },
+			Pause:      func(testing.TB, backend.Backend) func() { return link.Pause() },
+			// These hit the requests and the servers of the backend below, which hides them from a layer.
+			NotApplicable: []string{"LoseReplyAfter", "Hold", "Delay", "CutOff", "Minority", "Crash", "Forget", "MoveClock"},
+		},
+	}
 }

@@ -1,4 +1,4 @@
-package conformance
+package layercheck
 
 import (
 	"context"
@@ -8,53 +8,54 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-const layerKey, otherLayerKey = "conformance/a", "conformance/b"
+const heldKey, otherKey = "conformance/a", "conformance/b"
 
-// layerBudget is the time after which the context of a check ends.
-const layerBudget = 30 * time.Second
+// budget is the time after which the context of a check ends.
+const budget = 30 * time.Second
 
-// layerTrial is one check on a store of its own. It begins with layerKey held through b.
-type layerTrial struct {
+// trial is one check on a store of its own. It begins with heldKey held through b.
+type trial struct {
 	ctx     context.Context
 	begun   time.Time
 	store   *memory.Backend
 	b, peer backend.Backend
 	refused []string
-	link    *layerLink
+	link    *Link
 
 	held   backend.Lease
 	stored string        // its key in the store
-	other  backend.Lease // an attempt at otherLayerKey
+	other  backend.Lease // an attempt at otherKey
 }
 
-func runLayerCheck(layer backend.Middleware, link *layerLink, refused []string, check layerCheck) (err error) {
-	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), layerBudget)
+func runCheck(layer backend.Middleware, link *Link, refused []string, check checkFunc) (err error) {
+	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), budget)
 	defer cancel()
-	t := &layerTrial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused, link: link}
-	t.other = layerLease(otherLayerKey)
-	t.b = layer(t.link.to(t.store))
-	t.peer = layer(t.link.to(t.store))
-	if t.held, err = t.b.Acquire(ctx, layerLease(layerKey)); err != nil {
+	t := &trial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused, link: link}
+	t.other = newLease(otherKey)
+	t.b = layer(t.link.To(t.store))
+	t.peer = layer(t.link.To(t.store))
+	if t.held, err = t.b.Acquire(ctx, newLease(heldKey)); err != nil {
 		return fmt.Errorf("a free key is not granted: %v", err)
 	}
 	locks := t.locks()
-	if len(locks) != 1 || t.held.Key != layerKey || t.held.TTL <= 0 {
-		return fmt.Errorf("a grant of %q has key %q and term %v, and the store has %q", layerKey, t.held.Key, t.held.TTL, locks)
+	if len(locks) != 1 || t.held.Key != heldKey || t.held.TTL <= 0 {
+		return fmt.Errorf("a grant of %q has key %q and term %v, and the store has %q", heldKey, t.held.Key, t.held.TTL, locks)
 	}
 	t.stored = locks[0]
 	defer func() { _ = t.b.Release(ctx, t.held) }() // the layer may keep something for it
 	return check(t)
 }
 
-func layerLease(key string) backend.Lease {
+func newLease(key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: rand.Text(), TTL: 10 * time.Minute, Start: time.Now()}
 }
 
 // locks returns the keys that are locked in the store.
-func (t *layerTrial) locks() (keys []string) {
+func (t *trial) locks() (keys []string) {
 	all, _ := t.store.List(context.Background(), "")
 	for _, l := range all {
 		keys = append(keys, l.Key)
@@ -63,16 +64,16 @@ func (t *layerTrial) locks() (keys []string) {
 }
 
 // state returns what the store knows of the held key.
-func (t *layerTrial) state() backend.Inspection {
+func (t *trial) state() backend.Inspection {
 	seen, _ := t.store.Inspect(context.Background(), t.stored)
 	return seen
 }
 
 // releaseWorks releases t.held. If that fails, the check of Release names it, and no other should.
-func (t *layerTrial) releaseWorks() bool { return t.b.Release(t.ctx, t.held) == nil && !t.state().Held }
+func (t *trial) releaseWorks() bool { return t.b.Release(t.ctx, t.held) == nil && !t.state().Held }
 
 // lasts checks that the store keeps the held key for as long as a call has promised.
-func (t *layerTrial) lasts(d time.Duration) error {
+func (t *trial) lasts(d time.Duration) error {
 	left := t.state().Left
 	return require(left >= d-backend.Drift(d)-time.Since(t.begun), nil,
 		"it promises %v, but the store frees the key after %v, so two may hold the lock", d, left.Round(time.Second))
@@ -91,36 +92,36 @@ func require(ok bool, err error, format string, args ...any) error {
 
 // takes checks a call that can take a free key: it locks what Acquire locks, and nothing that the
 // layer refuses.
-func (t *layerTrial) takes(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
+func (t *trial) takes(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
 	if !t.releaseWorks() {
 		return nil
 	}
-	want := layerLease(layerKey)
+	want := newLease(heldKey)
 	got, err := take(t.ctx, want)
 	if err == nil && got.TTL == 0 { // a hint
 		want.Ticket = got.Ticket
 		got, err = t.peer.Acquire(t.ctx, want)
 	}
-	if err := t.successor(got, err); err != nil {
+	if err := t.checkNextGrant(got, err); err != nil {
 		return err
 	}
 	for _, key := range refused {
-		if got, err := take(t.ctx, layerLease(key)); err == nil && got.TTL > 0 {
+		if got, err := take(t.ctx, newLease(key)); err == nil && got.TTL > 0 {
 			return fmt.Errorf("it grants %q, which the layer is to refuse", key)
 		}
 	}
 	return nil
 }
 
-// successor checks a grant of layerKey to the peer that has followed t.held.
-func (t *layerTrial) successor(got backend.Lease, err error) error {
+// checkNextGrant checks a grant of heldKey to the peer that has followed t.held.
+func (t *trial) checkNextGrant(got backend.Lease, err error) error {
 	switch locks := t.locks(); {
 	case err != nil:
 		return require(false, err, "")
 	case len(locks) != 1 || locks[0] != t.stored:
 		return fmt.Errorf("it locks %q where Acquire locks %q, so two may hold the lock", locks, t.stored)
-	case got.Key != layerKey:
-		return fmt.Errorf("its grant has the key %q, not the caller's %q", got.Key, layerKey)
+	case got.Key != heldKey:
+		return fmt.Errorf("its grant has the key %q, not the caller's %q", got.Key, heldKey)
 	case got.Token <= t.held.Token:
 		return fmt.Errorf("its token %d follows %d", got.Token, t.held.Token)
 	}
@@ -131,4 +132,27 @@ func (t *layerTrial) successor(got backend.Lease, err error) error {
 		return fmt.Errorf("Release through the layer does not free its grant (error: %v)", err)
 	}
 	return nil
+}
+
+// checkFunc returns what is wrong with a layer, or errors.ErrUnsupported for what it lacks.
+type checkFunc func(*trial) error
+
+// inBackground starts a call that may block, and sends its error.
+func inBackground(call func() error) <-chan error {
+	answer := make(chan error, 1)
+	go func() { answer <- catchPanic(call) }()
+	return answer
+}
+
+func answered(answer <-chan error) bool {
+	return stall.Eventually(stall.Soon, func() bool { return len(answer) > 0 })
+}
+
+func catchPanic(call func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("it panics: %v", p)
+		}
+	}()
+	return call()
 }

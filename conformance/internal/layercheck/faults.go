@@ -1,4 +1,4 @@
-package conformance
+package layercheck
 
 import (
 	"context"
@@ -8,31 +8,30 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// layerCall is one call through a layer, to be made while the link has a fault.
-type layerCall struct {
+// preparedCall is one call through a layer, to be made while the link has a fault.
+type preparedCall struct {
 	send func(context.Context) error
 	done func() bool  // reports whether the store shows its effect
 	undo func() error // of a call that takes a key
 }
 
 // underFaults returns the checks of a call under each fault of the link.
-func underFaults(prepare func(*layerTrial) layerCall) []layerCheck {
-	return []layerCheck{
-		func(t *layerTrial) error { return failsHonestly(t, "during an outage", shortOutage(), prepare(t)) },
-		func(t *layerTrial) error {
+func underFaults(prepare func(*trial) preparedCall) []checkFunc {
+	return []checkFunc{
+		func(t *trial) error { return failsHonestly(t, "during an outage", shortOutage(), prepare(t)) },
+		func(t *trial) error {
 			lose, _ := lostReply()
 			return failsHonestly(t, "after a lost reply", lose, prepare(t))
 		},
-		func(t *layerTrial) error { return endsWithContext(t, prepare(t)) },
-		func(t *layerTrial) error { return passesDenial(t, prepare(t)) },
+		func(t *trial) error { return endsWithContext(t, prepare(t)) },
+		func(t *trial) error { return passesDenial(t, prepare(t)) },
 	}
 }
 
 // passesDenial checks that an error which somebody has to fix does not become an outage.
-func passesDenial(t *layerTrial, c layerCall) error {
+func passesDenial(t *trial, c preparedCall) error {
 	defer t.link.divert(oneDenial())()
 	err := c.send(t.ctx)
 	if c.undo != nil {
@@ -42,7 +41,7 @@ func passesDenial(t *layerTrial, c layerCall) error {
 }
 
 // failsHonestly checks that a call either has its effect, or says that its outcome is unknown.
-func failsHonestly(t *layerTrial, when string, fault route, c layerCall) error {
+func failsHonestly(t *trial, when string, fault route, c preparedCall) error {
 	restore := t.link.divert(fault)
 	err := c.send(t.ctx)
 	restore()
@@ -64,7 +63,7 @@ func failsHonestly(t *layerTrial, when string, fault route, c layerCall) error {
 }
 
 // endsWithContext cancels a call that has reached a silent store.
-func endsWithContext(t *layerTrial, c layerCall) error {
+func endsWithContext(t *trial, c preparedCall) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	over := make(chan struct{})
@@ -84,23 +83,12 @@ func endsWithContext(t *layerTrial, c layerCall) error {
 	return nil
 }
 
-// inBackground starts a call that may block, and sends its error.
-func inBackground(call func() error) <-chan error {
-	answer := make(chan error, 1)
-	go func() { answer <- catchPanic(call) }()
-	return answer
-}
-
-func answered(answer <-chan error) bool {
-	return stall.Eventually(soon, func() bool { return len(answer) > 0 })
-}
-
 // errOnlyHint stands for a Wait that has returned without a grant, as it always may.
 var errOnlyHint = errors.New("a hint")
 
-// takingCall asks for otherLayerKey, which is free.
-func takingCall(t *layerTrial, take func(context.Context, backend.Lease) (backend.Lease, error)) layerCall {
-	return layerCall{
+// takingCall asks for otherKey, which is free.
+func takingCall(t *trial, take func(context.Context, backend.Lease) (backend.Lease, error)) preparedCall {
+	return preparedCall{
 		send: func(ctx context.Context) error {
 			got, err := take(ctx, t.other)
 			if err == nil && got.TTL == 0 {
@@ -113,16 +101,16 @@ func takingCall(t *layerTrial, take func(context.Context, backend.Lease) (backen
 	}
 }
 
-func acquireCall(t *layerTrial) layerCall {
+func acquireCall(t *trial) preparedCall {
 	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		_, err := t.b.Acquire(ctx, want)
 		return want, err // nil is a grant, whatever comes with it
 	})
 }
 
-func waitCall(t *layerTrial) layerCall { return takingCall(t, backend.Resolve(t.b).Waiter().Wait) }
+func waitCall(t *trial) preparedCall { return takingCall(t, backend.Resolve(t.b).Waiter().Wait) }
 
-func batchCall(t *layerTrial) layerCall {
+func batchCall(t *trial) preparedCall {
 	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		results, err := backend.Resolve(t.b).AcquireBatch(ctx, []backend.Lease{want})
 		if err == nil {
@@ -135,24 +123,24 @@ func batchCall(t *layerTrial) layerCall {
 	})
 }
 
-func renewCall(t *layerTrial) layerCall {
+func renewCall(t *trial) preparedCall {
 	longer := t.held
 	longer.TTL = time.Hour
-	return layerCall{
+	return preparedCall{
 		send: func(ctx context.Context) error { return t.b.Renew(ctx, longer) },
 		done: func() bool { return t.state().Left > t.held.TTL },
 	}
 }
 
-func releaseCall(t *layerTrial) layerCall {
-	return layerCall{
+func releaseCall(t *trial) preparedCall {
+	return preparedCall{
 		send: func(ctx context.Context) error { return t.b.Release(ctx, t.held) },
 		done: func() bool { return !t.state().Held },
 	}
 }
 
-func parkCall(t *layerTrial) layerCall {
-	return layerCall{
+func parkCall(t *trial) preparedCall {
+	return preparedCall{
 		send: func(ctx context.Context) error {
 			return backend.Resolve(t.b).Park(ctx, t.held, time.Hour, backend.Holder{})
 		},
@@ -160,21 +148,21 @@ func parkCall(t *layerTrial) layerCall {
 	}
 }
 
-func transferCall(t *layerTrial) layerCall {
+func transferCall(t *trial) preparedCall {
 	before := t.state().Token
-	return layerCall{
+	return preparedCall{
 		send: func(ctx context.Context) error {
-			_, err := backend.Resolve(t.b).Transfer(ctx, t.held, layerLease(layerKey))
+			_, err := backend.Resolve(t.b).Transfer(ctx, t.held, newLease(heldKey))
 			return err
 		},
 		done: func() bool { return t.state().Token != before },
 	}
 }
 
-func revokeCall(t *layerTrial) layerCall {
-	return layerCall{
+func revokeCall(t *trial) preparedCall {
+	return preparedCall{
 		send: func(ctx context.Context) error {
-			_, err := backend.Resolve(t.b).Revoke(ctx, layerKey, t.held.Token)
+			_, err := backend.Resolve(t.b).Revoke(ctx, heldKey, t.held.Token)
 			return err
 		},
 		done: func() bool { return t.state().Revoked },

@@ -1,4 +1,4 @@
-package conformance
+package layercheck
 
 import (
 	"cmp"
@@ -14,13 +14,14 @@ import (
 // route is the way of a call from a layer to its store.
 type route func(context.Context, backend.Call) (backend.Reply, error)
 
-// layerLink lies between a layer and the memory backend, where a network would.
-type layerLink struct {
+// Link lies between a layer and the memory backend, where a network would.
+type Link struct {
 	fault atomic.Pointer[route] // nil: calls pass
 	used  atomic.Bool           // each call sets it
 }
 
-func (l *layerLink) to(store backend.Backend) backend.Backend {
+// To returns the store as a layer sees it through the link.
+func (l *Link) To(store backend.Backend) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		l.used.Store(true)
 		if fault := l.fault.Load(); fault != nil {
@@ -30,8 +31,31 @@ func (l *layerLink) to(store backend.Backend) backend.Backend {
 	}})(store)
 }
 
+// LoseReply loses the next reply. lost reports whether there was one.
+func (l *Link) LoseReply() (lost func() bool) {
+	lose, lost := lostReply()
+	l.divert(lose)
+	return lost
+}
+
+// Disconnect fails each call with backend.ErrUnavailable until reconnect is called.
+func (l *Link) Disconnect() (reconnect func()) { return l.divert(failing(errLinkDown)) }
+
+// Deny fails each call with an error that somebody has to fix, until allow is called.
+func (l *Link) Deny() (allow func()) { return l.divert(failing(errDenied)) }
+
+// Pause answers no call until resume is called.
+func (l *Link) Pause() (resume func()) {
+	over := make(chan struct{})
+	restore := l.divert(silence(over, func() {}))
+	return func() {
+		restore()
+		close(over)
+	}
+}
+
 // divert sends all calls by r until restore is called.
-func (l *layerLink) divert(r route) (restore func()) {
+func (l *Link) divert(r route) (restore func()) {
 	l.fault.Store(&r)
 	return func() { l.fault.Store(nil) }
 }

@@ -1,4 +1,4 @@
-package conformance
+package layercheck
 
 import (
 	"cmp"
@@ -11,11 +11,12 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-func layerAcquire(t *layerTrial) error {
-	if _, err := t.peer.Acquire(t.ctx, layerLease(layerKey)); !errors.Is(err, backend.ErrHeld) {
+func checkAcquire(t *trial) error {
+	if _, err := t.peer.Acquire(t.ctx, newLease(heldKey)); !errors.Is(err, backend.ErrHeld) {
 		return fmt.Errorf("another process gets the error %v for a held key, not ErrHeld", err)
 	}
 	if again, err := t.b.Acquire(t.ctx, t.held); err != nil || again.Token != t.held.Token {
@@ -23,12 +24,12 @@ func layerAcquire(t *layerTrial) error {
 	}
 	ended, cancel := context.WithCancel(t.ctx)
 	cancel()
-	if _, err := t.b.Acquire(ended, layerLease(otherLayerKey)); !errors.Is(err, context.Canceled) {
+	if _, err := t.b.Acquire(ended, newLease(otherKey)); !errors.Is(err, context.Canceled) {
 		return fmt.Errorf("a cancelled call gets the error %v, not that of its context", err)
 	}
-	other, err := t.b.Acquire(t.ctx, layerLease(otherLayerKey))
+	other, err := t.b.Acquire(t.ctx, newLease(otherKey))
 	if err != nil {
-		return fmt.Errorf("%q is not granted while %q is held: %v", otherLayerKey, layerKey, err)
+		return fmt.Errorf("%q is not granted while %q is held: %v", otherKey, heldKey, err)
 	}
 	if t.b.Release(t.ctx, other) != nil || len(t.locks()) != 1 {
 		return nil // the check of Release names that
@@ -36,7 +37,7 @@ func layerAcquire(t *layerTrial) error {
 	return t.takes(t.peer.Acquire, t.refused)
 }
 
-func layerTokens(t *layerTrial) error {
+func checkTokens(t *trial) error {
 	if t.held.Token == 0 {
 		return errors.New("its grant has lost the store's token")
 	}
@@ -46,18 +47,18 @@ func layerTokens(t *layerTrial) error {
 	return require(got.Token >= t.other.Token, err, "it grants token %d, below the floor of %d", got.Token, t.other.Token)
 }
 
-// layerRefusal checks that a layer answers from the store, and not from what it remembers of a key.
-func layerRefusal(t *layerTrial) error {
+// checkRefusal checks that a layer answers from the store, and not from what it remembers of a key.
+func checkRefusal(t *trial) error {
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		if _, err := b.Acquire(t.ctx, layerLease(layerKey)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := b.Acquire(t.ctx, newLease(heldKey)); !errors.Is(err, backend.ErrHeld) {
 			return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
 		}
 	}
 	return t.takes(t.peer.Acquire, nil)
 }
 
-// layerOneAttempt checks that a refusal is final. A later grant would count from the first attempt.
-func layerOneAttempt(t *layerTrial) error {
+// checkOneAttempt checks that a refusal is final. A later grant would count from the first attempt.
+func checkOneAttempt(t *trial) error {
 	var refused, repeated atomic.Bool
 	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpAcquire && refused.Load() {
@@ -69,26 +70,26 @@ func layerOneAttempt(t *layerTrial) error {
 		}
 		return reply, err
 	})()
-	_, _ = t.peer.Acquire(t.ctx, layerLease(layerKey)) // layerRefusal judges the answer
+	_, _ = t.peer.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
 	return require(!repeated.Load(), nil, "it asks again after ErrHeld, so TryLock waits, and a grant may come when its term is over")
 }
 
-// layerReaders checks that readers exclude a writer, and each other unless their grants are shared.
-func layerReaders(t *layerTrial) error {
+// checkReaders checks that readers exclude a writer, and each other unless their grants are shared.
+func checkReaders(t *trial) error {
 	read := func(b backend.Backend, key string) (backend.Lease, error) {
-		want := layerLease(key)
+		want := newLease(key)
 		want.Reader = true
 		return b.Acquire(t.ctx, want)
 	}
-	if _, err := read(t.peer, layerKey); err == nil {
+	if _, err := read(t.peer, heldKey); err == nil {
 		return errors.New("a reader gets a key that a writer holds")
 	}
-	first, err := read(t.b, otherLayerKey)
+	first, err := read(t.b, otherKey)
 	if err != nil {
 		return nil // a layer may refuse readers
 	}
 	defer func() { _ = t.b.Release(t.ctx, first) }()
-	if second, err := read(t.peer, otherLayerKey); err == nil {
+	if second, err := read(t.peer, otherKey); err == nil {
 		_ = t.peer.Release(t.ctx, second)
 		if !first.Shared || !second.Shared {
 			return errors.New("two readers hold a key, but their grants have lost Shared")
@@ -98,13 +99,13 @@ func layerReaders(t *layerTrial) error {
 	return require(errors.Is(err, backend.ErrHeld), nil, "a writer gets the error %v for a key that a reader holds, not ErrHeld", err)
 }
 
-func layerKeysApart(t *layerTrial) error {
+func checkKeysApart(t *trial) error {
 	const stem = "conformance/odd"
-	for _, key := range oddKeys(stem) {
+	for _, key := range oddkeys.Containing(stem) {
 		if !strings.HasPrefix(key, stem) {
 			continue
 		}
-		got, err := t.b.Acquire(t.ctx, layerLease(key))
+		got, err := t.b.Acquire(t.ctx, newLease(key))
 		if errors.Is(err, backend.ErrHeld) {
 			return fmt.Errorf("the key %.40q of %d bytes is the same lock as a similar key", key, len(key))
 		}
@@ -115,8 +116,8 @@ func layerKeysApart(t *layerTrial) error {
 	return nil
 }
 
-// layerEveryRenewal checks that each renewal reaches the store, and that none brings a lease back.
-func layerEveryRenewal(t *layerTrial) error {
+// checkEveryRenewal checks that each renewal reaches the store, and that none brings a lease back.
+func checkEveryRenewal(t *trial) error {
 	var arrived atomic.Bool
 	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		arrived.Store(true)
@@ -134,19 +135,19 @@ func layerEveryRenewal(t *layerTrial) error {
 		"a lease that the store does not have gets the error %v, and %q are locked; want ErrLost and no new lock", err, t.locks())
 }
 
-func layerRenew(t *layerTrial) error {
+func checkRenew(t *trial) error {
 	longer := t.held
 	longer.TTL, longer.Start = time.Hour, time.Now()
 	err := t.b.Renew(t.ctx, longer)
 	if err := cmp.Or(require(t.state().Left > t.held.TTL, err, "the store has not renewed the lease"), t.lasts(longer.TTL)); err != nil {
 		return err
 	}
-	err = t.peer.Renew(t.ctx, layerLease(layerKey))
+	err = t.peer.Renew(t.ctx, newLease(heldKey))
 	return require(errors.Is(err, backend.ErrLost), nil, "another owner gets the error %v, not ErrLost", err)
 }
 
-func layerRelease(t *layerTrial) error {
-	stranger := layerLease(layerKey)
+func checkRelease(t *trial) error {
+	stranger := newLease(heldKey)
 	stranger.Token = t.held.Token
 	err := t.peer.Release(t.ctx, stranger)
 	if !t.state().Held {
@@ -158,14 +159,14 @@ func layerRelease(t *layerTrial) error {
 	return require(errors.Is(err, backend.ErrLost), nil, "another owner gets the error %v, not ErrLost", err)
 }
 
-func layerUnwrap(t *layerTrial) error {
+func checkUnwrap(t *trial) error {
 	if _, ok := backend.As[*memory.Backend](t.b); !ok {
 		return errors.ErrUnsupported
 	}
 	return nil
 }
 
-func layerWait(t *layerTrial) error {
+func checkWait(t *trial) error {
 	w, ok := backend.As[backend.Waiter](t.peer)
 	if !ok {
 		return errors.ErrUnsupported
@@ -181,12 +182,12 @@ func layerWait(t *layerTrial) error {
 	return err
 }
 
-func layerBatch(t *layerTrial) error {
+func checkBatch(t *trial) error {
 	if !backend.Resolve(t.peer).CanBatch() {
 		return errors.ErrUnsupported
 	}
 	return t.takes(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		first := layerLease(otherLayerKey) // some layers look only at the first key
+		first := newLease(otherKey) // some layers look only at the first key
 		results, err := t.peer.(backend.Batcher).AcquireBatch(ctx, []backend.Lease{first, want})
 		if err != nil {
 			return backend.Lease{}, err
@@ -199,61 +200,61 @@ func layerBatch(t *layerTrial) error {
 	}, t.refused)
 }
 
-func layerProbe(t *layerTrial) error {
-	stamps, err := backend.Resolve(t.peer).Probe(t.ctx, []string{otherLayerKey, layerKey})
+func checkProbe(t *trial) error {
+	stamps, err := backend.Resolve(t.peer).Probe(t.ctx, []string{otherKey, heldKey})
 	return require(len(stamps) == 2 && stamps[0] == 0 && stamps[1] != 0, err, "a free and a held key have the stamps %v", stamps)
 }
 
-func layerPark(t *layerTrial) error {
+func checkPark(t *trial) error {
 	err := backend.Resolve(t.b).Park(t.ctx, t.held, time.Hour, backend.Holder{})
 	return cmp.Or(require(t.state().Parked, err, "the store has not parked %q", t.stored), t.lasts(time.Hour))
 }
 
-func layerTransfer(t *layerTrial) error {
+func checkTransfer(t *trial) error {
 	if !backend.Resolve(t.peer).CanTransfer() {
 		return errors.ErrUnsupported
 	}
-	return t.successor(backend.Resolve(t.peer).Transfer(t.ctx, t.held, layerLease(layerKey)))
+	return t.checkNextGrant(backend.Resolve(t.peer).Transfer(t.ctx, t.held, newLease(heldKey)))
 }
 
-func layerInspect(t *layerTrial) error {
-	seen, err := backend.Resolve(t.peer).Inspect(t.ctx, layerKey)
+func checkInspect(t *trial) error {
+	seen, err := backend.Resolve(t.peer).Inspect(t.ctx, heldKey)
 	return require(seen.Held && (seen.Token == 0 || seen.Token == t.held.Token), err,
 		"a key that is held with token %d shows Held %v and token %d", t.held.Token, seen.Held, seen.Token)
 }
 
-func layerDescribe(t *layerTrial) error {
+func checkDescribe(t *trial) error {
 	err := backend.Resolve(t.b).Describe(t.ctx, t.held, backend.Holder{Label: "conformance"})
 	return require(t.state().Holder != nil, err, "the store has no description for %q", t.stored)
 }
 
-func layerRevoke(t *layerTrial) error {
-	_, err := backend.Resolve(t.peer).Revoke(t.ctx, layerKey, t.held.Token)
+func checkRevoke(t *trial) error {
+	_, err := backend.Resolve(t.peer).Revoke(t.ctx, heldKey, t.held.Token)
 	return require(t.state().Revoked, err, "the store has not revoked %q", t.stored)
 }
 
-func layerList(t *layerTrial) error {
-	all, err := backend.Resolve(t.peer).List(t.ctx, strings.TrimSuffix(layerKey, "a"))
-	return require(len(all) == 1 && all[0].Key == layerKey, err, "it lists %d keys, and not just %q", len(all), layerKey)
+func checkList(t *trial) error {
+	all, err := backend.Resolve(t.peer).List(t.ctx, strings.TrimSuffix(heldKey, "a"))
+	return require(len(all) == 1 && all[0].Key == heldKey, err, "it lists %d keys, and not just %q", len(all), heldKey)
 }
 
-// layerListsOwnKeys locks a key past the layer. List may show it only if it is locked through the layer too.
-func layerListsOwnKeys(t *layerTrial) error {
+// checkListsOwnKeys locks a key past the layer. List may show it only if it is locked through the layer too.
+func checkListsOwnKeys(t *trial) error {
 	if _, err := t.store.Acquire(t.ctx, t.other); err != nil {
 		return err
 	}
-	all, err := backend.Resolve(t.peer).List(t.ctx, otherLayerKey)
+	all, err := backend.Resolve(t.peer).List(t.ctx, otherKey)
 	if err != nil || len(all) == 0 {
 		return require(true, err, "")
 	}
-	want := layerLease(all[0].Key)
+	want := newLease(all[0].Key)
 	_, err = t.peer.Acquire(t.ctx, want)
 	_ = t.peer.Release(t.ctx, want)
 	return require(err != nil, nil, "it shows another application's lock as %q: Unkey has to refuse what Key can't return", want.Key)
 }
 
-// layerReceipt checks that a layer passes on what the store tells of a lost key.
-func layerReceipt(t *layerTrial) error {
+// checkReceipt checks that a layer passes on what the store tells of a lost key.
+func checkReceipt(t *trial) error {
 	if t.peer.Release(t.ctx, t.held) != nil || t.state().Held {
 		return nil // the check of Release names that
 	}

@@ -1,4 +1,4 @@
-package conformance
+package layercheck
 
 import (
 	"context"
@@ -7,47 +7,48 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// layerCrowd is a number of calls that fills the usual limits on concurrent calls.
-const layerCrowd = 128
+// CrowdSize is a number of calls that fills the usual limits on concurrent calls.
+const CrowdSize = 128
 
 var errDeadlock = errors.New("a call blocks in the layer: check that it frees its locks and slots on every path, also after an error")
 
 // catchDeadlock abandons a check that has outlasted its context. It waits longer while calls still reach the link.
-func catchDeadlock(link *layerLink, check func() error) error {
+func catchDeadlock(link *Link, check func() error) error {
 	answer := inBackground(check)
 	began := time.Now()
 	for {
 		select {
 		case err := <-answer:
 			return err
-		case <-time.After(soon):
+		case <-time.After(stall.Soon):
 		}
 		moving := link.used.Swap(false)
-		if !moving && time.Since(began) > layerBudget+soon {
+		if !moving && time.Since(began) > budget+stall.Soon {
 			return errDeadlock
 		}
-		if time.Since(began) > 4*layerBudget {
+		if time.Since(began) > 4*budget {
 			return fmt.Errorf("%w, and that it repeats no call after its context has ended", errDeadlock)
 		}
 	}
 }
 
-// crowd yields the numbers below layerCrowd. It stops early for a layer that paces its calls.
+// crowd yields the numbers below CrowdSize. It stops early for a layer that paces its calls.
 func crowd(yield func(int) bool) {
 	began := time.Now()
-	for n := range layerCrowd {
-		if time.Since(began) >= soon || !yield(n) {
+	for n := range CrowdSize {
+		if time.Since(began) >= stall.Soon || !yield(n) {
 			return
 		}
 	}
 }
 
 // refusalsBlockNothing finds a layer that loses a slot with each error.
-func refusalsBlockNothing(t *layerTrial) error {
+func refusalsBlockNothing(t *trial) error {
 	for range crowd {
-		_, _ = t.b.Acquire(t.ctx, layerLease(layerKey)) // layerRefusal judges the answer
+		_, _ = t.b.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
 	}
 	if t.ctx.Err() != nil {
 		return errDeadlock
@@ -56,14 +57,14 @@ func refusalsBlockNothing(t *layerTrial) error {
 }
 
 // queuedCallEnds cancels a call while another waits for a silent store. Behind a sync.Mutex it can't return.
-func queuedCallEnds(t *layerTrial) error {
+func queuedCallEnds(t *trial) error {
 	first, endFirst := context.WithCancel(t.ctx)
 	defer endFirst()
 	pending, arrived := context.WithCancel(first)
 	defer t.link.divert(silence(first.Done(), arrived))()
 	ahead := inBackground(func() error {
 		defer arrived()
-		_, err := t.b.Acquire(first, layerLease(layerKey))
+		_, err := t.b.Acquire(first, newLease(heldKey))
 		return err
 	})
 	<-pending.Done()
@@ -78,7 +79,7 @@ func queuedCallEnds(t *layerTrial) error {
 }
 
 // waitsBlockNothing renews a lease while other owners of the same process wait, for its key and for others.
-func waitsBlockNothing(t *layerTrial) error {
+func waitsBlockNothing(t *trial) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	moved := make(chan struct{}, 1) // a Wait has reached the store, or has returned
@@ -96,7 +97,7 @@ func waitsBlockNothing(t *layerTrial) error {
 	})()
 	var waits []<-chan error
 	for n := range crowd {
-		want := layerLease(layerKey)
+		want := newLease(heldKey)
 		if n > 0 {
 			want.Key += fmt.Sprint(n)
 		}
@@ -108,7 +109,7 @@ func waitsBlockNothing(t *layerTrial) error {
 		defer func() { _ = t.b.Release(t.ctx, want) }()
 		select {
 		case <-moved:
-		case <-time.After(soon):
+		case <-time.After(stall.Soon):
 		}
 	}
 	renewed := answered(inBackground(func() error { return t.b.Renew(ctx, t.held) }))

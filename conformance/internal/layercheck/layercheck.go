@@ -1,0 +1,80 @@
+// Package layercheck makes every call through a layer over the memory backend, for
+// conformance.CheckLayer, whose tests cover it.
+//
+// The table in this file leads from the method that a fault names to its checks. methods.go checks
+// answers, faults.go repeats the calls while the [Link] fails, and blocking.go overlaps them.
+package layercheck
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Fault has the fields of conformance.LayerFault, which documents them.
+type Fault struct {
+	Method  string
+	Missing bool
+	Detail  string
+}
+
+// Run returns at most one fault for each method. No call may get a key that is refused.
+func Run(layer backend.Middleware, refused []string) []Fault {
+	var faults []Fault
+	for _, m := range methods {
+		err := m.firstFailure(layer, refused)
+		switch {
+		case err == nil:
+		case errors.Is(err, errors.ErrUnsupported) && m.cost != "":
+			faults = append(faults, Fault{m.name, true, m.cost})
+		case m.name == "Acquire", errors.Is(err, errDeadlock): // every later check would meet the same
+			return append(faults, Fault{m.name, false, err.Error()})
+		default:
+			faults = append(faults, Fault{m.name, false, err.Error()})
+		}
+	}
+	return faults
+}
+
+// WithoutReceipt says what a user loses if no receipt reaches the store.
+const WithoutReceipt = "Unlock and Do return nil if the store has lost the key since the last renewal"
+
+// method is a method of a backend with its checks.
+type method struct {
+	name   string
+	checks []checkFunc
+	call   func(*trial) preparedCall // to be made under faults; nil if the method changes no lock
+	cost   string                    // of the method's absence
+}
+
+var methods = []method{
+	{"Acquire", []checkFunc{checkTokens, checkAcquire, checkRefusal, checkKeysApart, checkReaders, checkOneAttempt, refusalsBlockNothing}, acquireCall, ""},
+	{"Renew", []checkFunc{checkRenew, checkEveryRenewal, queuedCallEnds}, renewCall, ""},
+	{"Release", []checkFunc{checkRelease}, releaseCall, ""},
+	{"Receipt", []checkFunc{checkReceipt}, nil, WithoutReceipt + "; pass on each Release once, with the values of its context"},
+	{"Unwrap", []checkFunc{checkUnwrap}, nil, "the backend's largest term, its Close and its observer are hidden"},
+	{"Wait", []checkFunc{checkWait, waitsBlockNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
+	{"AcquireBatch", []checkFunc{checkBatch}, batchCall, "groups and semaphores need a request for each key"},
+	{"Probe", []checkFunc{checkProbe}, nil, "large semaphores need a request for each slot"},
+	{"Park", []checkFunc{checkPark}, parkCall, "MinHold and Export end one term after the program does"},
+	{"Transfer", []checkFunc{checkTransfer}, transferCall, "Export and Import fail"},
+	{"Inspect", []checkFunc{checkInspect}, nil, "Session.Inspect and Hold.Wanted fail"},
+	{"Describe", []checkFunc{checkDescribe}, nil, "Inspect does not say who holds a key"},
+	{"Revoke", []checkFunc{checkRevoke}, revokeCall, "Session.Revoke fails"},
+	{"List", []checkFunc{checkList, checkListsOwnKeys}, nil, "Session.List fails"},
+}
+
+func (m method) firstFailure(layer backend.Middleware, refused []string) error {
+	all := m.checks
+	if m.call != nil {
+		all = slices.Concat(all, underFaults(m.call))
+	}
+	for _, check := range all {
+		link := new(Link)
+		if err := catchDeadlock(link, func() error { return runCheck(layer, link, refused, check) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

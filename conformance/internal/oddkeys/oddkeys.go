@@ -1,0 +1,30 @@
+// Package oddkeys makes valid keys that a careless backend, store or layer would refuse or confuse.
+package oddkeys
+
+import (
+	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// suffixes are bytes that mean something to some parser, glob, hash-tag rule or
+// encoding. Each ends a key of its own.
+var suffixes = []string{
+	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
+	"{", "}", "{}", "{a}", "}{", "{{a}}", "$", "#", "|", "_", "-", "+", "%20", "a", "A", "ä", "a\u0308", "\x7f", "\x80", "\xff\xfe", "\u202e", "0", "00", "-1",
+	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
+}
+
+// Containing returns keys that contain key, and differ in little.
+func Containing(key string) []string {
+	var keys []string
+	for _, s := range suffixes {
+		keys = append(keys, key+s)
+	}
+	filler := strings.Repeat("k", backend.MaxKey-len(key)-1)
+	keys = append(keys,
+		"{"+key+"}", "{"+key, "}"+key, "\xff"+key, " "+key, // and what comes before a key
+		"a:b"+key, "a:"+"b:"+key, "a"+":"+key+"b", // parts that meet elsewhere
+		key+filler, key+filler+"1", key+filler+"2") // the longest
+	return keys
+}
