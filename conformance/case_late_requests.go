@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // lateScene is a verb and the Release after it, of which one request is late.
@@ -49,7 +50,7 @@ func lateEveryRequest(t *trial) {
 		}
 	}
 	if t.h.Faults.DelayAfter == nil {
-		t.end(needsField("Faults.DelayAfter"))
+		t.end(report.NeedsField("Faults.DelayAfter"))
 	}
 }
 

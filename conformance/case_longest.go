@@ -12,7 +12,7 @@ var longestChecks = []check{
 
 func longestTerm(t *trial) {
 	c := fastClock(t)
-	t.seen.term = keepsPromises(t, c, beginTerms(t, backend.MaxTTL))
+	t.seen.Term = keepsPromises(t, c, beginTerms(t, backend.MaxTTL))
 }
 
 func longestPark(t *trial) {
@@ -22,7 +22,7 @@ func longestPark(t *trial) {
 	if !ok {
 		t.notChecked(stalled)
 	}
-	t.seen.park = keepsPromises(t, c, []promise{{"Park", t.key, backend.MaxPark, until}})
+	t.seen.Park = keepsPromises(t, c, []promise{{"Park", t.key, backend.MaxPark, until}})
 }
 
 func longestIdle(t *trial) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 var lostChecks = []check{
@@ -126,7 +127,7 @@ func guessUnavailable(t *trial) {
 	t.faults.loseReply(t.b, want)
 	_, err := t.b.Acquire(t.ctx, want)
 	t.undo(t.b, want)
-	f := needsField("Faults.Disconnect")
+	f := report.NeedsField("Faults.Disconnect")
 	if t.unknown(err) && !errors.Is(err, backend.ErrUnavailable) {
 		f.Why += "; after a lost reply, " + unmarked
 	}

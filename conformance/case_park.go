@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 var parkChecks = []check{
@@ -245,7 +246,7 @@ func parkWaiter(t *trial) {
 	t.release(t.b, held)
 	t.release(t.peer, t.waiters.served(w, waitLimit))
 
-	if (revoking | fencing | expiry).missing(t) != (finding{}) {
+	if (revoking | fencing | expiry).missing(t) != (report.Finding{}) {
 		return
 	}
 	t.terms.timed(func(term time.Duration) string {

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
@@ -26,18 +27,9 @@ func progressChecks() (all []check) {
 	return all
 }
 
-// loadFigures are the figures of progress under one load.
-type loadFigures struct {
-	Load  string  `json:"load"`
-	Idle  float64 `json:"idle"`             // from 0 to 1
-	Share float64 `json:"worst_share"`      // from 0 to 1
-	Calls float64 `json:"calls_per_second"` // of the backend, whatever it sends for them
-	Lost  int     `json:"lost_locks"`
-}
-
 func measureProgress(t *trial, load progress.Load) {
 	if !t.virtual {
-		t.end(needsField("Harness.Around"))
+		t.end(report.NeedsField("Harness.Around"))
 	}
 	figures, err := progress.Run(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
 		client := raw(t.b)
@@ -52,15 +44,11 @@ func measureProgress(t *trial, load progress.Load) {
 	if err != nil {
 		t.notChecked(err.Error())
 	}
-	t.seen.progress = &loadFigures{load.Name, figures.Idle, figures.Share, figures.Requests, figures.Lost}
-}
-
-func printProgress(b *strings.Builder, all []loadFigures) {
-	if len(all) == 0 {
-		return
-	}
-	fmt.Fprintf(b, "\n  %-26s %9s %12s %8s %11s\n", "progress under load", "idle lock", "worst share", "calls/s", "lost locks")
-	for _, f := range all {
-		fmt.Fprintf(b, "  %-26s %7.0f %% %10.0f %% %8.1f %11d\n", f.Load, 100*f.Idle, 100*f.Share, f.Calls, f.Lost)
+	t.seen.Progress = &report.LoadFigures{
+		Load:  load.Name,
+		Idle:  figures.Idle,
+		Share: figures.Share,
+		Calls: figures.Requests,
+		Lost:  figures.Lost,
 	}
 }

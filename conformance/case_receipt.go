@@ -7,6 +7,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/layercheck"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // Release returns nil for a free key. Only the receipt in its context tells a session that the
@@ -36,12 +37,12 @@ func receiptGone(t *trial) {
 		}
 		time.Sleep(pause)
 		if foundGone(t, held) {
-			t.seen.lostKey = "told at its Release"
+			t.seen.LostKey = "told at its Release"
 			return
 		}
 	}
 	if t.h.Peer == nil { // the client may remember that it has freed the key itself
-		t.end(needsField("Harness.Peer"))
+		t.end(report.NeedsField("Harness.Peer"))
 	}
 	if storeOf(raw(t.b)) != nil {
 		endWithoutReceipts(t, "not offered unless the store returns cas.Conflict")
@@ -74,7 +75,7 @@ func needReceipts(t *trial) {
 	for depth := 1; ; depth++ {
 		outer, ok := layer.(interface{ Unwrap() backend.Backend })
 		if !ok || outer.Unwrap() == nil {
-			endWithoutReceipts(t, saysNotOffered)
+			endWithoutReceipts(t, "not offered")
 		}
 		if takesReceipt(t.ctx, outer.Unwrap(), t.lease(long)) {
 			endWithoutReceipts(t, fmt.Sprintf("hidden by layer %d from the outside (%T), which has to pass on the values of its context", depth, layer))
@@ -95,6 +96,6 @@ func takesReceipt(ctx context.Context, b backend.Backend, unused backend.Lease) 
 }
 
 func endWithoutReceipts(t *trial, why string) {
-	t.seen.lostKey = why + ": " + layercheck.WithoutReceipt
-	t.end(notOffered(receiptsFeature))
+	t.seen.LostKey = why + ": " + layercheck.WithoutReceipt
+	t.end(report.NotOffered(receiptsFeature))
 }

@@ -20,7 +20,7 @@ func storeNewest(t *storeTrial) {
 		last = t.put([]cas.Store{t.mine, t.mine, t.other}[i%3], t.key, last, t.record(""))
 		seen := t.get(t.other, t.key)
 		if seen.Version == "" && t.h.Peer != nil {
-			t.seen.advice = checkPeer + ": it does not find a new record"
+			t.seen.Advice = checkPeer + ": it does not find a new record"
 		}
 		if d := difference(seen, last); d != "" {
 			t.Fatalf("Get of %s after a Swap: %s", t.named(t.key), d)

@@ -73,5 +73,5 @@ const defaultTerm = 10 * time.Second
 
 func termDefault(t *trial) {
 	term := max(defaultTerm, (80 * t.h.pace.call).Truncate(time.Second)) // so that a slow store can answer in time
-	t.seen.term = keepsPromises(t, localClock{t}, beginTerms(t, term))
+	t.seen.Term = keepsPromises(t, localClock{t}, beginTerms(t, term))
 }

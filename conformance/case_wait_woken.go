@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 const wakeUpsFeature = "wake-ups"
@@ -22,8 +23,8 @@ func waitWoken(t *trial) {
 	slowWrites := false
 	for range 3 {
 		hands, cycles, refusal := handOvers(t)
-		if median := hands[len(hands)/2]; t.seen.handOver == 0 || median < t.seen.handOver {
-			t.seen.handOver = max(median, 1) // in a bubble it takes no time
+		if median := hands[len(hands)/2]; t.seen.HandOver == 0 || median < t.seen.HandOver {
+			t.seen.HandOver = max(median, 1) // in a bubble it takes no time
 		}
 		slow := hands[len(hands)-2] // a poll is just in time now and then
 		slack := 10*refusal + quick
@@ -38,23 +39,23 @@ func waitWoken(t *trial) {
 	if slowWrites {
 		t.notChecked("writes take so long that the time of a hand-over can't tell waking from polling")
 	}
-	why := fmt.Sprintf(polls, t.seen.handOver.Round(10*time.Microsecond))
+	why := fmt.Sprintf(polls, t.seen.HandOver.Round(10*time.Microsecond))
 	if t.h.Wakes {
 		t.Fatalf("%s", why)
 	}
-	t.end(finding{Result: notApplicable, Why: why, Lacks: wakeUpsFeature})
+	t.end(report.Finding{Result: report.NotApplicable, Why: why, Lacks: wakeUpsFeature})
 }
 
 // notByPolling gives no credit for quick hand-overs that frequent polls may explain. Their times
 // can't show that, but the number of a waiter's requests can.
 func notByPolling(t *trial, handOver time.Duration) {
 	t.Helper()
-	countable := t.h.Faults.missing(cutting, t.h.Peer != nil) == finding{}
+	countable := t.h.Faults.missing(cutting, t.h.Peer != nil) == report.Finding{}
 	store := storeOf(raw(t.b))
 	switch {
 	case handOver < instant:
 	case store != nil && !has[cas.Watcher](store) && !t.h.Wakes:
-		t.end(notOffered(wakeUpsFeature))
+		t.end(report.NotOffered(wakeUpsFeature))
 	case countable:
 		if window := min(50*handOver, soon); asksOften(t, window) {
 			t.notChecked(fmt.Sprintf("a waiter asks the store more than %d times in %v, so its polls alone explain the quick hand-over", fewPolls, window.Round(time.Millisecond)))

@@ -1,6 +1,10 @@
 package conformance
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
 
 // check is one case.
 type check struct {
@@ -13,7 +17,7 @@ type check struct {
 
 // heading is the first message of a case that has seen a law broken.
 func (c check) heading(law int, seed uint64) string {
-	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", c.id, c.rule, law, laws[law-1].name, seed)
+	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", c.id, c.rule, law, report.LawName(law), seed)
 }
 
 // needs is what a case asks of the backend.

@@ -52,5 +52,5 @@ func Run(t *testing.T, h Harness) {
 	}
 	r := &runner{h: h, report: newReport(t, h)}
 	r.runAll(t)
-	r.report.end(t, h)
+	r.end(t)
 }

@@ -63,7 +63,7 @@ func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 	h = h.withDefaults()
 	var o outcome
 	paceCheck.on(tb, h, &o)
-	h.pace = o.seen.pace
+	h.pace = o.pace
 	return h, h.estimate(append(storeChecks(), checks()...), 1)
 }
 
@@ -78,7 +78,7 @@ func RunCutOff(t *testing.T, h Harness, last string) {
 		}
 	}
 	r.runAll(t)
-	r.report.end(t, h)
+	r.end(t)
 }
 
 // StoreRules returns the rule of each case of a store, by its id.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // Faults are what a harness can do to the store, and to the network between a client and the
@@ -132,17 +133,17 @@ func (f *Faults) impossible(o offer) bool {
 }
 
 // missing returns the reason why the harness can't cause the faults of a case, or the zero finding.
-func (f *Faults) missing(n needs, peer bool) finding {
+func (f *Faults) missing(n needs, peer bool) report.Finding {
 	for _, k := range f.offers() {
 		switch {
 		case n&k.needs == 0:
 		case f.impossible(k):
-			return finding{Result: notApplicable, Why: "Faults." + k.name + " can't happen to the backend"}
+			return report.Finding{Result: report.NotApplicable, Why: "Faults." + k.name + " can't happen to the backend"}
 		case !k.offered:
-			return needsField("Faults." + k.name)
+			return report.NeedsField("Faults." + k.name)
 		case k.peer && !peer:
-			return needsField("Harness.Peer")
+			return report.NeedsField("Harness.Peer")
 		}
 	}
-	return finding{}
+	return report.Finding{}
 }

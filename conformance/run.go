@@ -2,18 +2,22 @@ package conformance
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // runner runs the cases as subtests, and passes their outcomes to the report.
 type runner struct {
 	h      Harness
-	report *report
+	report *report.Report
 	halted string // the reason why no further case is run
 
-	beside []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
+	outcomes []*outcome      // in the order of the table, whichever ends first
+	beside   []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
 }
 
 func (r *runner) runAll(t *testing.T) {
@@ -23,8 +27,8 @@ func (r *runner) runAll(t *testing.T) {
 	}
 	if mayHaveStore {
 		t.Run("store", func(t *testing.T) { r.runGroup(t, storeChecks()) })
-		if r.report.has(func(o *outcome) bool { return o.Result == broken }) {
-			r.halted = brokenStore
+		if r.has(func(o *outcome) bool { return o.Result == report.Broken }) {
+			r.halted = report.BrokenStore
 		}
 	}
 	if r.halted == "" {
@@ -40,9 +44,9 @@ func (r *runner) runAll(t *testing.T) {
 		own := r.startLengthy(t, g.cases)
 		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
 		// Within a group, the order of the goroutines would decide which cases learn of it.
-		r.h.endless = r.report.has(func(o *outcome) bool { return o.seen.endless })
-		if r.report.has(func(o *outcome) bool { return o.hung }) {
-			r.halted = afterHang
+		r.h.endless = r.has(func(o *outcome) bool { return o.endless })
+		if r.has(func(o *outcome) bool { return o.hung }) {
+			r.halted = report.AfterHang
 		}
 	}
 	r.awaitLengthy()
@@ -62,7 +66,7 @@ func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
 			var o *outcome
 			defer func() { ended <- o }()
 			t.Run(c.id, func(t *testing.T) {
-				o = &outcome{ID: c.id, Rule: c.rule, law: c.law}
+				o = newOutcome(c)
 				own.runCase(t, c, o)
 			})
 		}()
@@ -73,7 +77,7 @@ func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
 func (r *runner) awaitLengthy() {
 	for _, ended := range r.beside {
 		if o := <-ended; o != nil {
-			r.report.add(o)
+			r.add(o)
 		}
 	}
 	r.beside = nil
@@ -96,11 +100,11 @@ func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 		if b == nil {
 			t.Fatal("Harness.New returned nil, want a client of the backend")
 		}
-		r.report.identify(b)
+		r.identify(b)
 		mayHaveStore = storeOf(b) != nil
 	}
 	if !t.Run("setup", func(t *testing.T) { r.h.around(t, look) }) {
-		r.halted = notMade
+		r.halted = report.NotMade
 		return false
 	}
 	return mayHaveStore
@@ -118,10 +122,10 @@ func (r *runner) announce(t *testing.T) {
 	}
 	var o outcome
 	if !t.Run(paceCheck.id, func(t *testing.T) { r.runCase(t, paceCheck, &o) }) {
-		r.halted = cmp.Or(o.Why, callHangs)
+		r.halted = cmp.Or(o.Why, report.CallHangs)
 		return
 	}
-	r.h.pace = o.seen.pace
+	r.h.pace = o.pace
 	t.Log(r.h.forecast(all))
 }
 
@@ -129,11 +133,11 @@ func (r *runner) announce(t *testing.T) {
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
-		r.halted = cmp.Or(o.Why, callHangs)
+		r.halted = cmp.Or(o.Why, report.CallHangs)
 	}
-	if o.seen.advice != "" {
-		t.Log(o.seen.advice)
-		r.report.advice = o.seen.advice
+	if o.Seen.Advice != "" {
+		t.Log(o.Seen.Advice)
+		r.report.Advice = o.Seen.Advice
 	}
 }
 
@@ -143,23 +147,23 @@ func (r *runner) runGroup(t *testing.T, cases []check) {
 			r.omit(c)
 			continue
 		}
-		if r.h.runsAlone(c) && r.h.Faults.missing(c.needs, r.h.Peer != nil) == (finding{}) {
+		if r.h.runsAlone(c) && r.h.Faults.missing(c.needs, r.h.Peer != nil) == (report.Finding{}) {
 			r.awaitLengthy()
 		}
-		o := &outcome{ID: c.id, Rule: c.rule, law: c.law}
+		o := newOutcome(c)
 		_, name, _ := strings.Cut(c.id, "/")
 		passed := t.Run(name, func(t *testing.T) {
-			r.report.add(o)
+			r.add(o)
 			if !r.h.runsAlone(c) && c.needs&storing == 0 {
 				t.Parallel()
 			}
 			r.runCase(t, c, o)
 		})
 		if !passed && o.hung { // its faults may still be on
-			r.halted = afterHang
+			r.halted = report.AfterHang
 		}
 		if !passed && c.needs&basic != 0 {
-			r.halted = cmp.Or(o.Why, brokenStore)
+			r.halted = cmp.Or(o.Why, report.BrokenStore)
 		}
 	}
 }
@@ -171,16 +175,16 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 		o.Seconds = time.Since(began).Seconds()
 		switch {
 		case o.Result == "" && t.Failed():
-			o.finding = aborted(notMade)
+			o.Finding = report.Aborted(report.NotMade)
 		case o.Result == "":
-			o.finding = aborted(skippedByHarness)
-		case t.Failed() && o.Result != broken && !o.aborted:
-			o.finding = aborted(failedOutside)
+			o.Finding = report.Aborted(report.SkippedByHarness)
+		case t.Failed() && o.Result != report.Broken && !o.Aborted:
+			o.Finding = report.Aborted(report.FailedOutside)
 		}
 	})
 	if r.h.pastDeadline() {
-		o.finding = aborted(outOfTime)
-		t.Skip(o.finding)
+		o.Finding = report.Aborted(report.OutOfTime)
+		t.Skip(o.Finding)
 	}
 	h := r.h
 	h.watchdog = new(watchdog)
@@ -193,7 +197,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 		return
 	}
 	*o = found
-	if o.Result != held && !t.Failed() {
+	if o.Result != report.Held && !t.Failed() {
 		t.SkipNow() // a skip inside a bubble does not reach t
 	}
 }
@@ -201,6 +205,14 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 // omit notes cases that are not run after a halt.
 func (r *runner) omit(cases ...check) {
 	for _, c := range cases {
-		r.report.add(&outcome{ID: c.id, Rule: c.rule, law: c.law, finding: aborted(r.halted)})
+		o := newOutcome(c)
+		o.Finding = report.Aborted(r.halted)
+		r.add(o)
 	}
+}
+
+func (r *runner) add(o *outcome) { r.outcomes = append(r.outcomes, o) }
+
+func (r *runner) has(match func(*outcome) bool) bool {
+	return slices.ContainsFunc(r.outcomes, match)
 }

@@ -39,7 +39,7 @@ func fitGrant(t *trial) {
 	}
 	if t.h.Peer != nil && peerGets(t, ":held") && time.Now().Before(got.Until()) {
 		// A backend that excludes only within a process looks the same, so the cases still run.
-		t.seen.advice = checkPeer + ": it got a key that was held"
+		t.seen.Advice = checkPeer + ": it got a key that was held"
 	}
 }
 
@@ -57,7 +57,7 @@ func fitExpiry(t *trial) {
 	case !ended && unseenEnded: // refusals prolong a lease, which is the backend's mistake
 		return
 	case over > t.late+t.short && multipliesTerms(t, over, ended):
-		t.seen.advice = fmt.Sprintf("check the unit in which the backend passes a term to its store: one of %v went on %v after its end, and one of %v far less",
+		t.seen.Advice = fmt.Sprintf("check the unit in which the backend passes a term to its store: one of %v went on %v after its end, and one of %v far less",
 			t.short, over.Round(time.Millisecond), backend.MinTTL)
 		return
 	case !ended:
@@ -96,7 +96,7 @@ func fitLateness(t *trial, over time.Duration) {
 	seen := fmt.Sprintf("a term of %v ended %v late", t.short, over.Round(time.Millisecond))
 	enough := (over + t.short).Truncate(time.Second) + time.Second
 	if over <= t.late+soon { // most cases allow for that
-		t.seen.advice = cmp.Or(t.seen.advice, fmt.Sprintf("if cases about terms fail, set Harness.Late to %v: %s", enough, seen))
+		t.seen.Advice = cmp.Or(t.seen.Advice, fmt.Sprintf("if cases about terms fail, set Harness.Late to %v: %s", enough, seen))
 		return
 	}
 	if still, ended := lateness(t, ":longer", enough); ended && still <= t.late+t.short {

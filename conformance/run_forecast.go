@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // paceCheck measures the pace. It fails nothing, and leaves every error to the cases.
-var paceCheck = check{"pace", promptCancel, "The calls of a hold return.", 0, measurePace}
+var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
 
 func measurePace(t *trial) {
 	ctx, cancel := context.WithTimeout(t.ctx, recovery)
@@ -28,12 +30,12 @@ func measurePace(t *trial) {
 	}
 	slices.Sort(cycles)
 	median := cycles[1]
-	t.seen.pace = pace{call: median / callsInCycle, clients: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
+	t.pace = pace{call: median / callsInCycle, clients: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
 }
 
 func lackedFeatures(t *trial) (lacks needs) {
 	for _, n := range []needs{fencing, expiry, waiting, inspecting, describing, revoking, transferring, parking, listing, batching, skipping} {
-		if n.missing(t) != (finding{}) {
+		if n.missing(t) != (report.Finding{}) {
 			lacks |= n
 		}
 	}
@@ -96,7 +98,7 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 
 // timeOf estimates one case. Only the sum over many cases is accurate.
 func (h Harness) timeOf(c check) time.Duration {
-	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (finding{}) {
+	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
 		return h.pace.clients / 2 // they are hardly used
 	}
 	calls := 20

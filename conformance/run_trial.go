@@ -10,9 +10,23 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 	"github.com/distmutex/distmutex/internal/bypass"
 )
+
+// outcome is what a case has found for the report, and what the runner learns from it.
+type outcome struct {
+	report.Outcome
+	backend backend.Backend
+	hung    bool // the case did not end
+	endless bool // a lease did not end with its term
+	pace    pace
+}
+
+func newOutcome(c check) *outcome {
+	return &outcome{Outcome: report.Outcome{ID: c.id, Rule: c.rule, Law: c.law}}
+}
 
 // on runs the case against the backend of h, again after a stall, and stores the result in o.
 func (c check) on(tb testing.TB, h Harness, o *outcome) {
@@ -31,11 +45,13 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	if h.watchdog.abandoned.Load() {
 		return
 	}
-	o.finding = t.ruling()
-	o.broke = t.breaks()
-	o.seen = t.seen
-	if o.Result != held && !tb.Failed() && !tb.Skipped() {
-		tb.Skip(o.finding)
+	o.Finding = t.ruling()
+	o.Broke = t.breaks()
+	o.Seen = t.seen
+	o.endless = t.endless
+	o.pace = t.pace
+	if o.Result != report.Held && !tb.Failed() && !tb.Skipped() {
+		tb.Skip(o.Finding)
 	}
 }
 
@@ -98,9 +114,9 @@ func (t *trial) play() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer t.cleanUp()
-		if f := t.missing(t); f != (finding{}) {
+		if f := t.missing(t); f != (report.Finding{}) {
 			if try := unclaimed[t.id]; try != nil {
-				t.seen.works = try(t)
+				t.seen.Works = try(t)
 			}
 			t.end(f)
 		}
@@ -110,7 +126,7 @@ func (t *trial) play() {
 			t.faults.worksAgain()
 		}
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
-			t.end(aborted(outOfTime))
+			t.end(report.Aborted(report.OutOfTime))
 		}
 	})
 	wg.Wait()

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // watchdog ends the test of a case that hangs or spins. It runs outside Harness.Around, since a
@@ -73,7 +75,7 @@ func (w *watchdog) overdue(t *testing.T, h Harness) string {
 	}
 	// Half of the time after the suite's deadline is for the case's clean-up, and half for the report.
 	if end, ok := t.Deadline(); ok && h.pastDeadline() && time.Until(end) < time.Since(h.deadline) {
-		return outOfTime
+		return report.OutOfTime
 	}
 	return ""
 }
@@ -105,16 +107,16 @@ func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	}
 	switch {
 	case last != nil && last.out.failed():
-		o.finding = finding{Result: broken}
-		o.broke = c.law
-	case why == outOfTime:
-		o.finding = aborted(outOfTime)
+		o.Finding = report.Finding{Result: report.Broken}
+		o.Broke = c.law
+	case why == report.OutOfTime:
+		o.Finding = report.Aborted(report.OutOfTime)
 	case verb != "":
-		o.finding = finding{Result: broken}
-		o.broke = promptCancel
-		t.Errorf("%s\na call of %s hangs or spins", c.heading(promptCancel, last.h.Seed), verb)
+		o.Finding = report.Finding{Result: report.Broken}
+		o.Broke = report.PromptCancel
+		t.Errorf("%s\na call of %s hangs or spins", c.heading(report.PromptCancel, last.h.Seed), verb)
 	default:
-		o.finding = aborted("wrong harness or backend: case " + c.id + " does not end")
+		o.Finding = report.Aborted("wrong harness or backend: case " + c.id + " does not end")
 	}
 	t.Errorf("the case does not end (%s). Its goroutines:\n%.*s", why, maxMessage, w.stacks())
 }

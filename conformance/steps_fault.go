@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // faultSteps cause the faults of the harness, and check what must hold during and after them.
@@ -96,7 +97,7 @@ func (t *faultSteps) recovered(before ...backend.Lease) bool {
 	}
 	for _, l := range before {
 		if time.Until(l.Until()) < soon {
-			t.unjudged = unchecked("the store took so long to serve again that a lease may have run out")
+			t.unjudged = report.Unchecked("the store took so long to serve again that a lease may have run out")
 			return false
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // promise is a backend's word that a key stays locked.
@@ -44,7 +45,7 @@ func beginTerms(t *trial, term time.Duration) (all []promise) {
 		{"AcquireBatch", batching, func() backend.Lease { return acquireInBatch(t, t.lease(term)) }},
 	} {
 		t.key = fmt.Sprint(key, ":", i)
-		if way.missing(t) == (finding{}) {
+		if way.missing(t) == (report.Finding{}) {
 			held := way.begin()
 			all = append(all, promise{way.call, t.key, min(held.TTL, term), held.Until()})
 		}

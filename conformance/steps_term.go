@@ -201,7 +201,7 @@ func (t termSteps) ends(term time.Duration) (next backend.Lease) {
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
 		case over > waitLimit+t.late:
-			t.seen.endless = !t.excused()
+			t.endless = !t.excused()
 			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}
 		time.Sleep(term / 10)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // waiterSteps take the key through the Waiter of a backend.
@@ -119,8 +120,8 @@ func (t waiterSteps) cancelled(b backend.Backend) {
 }
 
 // needsWakes is the finding of a case that has seen what is right only for a Waiter that polls.
-func needsWakes(seen string) finding {
-	f := needsField("Harness.Wakes")
+func needsWakes(seen string) report.Finding {
+	f := report.NeedsField("Harness.Wakes")
 	f.Why += " if a Release wakes the waiters: " + seen
 	return f
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
@@ -41,7 +42,9 @@ type trial struct {
 	background sync.WaitGroup // the goroutines that still use the trial
 	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
 
-	seen observations
+	seen    report.Observations
+	endless bool // a lease did not end with its term
+	pace    pace // set by paceCheck
 
 	mu     sync.Mutex
 	owners []string        // all that were drawn

@@ -1,6 +1,10 @@
 package conformance
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
 
 // judgeHistory looks for what is wrong in the history of the trial's key.
 func judgeHistory(t *trial) {
@@ -24,7 +28,7 @@ func showHistory(t *trial) {
 		return
 	}
 	heading := fmt.Sprintf("%s: %s", t.id, t.rule)
-	path, err := save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.found, t.h.Seed)))
+	path, err := report.Save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.found, t.h.Seed)))
 	if err != nil {
 		t.Logf("the picture could not be written: %v", err)
 		return

@@ -6,38 +6,39 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // missing returns the reason why a case can't be run, or the zero finding.
-func (n needs) missing(t *trial) finding {
+func (n needs) missing(t *trial) report.Finding {
 	if feature := n.missingInStore(t); feature != "" {
-		return notOffered(feature)
+		return report.NotOffered(feature)
 	}
 	switch {
 	case n&fencing != 0 && t.h.Unfenced:
-		return notOffered(tokensFeature)
+		return report.NotOffered(report.TokensFeature)
 	case n&waiting != 0 && waiterOf(t.b) == nil:
-		return notOffered(waiterFeature)
+		return report.NotOffered(report.WaiterFeature)
 	case n&inspecting != 0 && !inspects(t):
-		return notOffered("Inspector")
+		return report.NotOffered("Inspector")
 	case n&describing != 0 && !describes(t):
-		return notOffered("Describer")
+		return report.NotOffered("Describer")
 	case n&revoking != 0 && !revokes(t):
-		return notOffered("Revoker")
+		return report.NotOffered("Revoker")
 	case n&transferring != 0 && !backend.Resolve(raw(t.b)).CanTransfer():
-		return notOffered("Transferrer")
+		return report.NotOffered("Transferrer")
 	case n&parking != 0 && !parks(t):
-		return notOffered("Parker")
+		return report.NotOffered("Parker")
 	case n&listing != 0 && !lists(t):
-		return notOffered("Lister")
+		return report.NotOffered("Lister")
 	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
-		return notOffered("Batcher")
+		return report.NotOffered("Batcher")
 	case n&sharing != 0 && !shares(t):
-		return notOffered(readersFeature)
+		return report.NotOffered(report.ReadersFeature)
 	case n&expiry != 0 && t.h.NoExpiry:
-		return notOffered(expiryFeature)
+		return report.NotOffered(report.ExpiryFeature)
 	case n&expiry != 0 && t.h.endless:
-		return unchecked("leases do not end with their terms")
+		return report.Unchecked("leases do not end with their terms")
 	}
 	if n&skipping != 0 && !t.virtual {
 		n |= clock

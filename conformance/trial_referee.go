@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
@@ -28,7 +29,7 @@ type referee struct {
 	excuse       stall.Excuse // for the first failure
 
 	found    *history.Violation // what the history shows to be wrong
-	unjudged finding            // the reason why the case could not be judged
+	unjudged report.Finding     // the reason why the case could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -70,31 +71,31 @@ func (r *referee) abort(why string) {
 	if !r.forgives("%s", why) {
 		r.TB.Errorf("%s", why)
 	}
-	r.end(aborted(why))
+	r.end(report.Aborted(why))
 }
 
 // notChecked ends a case that can't be judged, which is nobody's mistake.
-func (r *referee) notChecked(why string) { r.end(unchecked(why)) }
+func (r *referee) notChecked(why string) { r.end(report.Unchecked(why)) }
 
 // end ends the case before it is judged.
-func (r *referee) end(f finding) {
+func (r *referee) end(f report.Finding) {
 	r.unjudged = f
 	runtime.Goexit()
 }
 
 // ruling returns the finding of a trial that is over.
-func (r *referee) ruling() finding {
+func (r *referee) ruling() report.Finding {
 	switch {
 	case r.out.failed():
-		return finding{Result: broken}
+		return report.Finding{Result: report.Broken}
 	case r.Skipped():
-		return aborted(skippedByHarness)
+		return report.Aborted(report.SkippedByHarness)
 	case r.excuse == stall.TooOften:
-		return unchecked(stalled)
+		return report.Unchecked(stalled)
 	case r.excuse == stall.TimeIsUp:
-		return aborted(outOfTime)
+		return report.Aborted(report.OutOfTime)
 	}
-	return cmp.Or(r.unjudged, finding{Result: held})
+	return cmp.Or(r.unjudged, report.Finding{Result: report.Held})
 }
 
 // forgives reports whether a failure is excused, and logs it if so.

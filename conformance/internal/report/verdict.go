@@ -1,4 +1,4 @@
-package conformance
+package report
 
 import (
 	"cmp"
@@ -27,13 +27,13 @@ type tally struct {
 	NotOffered int `json:"not_offered"`    // those of NotApplied that need a feature which it lacks
 }
 
-func (n *tally) count(o *outcome) {
+func (n *tally) count(o *Outcome) {
 	switch o.Result {
-	case held:
+	case Held:
 		n.Held++
-	case broken:
+	case Broken:
 		n.Broken++
-	case notApplicable:
+	case NotApplicable:
 		n.NotApplied++
 	default:
 		n.NotChecked++
@@ -59,9 +59,9 @@ type verdict struct {
 	Name   string     `json:"name"`
 	Text   string     `json:"text"`
 	Says   string     `json:"verdict"`
-	Result result     `json:"result"`
+	Result Result     `json:"result"`
 	Why    string     `json:"why,omitempty"` // not all of it was checked
-	Cases  []*outcome `json:"cases"`
+	Cases  []*Outcome `json:"cases"`
 	tally
 }
 
@@ -72,47 +72,47 @@ func (v *verdict) sum(l law) {
 	}
 	v.Result = v.result(l)
 	v.Why = cmp.Or(l.beyond, v.reasons())
-	lacksFeature := slices.Contains(distinct(v.Cases, func(o *outcome) string { return o.Lacks }), l.feature)
+	lacksFeature := slices.Contains(distinct(v.Cases, func(o *Outcome) string { return o.Lacks }), l.feature)
 	switch {
-	case v.Result == broken:
+	case v.Result == Broken:
 		v.Says = saysBroken
 	case v.Result == elsewhere:
 		v.Says = saysElsewhere
 	case lacksFeature:
 		v.Says = saysNotOffered
-		v.Why = notOffered(l.feature).Why
-	case v.Result == notApplicable:
+		v.Why = NotOffered(l.feature).Why
+	case v.Result == NotApplicable:
 		v.Says = saysNotOffered
-	case v.mostlyMissed(), v.NotRun > 0, slices.ContainsFunc(v.Cases, func(o *outcome) bool { return o.aborted }):
+	case v.mostlyMissed(), v.NotRun > 0, slices.ContainsFunc(v.Cases, func(o *Outcome) bool { return o.Aborted }):
 		v.Says = saysNotChecked
 	default:
 		v.Says = saysKept
 	}
 }
 
-func (v *verdict) result(l law) result {
+func (v *verdict) result(l law) Result {
 	switch {
 	case v.Broken > 0:
-		return broken
+		return Broken
 	case l.beyond != "":
 		return elsewhere
 	case v.Held == 0 && v.missed() == 0:
-		return notApplicable
+		return NotApplicable
 	case v.Held == 0:
-		return notChecked
+		return NotChecked
 	case v.missed() > 0:
 		return inPart
 	}
-	return held
+	return Held
 }
 
 // reasons explains the unchecked cases or, if there are none, the inapplicable ones.
 func (v *verdict) reasons() string {
-	explained := notChecked
+	explained := NotChecked
 	if v.missed() == 0 {
-		explained = notApplicable
+		explained = NotApplicable
 	}
-	all := distinct(v.Cases, func(o *outcome) string {
+	all := distinct(v.Cases, func(o *Outcome) string {
 		if o.Result != explained {
 			return ""
 		}
@@ -127,7 +127,7 @@ func (v *verdict) reasons() string {
 const leftOut = "go test's flags left cases out"
 
 // distinct returns each text of the outcomes once, except for the empty one.
-func distinct(outcomes []*outcome, text func(*outcome) string) []string {
+func distinct(outcomes []*Outcome, text func(*Outcome) string) []string {
 	all := []string{}
 	for _, o := range outcomes {
 		if s := text(o); s != "" && !slices.Contains(all, s) {

@@ -1,4 +1,4 @@
-package conformance
+package report
 
 import (
 	"cmp"
@@ -10,7 +10,7 @@ import (
 )
 
 // String is the report for people: one page, to be put beside a release.
-func (r *report) String() string {
+func (r *Report) String() string {
 	var b strings.Builder
 	subject := cmp.Or(r.Backend, "a backend")
 	if r.Store != "" {
@@ -43,7 +43,7 @@ func (r *report) String() string {
 }
 
 // origin says what was tested, and how.
-func (r *report) origin(b *strings.Builder) {
+func (r *Report) origin(b *strings.Builder) {
 	handOver := "not measured"
 	if r.HandOver > 0 {
 		handOver = time.Duration(r.HandOver*float64(time.Second)).Round(time.Microsecond).String() + " from a Release to a waiter"
@@ -58,7 +58,7 @@ func (r *report) origin(b *strings.Builder) {
 	}
 	var advice string
 	if r.Verdict == saysBroken {
-		advice = r.advice
+		advice = r.Advice
 	}
 	for _, line := range [][2]string{
 		{"advice", advice},
@@ -82,8 +82,8 @@ func (r *report) origin(b *strings.Builder) {
 }
 
 // longest says up to which length terms and parks were seen to last.
-func (r *report) longest() string {
-	if slices.Contains(r.Lacks, expiryFeature) {
+func (r *Report) longest() string {
+	if slices.Contains(r.Lacks, ExpiryFeature) {
 		return ""
 	}
 	text := checkedUpTo("terms", r.LongestTerm)
@@ -111,7 +111,7 @@ func (v *verdict) print(b *strings.Builder, inHeadline string) {
 	switch {
 	case v.Says == saysBroken:
 		for _, o := range v.Cases {
-			if o.Result == broken {
+			if o.Result == Broken {
 				detail(o.ID + ": " + o.Rule)
 			}
 		}
@@ -125,7 +125,7 @@ func (v *verdict) print(b *strings.Builder, inHeadline string) {
 	}
 }
 
-func (r *report) headline() string {
+func (r *Report) headline() string {
 	switch {
 	case r.Verdict == saysKept:
 		return "the contract is " + r.kept()
@@ -140,9 +140,9 @@ func (r *report) headline() string {
 }
 
 // kept is the verdict of a run that passed, with the limits that a user of the backend has to know.
-func (r *report) kept() string {
+func (r *Report) kept() string {
 	text := saysKept
-	for _, feature := range []string{tokensFeature, expiryFeature} {
+	for _, feature := range []string{TokensFeature, ExpiryFeature} {
 		if slices.Contains(r.Lacks, feature) {
 			text += ", without " + feature
 		}
@@ -154,7 +154,7 @@ func (r *report) kept() string {
 }
 
 // badge is an image for a README that leads to this page.
-func (r *report) badge() string {
+func (r *Report) badge() string {
 	says := r.kept()
 	color := "brightgreen"
 	switch {
@@ -169,4 +169,14 @@ func (r *report) badge() string {
 	label := "distmutex contract"
 	return fmt.Sprintf("[![%s: %s](https://img.shields.io/badge/%s-%s-%s)](%s)",
 		label, says, url.PathEscape(label), url.PathEscape(says), color, fileName(r.Test+".txt"))
+}
+
+func printProgress(b *strings.Builder, all []LoadFigures) {
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintf(b, "\n  %-26s %9s %12s %8s %11s\n", "progress under load", "idle lock", "worst share", "calls/s", "lost locks")
+	for _, f := range all {
+		fmt.Fprintf(b, "  %-26s %7.0f %% %10.0f %% %8.1f %11d\n", f.Load, 100*f.Idle, 100*f.Share, f.Calls, f.Lost)
+	}
 }

@@ -1,4 +1,7 @@
-package conformance
+// Package report turns the outcomes of conformance cases into a verdict on each law, and renders
+// them as a page of text and as JSON. It knows nothing of how a case runs. The tests of package
+// conformance cover it, by the reports of whole runs.
+package report
 
 import (
 	"cmp"
@@ -13,10 +16,11 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// report is what a run has found. Its fields are those of the JSON file.
-type report struct {
+// Report is what a run has found. Its fields are those of the JSON file.
+type Report struct {
 	Test       string    `json:"test"`
 	Backend    string    `json:"backend"` // its type
 	Package    string    `json:"package"` // its import path
@@ -45,57 +49,53 @@ type report struct {
 	LongestPark float64 `json:"longest_park"` // the same of a park
 	LostKey     string  `json:"lost_key"`     // what a Release tells of it; empty: not checked
 
-	Progress []loadFigures `json:"progress,omitempty"`
+	Progress []LoadFigures `json:"progress,omitempty"`
 
 	// These are set only for a backend of package cas.
 	Store        string `json:"store,omitempty"` // its type
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
-	advice string     // a likely mistake of the harness
-	runs   []*outcome // in the order of the table, whichever ends first
+	Advice string `json:"-"` // a likely mistake of the harness
+	runs   []*Outcome
 }
 
-func newReport(t *testing.T, h Harness) *report {
-	r := &report{Test: t.Name(), Began: time.Now(), Seed: h.Seed, Server: h.Server, Term: h.Term.String(), Late: h.Late.String()}
-	r.Observed = h.ObservedExpiry
-	r.Suite = versionOf(reflect.TypeFor[Harness]().PkgPath(), reflect.ValueOf(Run).Pointer())
-	r.Faults, r.Impossible = []string{}, []string{}
-	for _, o := range h.Faults.offers() {
-		switch {
-		case h.Faults.impossible(o):
-			r.Impossible = append(r.Impossible, o.name)
-		case o.offered:
-			r.Faults = append(r.Faults, o.name)
-		}
+// Case is a case of the suite, whether it has run or not.
+type Case struct {
+	ID  string
+	Law int
+}
+
+// New returns the report of a test that begins now.
+func New(test string) *Report {
+	return &Report{
+		Test:       test,
+		Began:      time.Now(),
+		Suite:      versionOf(reflect.TypeFor[Report]().PkgPath(), reflect.ValueOf(New).Pointer()),
+		Faults:     []string{},
+		Impossible: []string{},
 	}
-	return r
 }
 
-func (r *report) identify(b backend.Backend) {
+// Identify notes the type, package and version of a backend, and of its store unless s is nil.
+func (r *Report) Identify(b backend.Backend, s cas.Store) {
 	r.Backend = fmt.Sprintf("%T", b)
 	r.Package, r.Version = packageOf(b)
-	if s := storeOf(b); s != nil {
+	if s != nil {
 		r.Store = fmt.Sprintf("%T", s)
 		r.StorePackage, r.StoreVersion, _ = originOf(s, "Swap")
 	}
 }
 
-func (r *report) add(o *outcome) { r.runs = append(r.runs, o) }
+func (r *Report) has(match func(*Outcome) bool) bool { return slices.ContainsFunc(r.runs, match) }
 
-func (r *report) has(match func(*outcome) bool) bool { return slices.ContainsFunc(r.runs, match) }
-
-// end sums up the run, prints the report, and lets the test pass only if enough was checked.
-func (r *report) end(t *testing.T, h Harness) {
+// End prints a report that is summed up, and lets the test pass only if enough was checked.
+func (r *Report) End(t *testing.T) {
 	t.Helper()
-	r.sum(h.cases())
-	if h.Dir != "" {
-		r.write(t, h.Dir)
-	}
 	t.Logf("%s", r)
 	var skipped []string
 	for _, o := range r.runs {
-		if o.Why == skippedByHarness {
+		if o.Why == SkippedByHarness {
 			skipped = append(skipped, o.ID)
 		}
 	}
@@ -103,41 +103,36 @@ func (r *report) end(t *testing.T, h Harness) {
 	case len(skipped) > 0 && len(skipped) == len(r.runs):
 		t.Skip("nothing was checked: the harness skipped every case")
 	case len(skipped) > 0:
-		t.Errorf("%s: %s", skippedByHarness, strings.Join(skipped, ", "))
-	case r.has(func(o *outcome) bool { return o.Why == outOfTime }):
+		t.Errorf("%s: %s", SkippedByHarness, strings.Join(skipped, ", "))
+	case r.has(func(o *Outcome) bool { return o.Why == OutOfTime }):
 		t.Errorf("the run was cut off with %s: give go test a longer -timeout", r.coverage())
 	case r.Verdict == saysIncomplete && r.NotRun == 0 && !t.Failed():
 		t.Skip("not checked: " + r.Incomplete)
 	}
 }
 
-// sum fills in the results. all is the table of cases, without those of a store.
-func (r *report) sum(all []check) {
+// Sum fills in the results. all includes the cases that go test's flags have left out.
+func (r *Report) Sum(runs []*Outcome, all []Case) {
+	r.runs = runs
 	r.Seconds = time.Since(r.Began).Seconds()
 	for _, o := range r.runs {
 		r.count(o)
-		if r.Backend == "" && o.backend != nil { // -run has left out the set-up
-			r.identify(o.backend)
+		r.Advice = cmp.Or(r.Advice, o.Seen.Advice)
+		r.HandOver = cmp.Or(r.HandOver, o.Seen.HandOver.Seconds())
+		r.LongestTerm = max(r.LongestTerm, o.Seen.Term.Seconds())
+		r.LongestPark = max(r.LongestPark, o.Seen.Park.Seconds())
+		r.LostKey = cmp.Or(r.LostKey, o.Seen.LostKey)
+		if o.Seen.Progress != nil {
+			r.Progress = append(r.Progress, *o.Seen.Progress)
 		}
-		r.advice = cmp.Or(r.advice, o.seen.advice)
-		r.HandOver = cmp.Or(r.HandOver, o.seen.handOver.Seconds())
-		r.LongestTerm = max(r.LongestTerm, o.seen.term.Seconds())
-		r.LongestPark = max(r.LongestPark, o.seen.park.Seconds())
-		r.LostKey = cmp.Or(r.LostKey, o.seen.lostKey)
-		if o.seen.progress != nil {
-			r.Progress = append(r.Progress, *o.seen.progress)
-		}
-	}
-	if r.Store != "" || r.has(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
-		all = append(storeChecks(), all...)
 	}
 	r.NotRun = len(all) - len(r.runs)
 	for i := range laws {
 		r.Laws = append(r.Laws, r.verdictOf(i+1, all))
 	}
-	r.Unclaimed = distinct(r.runs, func(o *outcome) string { return o.seen.works })
-	r.Lacks = distinct(r.runs, func(o *outcome) string { return o.Lacks })
-	r.Needs = distinct(r.runs, func(o *outcome) string { return o.Needs })
+	r.Unclaimed = distinct(r.runs, func(o *Outcome) string { return o.Seen.Works })
+	r.Lacks = distinct(r.runs, func(o *Outcome) string { return o.Lacks })
+	r.Needs = distinct(r.runs, func(o *Outcome) string { return o.Needs })
 	r.Incomplete = r.shortfall()
 	switch {
 	case r.Broken > 0:
@@ -150,16 +145,16 @@ func (r *report) sum(all []check) {
 	r.Badge = r.badge()
 }
 
-func (r *report) verdictOf(number int, all []check) verdict {
+func (r *Report) verdictOf(number int, all []Case) verdict {
 	l := laws[number-1]
-	v := verdict{Law: number, Name: l.name, Text: l.text, Cases: []*outcome{}}
+	v := verdict{Law: number, Name: l.name, Text: l.text, Cases: []*Outcome{}}
 	for _, o := range r.runs {
 		if seen := o.as(number); seen != nil {
 			v.Cases = append(v.Cases, seen)
 		}
 	}
 	for _, c := range all {
-		if c.law == number && !r.has(func(o *outcome) bool { return o.ID == c.id }) {
+		if c.Law == number && !r.has(func(o *Outcome) bool { return o.ID == c.ID }) {
 			v.NotRun++
 		}
 	}
@@ -168,9 +163,9 @@ func (r *report) verdictOf(number int, all []check) verdict {
 }
 
 // shortfall returns the reason why the run can't vouch for the contract, or "".
-func (r *report) shortfall() string {
+func (r *Report) shortfall() string {
 	for _, o := range r.runs {
-		if o.aborted {
+		if o.Aborted {
 			return o.Why
 		}
 	}
@@ -183,31 +178,23 @@ func (r *report) shortfall() string {
 	return ""
 }
 
-// writeUnfinished replaces the report of an earlier run, which would outlive a panic of this one.
-func writeUnfinished(t *testing.T, h Harness) {
-	t.Helper()
-	r := &runner{report: newReport(t, h), halted: unfinished}
-	r.omit(h.cases()...)
-	r.report.sum(h.cases())
-	r.report.write(t, h.Dir)
-}
-
-func (r *report) write(tb testing.TB, dir string) {
+// Write stores the report in dir as text and JSON, or fails tb.
+func (r *Report) Write(tb testing.TB, dir string) {
 	tb.Helper()
 	text, err := json.MarshalIndent(r, "", "\t")
 	if err == nil {
-		_, err = save(dir, r.Test+".json", text)
+		_, err = Save(dir, r.Test+".json", text)
 	}
 	if err == nil {
-		_, err = save(dir, r.Test+".txt", []byte(r.String()))
+		_, err = Save(dir, r.Test+".txt", []byte(r.String()))
 	}
 	if err != nil {
 		tb.Errorf("the report could not be written: %v", err)
 	}
 }
 
-// save writes a file named after a test, and returns its path.
-func save(dir, name string, text []byte) (string, error) {
+// Save writes a file named after a test, and returns its path.
+func Save(dir, name string, text []byte) (string, error) {
 	path := filepath.Join(dir, fileName(name))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

@@ -1,0 +1,108 @@
+package report
+
+import (
+	"fmt"
+	"time"
+)
+
+// Result is what became of a case or a law. Its values are those of the JSON report.
+type Result string
+
+const (
+	Held          Result = "held"
+	Broken        Result = "broken"
+	NotChecked    Result = "not checked"
+	NotApplicable Result = "not applicable" // the backend lacks the feature, or the fault can't happen to it
+	inPart        Result = "held in part"   // of a law: no case failed, and some were not checked
+	elsewhere     Result = "elsewhere"      // of a law: no case of a backend
+)
+
+// Finding is the result of a case, and the reason if it was not judged. The zero value is none.
+type Finding struct {
+	Result Result `json:"result"`
+	Why    string `json:"why,omitempty"`
+	Lacks  string `json:"not_offered,omitempty"` // the optional feature that the backend lacks
+	Needs  string `json:"needs,omitempty"`       // the field that the harness has to set
+
+	Aborted bool `json:"-"` // the case should have been judged, so the run fails
+}
+
+// Unchecked is the finding of a case that could not be judged, which is nobody's mistake.
+func Unchecked(why string) Finding { return Finding{Result: NotChecked, Why: why} }
+
+// Aborted is the finding of a case that should have been judged.
+func Aborted(why string) Finding { return Finding{Result: NotChecked, Why: why, Aborted: true} }
+
+// NotOffered is the finding of a case that needs a feature which the backend lacks.
+func NotOffered(feature string) Finding {
+	return Finding{Result: NotApplicable, Why: "the backend has no " + feature, Lacks: feature}
+}
+
+// NeedsField is the finding of a case that the harness could make possible.
+func NeedsField(field string) Finding {
+	return Finding{Result: NotChecked, Why: "set " + field, Needs: field}
+}
+
+// The reasons for which a case is aborted.
+const (
+	OutOfTime        = "go test's -timeout left no time"
+	Unfinished       = "the run has not ended: it still goes on, has panicked, or was killed"
+	SkippedByHarness = "skipped by the harness, which claims what it needs"
+	NotMade          = "the harness could not make a client: New or Peer failed"
+	FailedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
+	CallHangs        = "a call of the backend hangs or spins"
+	AfterHang        = "an earlier case did not end"
+	BrokenStore      = "the store breaks a rule of package cas" // later cases would only repeat that
+)
+
+func (f Finding) String() string {
+	if f.Lacks != "" {
+		return "not offered: " + f.Why
+	}
+	return string(f.Result) + ": " + f.Why
+}
+
+// Outcome is all that a case has found.
+type Outcome struct {
+	ID   string `json:"id"`
+	Rule string `json:"rule"`
+	Finding
+	Seconds float64 `json:"seconds"`
+
+	Law   int          `json:"-"`
+	Broke int          `json:"-"` // the law that a failed case saw broken, which may not be its own
+	Seen  Observations `json:"-"`
+}
+
+// Observations are what a case has seen besides its rule.
+type Observations struct {
+	Works      string        // a feature that the harness does not claim
+	Advice     string        // a likely mistake of the harness
+	HandOver   time.Duration // from a Release to the waiter's grant, if measured
+	Progress   *LoadFigures
+	Term, Park time.Duration // the longest that were seen to last
+	LostKey    string        // what a Release tells of a key that the store has lost
+}
+
+// as returns the outcome of a case for a law, or nil if it has none. A case that saw another law
+// broken ended before it had checked its own.
+func (o *Outcome) as(law int) *Outcome {
+	switch {
+	case o.Result == Broken && o.Broke == law, o.Result != Broken && o.Law == law:
+		return o
+	case o.Law == law:
+		seen := *o
+		seen.Finding = Unchecked(fmt.Sprintf("a case ended at a breach of law %d", o.Broke))
+		return &seen
+	}
+	return nil
+}
+
+// LoadFigures are the figures of progress under one load.
+type LoadFigures struct {
+	Load  string  `json:"load"`
+	Idle  float64 `json:"idle"`             // from 0 to 1
+	Share float64 `json:"worst_share"`      // from 0 to 1
+	Calls float64 `json:"calls_per_second"` // of the backend, whatever it sends for them
+	Lost  int     `json:"lost_locks"`
+}
