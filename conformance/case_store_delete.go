@@ -1,45 +1,10 @@
 package conformance
 
 import (
-	"errors"
 	"strconv"
 
 	"github.com/distmutex/distmutex/backend/cas"
 )
-
-// remover is one of the store's ways to delete a record. claimed says that the store has answered
-// as it does for a removal.
-type remover struct {
-	name   string
-	remove func(key, version string) (claimed bool, err error)
-}
-
-func (t *storeTrial) removers(s cas.Store) (all []remover) {
-	if d, ok := s.(cas.BatchDeleter); ok {
-		all = append(all, remover{"DeleteBatch", func(key, version string) (bool, error) {
-			deleted, _, err := t.deleteBatch(d, map[string]string{key: version})
-			return deleted > 0, err
-		}})
-	}
-	if d, ok := s.(cas.Deleter); ok {
-		all = append(all, remover{"Delete", func(key, version string) (bool, error) {
-			_, err := t.request(func() error { return d.Delete(t.ctx, key, version) })
-			if errors.Is(err, cas.ErrConflict) {
-				return false, nil
-			}
-			return err == nil, err
-		}})
-	}
-	return all
-}
-
-func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string) (deleted int, repeated bool, err error) {
-	repeated, err = t.request(func() (err error) {
-		deleted, err = d.DeleteBatch(t.ctx, versions)
-		return err
-	})
-	return deleted, repeated, err
-}
 
 func deleteRemoves(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {

@@ -2,33 +2,14 @@ package conformance
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
-
-// possible returns what Get returns for key, with bounds of the clock that hold for an hour.
-func (t *storeTrial) possible(key string) cas.Entry {
-	t.Helper()
-	e := t.get(t.mine, key)
-	e.Earliest, e.Latest = e.Earliest.Add(-time.Second), e.Latest.Add(time.Hour)
-	return e
-}
-
-// parts returns a record with these further fields, without its two tokens.
-func (t *storeTrial) parts(fields string) [][]byte {
-	return [][]byte{
-		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text()),
-		fmt.Appendf(nil, `,"owner":%q,"first":`, rand.Text()[:22]),
-		fmt.Appendf(nil, `,"term":%s%s}`, t.period(), fields),
-	}
-}
 
 func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (written cas.Entry, repeated bool, err error) {
 	repeated, err = t.request(func() (err error) {

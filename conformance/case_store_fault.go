@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
-	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // methods returns a call of each method except Watch. Each that writes has a record of its own.
@@ -44,16 +43,6 @@ func (t *storeTrial) methods() []method {
 		}})
 	}
 	return all
-}
-
-// outlasts reports whether a call is still running after limit. It does not wait for it then.
-func outlasts(limit time.Duration, call func() error) (running bool, _ error) {
-	answer := make(chan error, 1)
-	go func() { answer <- call() }()
-	if stall.Eventually(limit, func() bool { return len(answer) > 0 }) {
-		return false, <-answer
-	}
-	return true, nil
 }
 
 func storeContext(t *storeTrial) {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
@@ -43,20 +42,6 @@ func storeSelfTest(t *storeTrial) {
 	if _, err := t.request(func() error { return c.Check(t.ctx) }); err != nil {
 		t.Fatalf("%v", err)
 	}
-}
-
-// together calls f n times at once, with the two clients in turn.
-func (t *storeTrial) together(n int, f func(i int, s cas.Store)) {
-	var wg sync.WaitGroup
-	start := make(chan struct{})
-	for i := range n {
-		wg.Go(func() {
-			<-start
-			f(i, []cas.Store{t.mine, t.other}[i%2])
-		})
-	}
-	close(start)
-	wg.Wait()
 }
 
 func storeAtomic(t *storeTrial) {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
@@ -216,3 +217,5 @@ func (r *runner) add(o *outcome) { r.outcomes = append(r.outcomes, o) }
 func (r *runner) has(match func(*outcome) bool) bool {
 	return slices.ContainsFunc(r.outcomes, match)
 }
+
+func (r *runner) identify(b backend.Backend) { r.report.Identify(b, storeOf(b)) }

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
@@ -34,8 +33,6 @@ func writeUnfinished(t *testing.T, h Harness) {
 	r.sum()
 	r.report.Write(t, h.Dir)
 }
-
-func (r *runner) identify(b backend.Backend) { r.report.Identify(b, storeOf(b)) }
 
 // end sums up the run, stores and prints the report, and lets the test pass only if enough was checked.
 func (r *runner) end(t *testing.T) {

@@ -12,7 +12,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
-	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // outcome is what a case has found for the report, and what the runner learns from it.
@@ -98,14 +97,6 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t.startBudget()
 	h.watchdog.follow(t)
 	return t
-}
-
-func (t *trial) startBudget() {
-	limit := t.h.caseBudget()
-	if !t.virtual && !t.h.deadline.IsZero() {
-		limit = min(limit, time.Until(t.h.deadline))
-	}
-	t.ctx, t.cancel = context.WithTimeout(bypass.Trust(t.TB.Context()), limit)
 }
 
 // play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so

@@ -2,13 +2,16 @@ package conformance
 
 import (
 	"bytes"
+	"crypto/rand"
 	crand "crypto/rand"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 // storeTrial is a trial of a cas.Store. mine and other are the stores of its two clients.
@@ -142,4 +145,79 @@ func (t *storeTrial) conflicts(what, key, version string, present cas.Entry) {
 		t.Fatalf("Swap %s: %v, want cas.ErrConflict", what, err)
 	}
 	t.expect("after a Swap that was refused", key, present)
+}
+
+// together calls f n times at once, with the two clients in turn.
+func (t *storeTrial) together(n int, f func(i int, s cas.Store)) {
+	var wg sync.WaitGroup
+	start := make(chan struct{})
+	for i := range n {
+		wg.Go(func() {
+			<-start
+			f(i, []cas.Store{t.mine, t.other}[i%2])
+		})
+	}
+	close(start)
+	wg.Wait()
+}
+
+// possible returns what Get returns for key, with bounds of the clock that hold for an hour.
+func (t *storeTrial) possible(key string) cas.Entry {
+	t.Helper()
+	e := t.get(t.mine, key)
+	e.Earliest, e.Latest = e.Earliest.Add(-time.Second), e.Latest.Add(time.Hour)
+	return e
+}
+
+// parts returns a record with these further fields, without its two tokens.
+func (t *storeTrial) parts(fields string) [][]byte {
+	return [][]byte{
+		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text()),
+		fmt.Appendf(nil, `,"owner":%q,"first":`, rand.Text()[:22]),
+		fmt.Appendf(nil, `,"term":%s%s}`, t.period(), fields),
+	}
+}
+
+// remover is one of the store's ways to delete a record. claimed says that the store has answered
+// as it does for a removal.
+type remover struct {
+	name   string
+	remove func(key, version string) (claimed bool, err error)
+}
+
+func (t *storeTrial) removers(s cas.Store) (all []remover) {
+	if d, ok := s.(cas.BatchDeleter); ok {
+		all = append(all, remover{"DeleteBatch", func(key, version string) (bool, error) {
+			deleted, _, err := t.deleteBatch(d, map[string]string{key: version})
+			return deleted > 0, err
+		}})
+	}
+	if d, ok := s.(cas.Deleter); ok {
+		all = append(all, remover{"Delete", func(key, version string) (bool, error) {
+			_, err := t.request(func() error { return d.Delete(t.ctx, key, version) })
+			if errors.Is(err, cas.ErrConflict) {
+				return false, nil
+			}
+			return err == nil, err
+		}})
+	}
+	return all
+}
+
+func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string) (deleted int, repeated bool, err error) {
+	repeated, err = t.request(func() (err error) {
+		deleted, err = d.DeleteBatch(t.ctx, versions)
+		return err
+	})
+	return deleted, repeated, err
+}
+
+// outlasts reports whether a call is still running after limit. It does not wait for it then.
+func outlasts(limit time.Duration, call func() error) (running bool, _ error) {
+	answer := make(chan error, 1)
+	go func() { answer <- call() }()
+	if stall.Eventually(limit, func() bool { return len(answer) > 0 }) {
+		return false, <-answer
+	}
+	return true, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/history"
 	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/internal/bypass"
 )
 
 // trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
@@ -91,4 +92,12 @@ func often(t *trial, n int) int {
 		return (n + 2) / 3
 	}
 	return n
+}
+
+func (t *trial) startBudget() {
+	limit := t.h.caseBudget()
+	if !t.virtual && !t.h.deadline.IsZero() {
+		limit = min(limit, time.Until(t.h.deadline))
+	}
+	t.ctx, t.cancel = context.WithTimeout(bypass.Trust(t.TB.Context()), limit)
 }
