@@ -26,7 +26,7 @@ func Benchmark(b *testing.B, h Harness) {
 		key := benchKey()
 		b.ReportAllocs()
 		for b.Loop() {
-			cycle(b, c, key)
+			benchCycle(b, c, key)
 		}
 	})
 	b.Run("parallel", func(b *testing.B) {
@@ -35,7 +35,7 @@ func Benchmark(b *testing.B, h Harness) {
 		b.RunParallel(func(pb *testing.PB) {
 			key := benchKey()
 			for pb.Next() {
-				cycle(b, c, key)
+				benchCycle(b, c, key)
 			}
 		})
 	})
@@ -46,12 +46,12 @@ func Benchmark(b *testing.B, h Harness) {
 
 func benchKey() string { return "conformance:benchmark:" + rand.Text() }
 
-func attempt(c backend.Backend, key string) backend.Lease {
+func benchLease(c backend.Backend, key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: rand.Text(), TTL: min(long, backend.MaxTTLOf(c)), Start: time.Now()}
 }
 
-func cycle(b *testing.B, c backend.Backend, key string) {
-	held, err := c.Acquire(b.Context(), attempt(c, key))
+func benchCycle(b *testing.B, c backend.Backend, key string) {
+	held, err := c.Acquire(b.Context(), benchLease(c, key))
 	if err == nil {
 		err = c.Release(b.Context(), held)
 	}
@@ -62,7 +62,7 @@ func cycle(b *testing.B, c backend.Backend, key string) {
 
 func benchRenew(b *testing.B, h Harness) {
 	c := h.New(b)
-	held, err := c.Acquire(b.Context(), attempt(c, benchKey()))
+	held, err := c.Acquire(b.Context(), benchLease(c, benchKey()))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -81,13 +81,13 @@ func benchRenew(b *testing.B, h Harness) {
 func benchRefusal(b *testing.B, h Harness) {
 	c := h.New(b)
 	key := benchKey()
-	held, err := c.Acquire(b.Context(), attempt(c, key))
+	held, err := c.Acquire(b.Context(), benchLease(c, key))
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		got, err := c.Acquire(b.Context(), attempt(c, key))
+		got, err := c.Acquire(b.Context(), benchLease(c, key))
 		switch {
 		case err == nil:
 			held = got // the one before ran out
@@ -117,7 +117,7 @@ func benchHandOver(b *testing.B, h Harness) {
 	for _, c := range clients {
 		wg.Go(func() {
 			for range turns {
-				held, err := waitFor(b.Context(), c, key)
+				held, err := benchWait(b.Context(), c, key)
 				if err == nil {
 					err = c.Release(b.Context(), held)
 				}
@@ -134,11 +134,11 @@ func benchHandOver(b *testing.B, h Harness) {
 	wg.Wait()
 }
 
-func waitFor(ctx context.Context, c backend.Backend, key string) (backend.Lease, error) {
+func benchWait(ctx context.Context, c backend.Backend, key string) (backend.Lease, error) {
 	w := backend.Resolve(c).Waiter()
 	var ticket string
 	for {
-		want := attempt(c, key)
+		want := benchLease(c, key)
 		want.Ticket = ticket
 		got, err := w.Wait(ctx, want)
 		if err == nil && got.TTL == 0 {

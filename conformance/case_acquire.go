@@ -8,17 +8,17 @@ import (
 )
 
 var acquireChecks = []check{
-	{"acquire/grant", 2, "A grant is the lease asked for, with a term no longer than asked and, if fenced, a token above zero.", 0, grant},
-	{"acquire/start", 2, "The term of a grant counts from the instant that the caller gave, never from a later one; a repeat does not move it.", 0, grantStart},
-	{"acquire/repeat", 4, "The same Acquire sent twice, as after a lost reply, is granted twice with one token, and is one hold to release.", 0, repeat},
-	{"acquire/repeat-renews", 4, "A repeated Acquire starts the term anew.", expiry, repeatRenews},
-	{"acquire/repeat-never-shortens", 4, "A repeated Acquire never shortens the term.", expiry, repeatNeverShortens},
-	{"acquire/refusal-is-prompt", 12, "Acquire never waits for a holder.", 0, refusalIsPrompt},
-	{"acquire/refusal-leaves-nothing", 10, "An attempt that was refused never gets the key later.", 0, refusalLeavesNothing},
-	{"acquire/refusal-changes-nothing", 3, "A refused attempt changes neither the holder's lease nor its token.", 0, refusalChangesNothing},
+	{"acquire/grant", 2, "A grant is the lease asked for, with a term no longer than asked and, if fenced, a token above zero.", 0, acquireGrant},
+	{"acquire/start", 2, "The term of a grant counts from the instant that the caller gave, never from a later one; a repeat does not move it.", 0, acquireStart},
+	{"acquire/repeat", 4, "The same Acquire sent twice, as after a lost reply, is granted twice with one token, and is one hold to release.", 0, acquireRepeat},
+	{"acquire/repeat-renews", 4, "A repeated Acquire starts the term anew.", expiry, acquireRepeatRenews},
+	{"acquire/repeat-never-shortens", 4, "A repeated Acquire never shortens the term.", expiry, acquireRepeatNeverShortens},
+	{"acquire/refusal-is-prompt", 12, "Acquire never waits for a holder.", 0, acquireRefusalIsPrompt},
+	{"acquire/refusal-leaves-nothing", 10, "An attempt that was refused never gets the key later.", 0, acquireRefusalLeavesNothing},
+	{"acquire/refusal-changes-nothing", 3, "A refused attempt changes neither the holder's lease nor its token.", 0, acquireRefusalChangesNothing},
 }
 
-func grant(t *trial) {
+func acquireGrant(t *trial) {
 	for _, ttl := range []time.Duration{long, 7777 * time.Millisecond, time.Second} {
 		want := t.lease(ttl)
 		got := t.acquire(t.b, want)
@@ -39,7 +39,7 @@ func grant(t *trial) {
 	}
 }
 
-func grantStart(t *trial) {
+func acquireStart(t *trial) {
 	want := t.lease(long)
 	for range 2 {
 		time.Sleep(20 * time.Millisecond)
@@ -57,7 +57,7 @@ func grantStart(t *trial) {
 	}
 }
 
-func repeat(t *trial) {
+func acquireRepeat(t *trial) {
 	want := t.lease(long)
 	first := t.acquire(t.b, want)
 	for range 3 {
@@ -70,7 +70,7 @@ func repeat(t *trial) {
 	t.free()
 }
 
-func repeatRenews(t *trial) {
+func acquireRepeatRenews(t *trial) {
 	t.terms.timed(func(term time.Duration) string {
 		first, ok := t.terms.acquireShort(t.b, t.lease(term))
 		if !ok {
@@ -91,7 +91,7 @@ func repeatRenews(t *trial) {
 	})
 }
 
-func repeatNeverShortens(t *trial) {
+func acquireRepeatNeverShortens(t *trial) {
 	want := t.lease(long)
 	first := t.acquire(t.b, want)
 	want.TTL = 50 * time.Millisecond
@@ -105,13 +105,13 @@ func repeatNeverShortens(t *trial) {
 	t.holds(first)
 }
 
-func refusalIsPrompt(t *trial) {
+func acquireRefusalIsPrompt(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	t.promptly("refusing an attempt", func() { t.refused(t.peer) })
 	t.release(t.b, held)
 }
 
-func refusalLeavesNothing(t *trial) {
+func acquireRefusalLeavesNothing(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	for range 3 {
 		t.refused(t.peer)
@@ -122,7 +122,7 @@ func refusalLeavesNothing(t *trial) {
 	t.free()
 }
 
-func refusalChangesNothing(t *trial) {
+func acquireRefusalChangesNothing(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	for _, b := range []backend.Backend{t.peer, t.b} {

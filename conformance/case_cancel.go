@@ -10,14 +10,14 @@ import (
 )
 
 var cancelChecks = []check{
-	{"cancel/dead-context", 8, "Every verb returns at once when its context has ended, with an error that wraps the context's.", 0, deadContext},
+	{"cancel/dead-context", 8, "Every verb returns at once when its context has ended, with an error that wraps the context's.", 0, cancelDeadContext},
 	{"cancel/undone", 8, "Whatever an Acquire did whose context had ended, Release undoes it.", 0, cancelUndone},
 	{"cancel/renew", 8, "A Renew whose context had ended loses nothing.", 0, cancelRenew},
 	{"cancel/release", 9, "A Release whose context had ended can be repeated under another.", 0, cancelRelease},
 	{"cancel/race", 10, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", 0, cancelRace},
 }
 
-func deadContext(t *trial) {
+func cancelDeadContext(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	for want, ctx := range deadContexts(t) {
 		for verb, call := range verbsOf(t.b) {

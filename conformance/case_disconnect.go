@@ -10,11 +10,11 @@ import (
 
 var disconnectChecks = []check{
 	{"disconnect/cancel", 8, "Every call of a disconnected client returns when it is cancelled, even between two attempts.", disconnecting, disconnectCancel},
-	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", disconnecting, failMany},
+	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", disconnecting, disconnectRecovers},
 }
 
-// failMany leaves the verdict to worksAgain, which follows every case with a fault.
-func failMany(t *trial) {
+// disconnectRecovers leaves the verdict to worksAgain, which follows every case with a fault.
+func disconnectRecovers(t *trial) {
 	reconnect := disconnected(t)
 	length := time.Second
 	if t.virtual {

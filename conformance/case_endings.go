@@ -11,15 +11,15 @@ import (
 )
 
 var endingsChecks = []check{
-	{"endings/nothing-stays", 14, "What a client has started ends with it, however its calls ended.", 0, nothingStays},
-	{"endings/cut-off", 14, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", holding, endCutOff},
+	{"endings/nothing-stays", 14, "What a client has started ends with it, however its calls ended.", 0, endingsNothingStays},
+	{"endings/cut-off", 14, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", holding, endingsCutOff},
 }
 
 // leakClients is how many clients have to leave the same goroutine behind before that counts as a
 // leak. A goroutine that is started once, or kept in a shared pool, is none.
 const leakClients = 4
 
-func nothingStays(t *trial) {
+func endingsNothingStays(t *trial) {
 	var all []*shortLived
 	for range leakClients {
 		m := newShortLived(t)
@@ -60,9 +60,9 @@ func exercise(t *trial, b backend.Backend) {
 	t.acquire(b, t.lease(long))
 }
 
-// endCutOff ends clients that have requests in flight. It does not demand that they end before
+// endingsCutOff ends clients that have requests in flight. It does not demand that they end before
 // those arrive, since a client decides how long it waits for an answer.
-func endCutOff(t *trial) {
+func endingsCutOff(t *trial) {
 	var all []*shortLived
 	var deliver []func()
 	for range leakClients {

@@ -10,8 +10,8 @@ import (
 )
 
 var errorsChecks = []check{
-	{"errors/kinds", 12, "Held, lost, cancelled, late and invalid are five different errors.", 0, errorKinds},
-	{"errors/text", 12, "An error names the key and never an owner.", 0, errorText},
+	{"errors/kinds", 12, "Held, lost, cancelled, late and invalid are five different errors.", 0, errorsKinds},
+	{"errors/text", 12, "An error names the key and never an owner.", 0, errorsText},
 }
 
 // kind is one error of each kind that can be had from outside, and what
@@ -62,7 +62,7 @@ func kinds(t *trial) []kind {
 	return kinds
 }
 
-func errorKinds(t *trial) {
+func errorsKinds(t *trial) {
 	for _, k := range kinds(t) {
 		var invalid *backend.InvalidError
 		if got := errors.As(k.err, &invalid); got != (k.is == nil) {
@@ -79,7 +79,7 @@ func errorKinds(t *trial) {
 	}
 }
 
-func errorText(t *trial) {
+func errorsText(t *trial) {
 	for _, k := range kinds(t) {
 		if k.err == nil {
 			t.Errorf("%s: nil, want an error", k.what)

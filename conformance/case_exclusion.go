@@ -11,15 +11,15 @@ import (
 )
 
 var exclusionChecks = []check{
-	{"exclusion/one-holder", 1, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", 0, oneHolder},
-	{"exclusion/simultaneous", 1, "Of many callers that ask for a free key at the same time, at most one is granted it.", 0, simultaneous},
-	{"exclusion/somebody", 10, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", 0, somebody},
-	{"exclusion/contention", 1, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", 0, contention},
-	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", expiry, abandoned},
-	{"exclusion/many-keys", 1, "Holders of different keys do not disturb each other, whatever goes on at the same time.", 0, manyKeys},
+	{"exclusion/one-holder", 1, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", 0, exclusionOneHolder},
+	{"exclusion/simultaneous", 1, "Of many callers that ask for a free key at the same time, at most one is granted it.", 0, exclusionSimultaneous},
+	{"exclusion/somebody", 10, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", 0, exclusionSomebody},
+	{"exclusion/contention", 1, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", 0, exclusionContention},
+	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", expiry, exclusionAbandoned},
+	{"exclusion/many-keys", 1, "Holders of different keys do not disturb each other, whatever goes on at the same time.", 0, exclusionManyKeys},
 }
 
-func oneHolder(t *trial) {
+func exclusionOneHolder(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	t.refused(t.b)
 	t.refused(t.peer)
@@ -27,7 +27,7 @@ func oneHolder(t *trial) {
 	t.renew(t.b, held)
 }
 
-func simultaneous(t *trial) {
+func exclusionSimultaneous(t *trial) {
 	for range 10 {
 		t.key += "'"
 		grants := make(chan backend.Lease, 8)
@@ -53,7 +53,7 @@ func simultaneous(t *trial) {
 const most = 6
 
 // Each is right to refuse where another asks as well, if nobody has the key then.
-func somebody(t *trial) {
+func exclusionSomebody(t *trial) {
 	for range often(t, 10) {
 		t.key += "'"
 		var won atomic.Bool
@@ -83,7 +83,7 @@ func somebody(t *trial) {
 	}
 }
 
-func contention(t *trial) {
+func exclusionContention(t *trial) {
 	var wg sync.WaitGroup
 	for i := range 6 {
 		b := []backend.Backend{t.b, t.peer}[i%2]
@@ -113,7 +113,7 @@ func contention(t *trial) {
 	judgeHistory(t)
 }
 
-func abandoned(t *trial) {
+func exclusionAbandoned(t *trial) {
 	var wg sync.WaitGroup
 	for i := range 4 {
 		b := []backend.Backend{t.b, t.peer}[i%2]
@@ -143,7 +143,7 @@ func abandoned(t *trial) {
 	judgeHistory(t)
 }
 
-func manyKeys(t *trial) {
+func exclusionManyKeys(t *trial) {
 	var wg sync.WaitGroup
 	for range 8 {
 		want := t.lease(long)

@@ -11,11 +11,11 @@ import (
 )
 
 var keysChecks = []check{
-	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, anyBytes},
+	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
 	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
 }
 
-func anyBytes(t *trial) {
+func keysAnyBytes(t *trial) {
 	for _, key := range oddkeys.Containing(t.key) {
 		want := t.lease(long)
 		want.Key = key

@@ -14,7 +14,7 @@ var lateChecks = []check{
 	{"late/renew", 3, "A Renew that arrives when another has the key takes nothing from it.", holding | expiry, lateRenew},
 	{"late/release", 3, "A Release that arrives when another has the key takes nothing from it.", holding | expiry, lateRelease},
 	{"late/grant", 2, "A grant that was a long time on its way counts from before its request.", holding | expiry, lateGrant},
-	{"late/overtaken", 10, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", delaying, overtaken},
+	{"late/overtaken", 10, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", delaying, lateOvertaken},
 	{"late/every-request", 10, "Whichever request of a verb arrives after its owner's Release was answered, it changes nothing.", delaying, lateEveryRequest},
 	{"late/cancel", 8, "Every call whose request does not arrive returns when it is cancelled, long before its deadline.", holding, lateCancel},
 	{"late/own-reply", 1, "The reply to a request that arrives after its call has ended answers no later call.", holding, lateOwnReply},

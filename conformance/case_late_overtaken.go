@@ -21,7 +21,7 @@ type lateAcquire struct {
 
 // An Acquire can be late by as long as a connection takes to notice that it is dead. By then its
 // caller has given up, or has got the key by a repeated call and released it.
-func overtaken(t *trial) {
+func lateOvertaken(t *trial) {
 	key := t.key
 	all := []*lateAcquire{
 		{what: "a key that nobody had held"}, {what: "a key that others had held"},

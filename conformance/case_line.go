@@ -9,19 +9,19 @@ import (
 )
 
 // The cases of the queue of waiters. Their ids call it a line, and ids never change.
-var lineChecks = []check{
+var queueChecks = []check{
 	{"line/many", 13, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", waiting, queueMany},
 	{"line/hand-over", 13, "A key goes back and forth between two waiters without either being forgotten.", waiting, queueHandOver},
 	{"line/cancelled-head", 13, "A waiter that gave up does not keep the key from those behind it.", waiting, queueCancelledHead},
 	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", waiting | expiry, queueDeadHead},
 }
 
-func queueMany(t *trial) { turns(t, 8, 3) }
+func queueMany(t *trial) { takeTurns(t, 8, 3) }
 
-func queueHandOver(t *trial) { turns(t, 2, 20) }
+func queueHandOver(t *trial) { takeTurns(t, 2, 20) }
 
-// turns has some waiters take turns.
-func turns(t *trial, waiters, each int) {
+// takeTurns has some waiters take turns.
+func takeTurns(t *trial, waiters, each int) {
 	var wg sync.WaitGroup
 	for i := range waiters {
 		b := []backend.Backend{t.b, t.peer}[i%2]

@@ -27,7 +27,7 @@ func (r reading) since(earlier reading) (least, most time.Duration) {
 	return r.Earliest.Sub(earlier.Latest), r.Latest.Sub(earlier.Earliest)
 }
 
-func clockBounds(t *storeTrial) {
+func storeClockBounds(t *storeTrial) {
 	t.create(t.key)
 	var all []reading
 	for i := range 12 { // for longer than a second, the tick of a coarse clock
@@ -52,9 +52,9 @@ func clockBounds(t *storeTrial) {
 	}
 }
 
-// clockSource delays the request of a Get, and then the answer of one. The store reads its clock
+// storeClockSource delays the request of a Get, and then the answer of one. The store reads its clock
 // between the two. A client reads its own before the first or after the second, or at both.
-func clockSource(t *storeTrial) {
+func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond
 	if before.width() < soon { // a coarse clock shows a short delay only by chance
@@ -102,7 +102,7 @@ func clockSource(t *storeTrial) {
 	}
 }
 
-func clockMoves(t *storeTrial) {
+func storeClockMoves(t *storeTrial) {
 	const by = 30 * time.Second // less than any Retain, so no sweep sees it
 	before := t.readClock(t.mine, t.key)
 	t.h.Faults.MoveClock(t.TB, raw(t.b), by)

@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-func deleteRemoves(t *storeTrial) {
+func storeDelete(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		key := t.key + r.name
 		old, neighbour := t.create(key), t.create(key+"'")
@@ -21,7 +21,7 @@ func deleteRemoves(t *storeTrial) {
 	}
 }
 
-func deleteVersion(t *storeTrial) {
+func storeDeleteVersion(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		key := t.key + r.name
 		old := t.create(key)
@@ -34,7 +34,7 @@ func deleteVersion(t *storeTrial) {
 	}
 }
 
-func deleteAtomic(t *storeTrial) {
+func storeDeleteAtomic(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		for round := range 20 {
 			key := t.key + r.name + strconv.Itoa(round)
@@ -54,7 +54,7 @@ func deleteAtomic(t *storeTrial) {
 	}
 }
 
-func deleteBatch(t *storeTrial) {
+func storeDeleteBatch(t *storeTrial) {
 	const size, every = 1024, 100
 	versions, want, removed := make(map[string]string), make(map[string]cas.Entry), 0
 	gone := t.create(t.key)

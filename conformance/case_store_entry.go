@@ -19,7 +19,7 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 	return written, repeated, err
 }
 
-func entryWrites(t *storeTrial) {
+func storeEntryWrites(t *storeTrial) {
 	t.create(t.key + "'") // a store may leave it to Swap to set itself up
 	for _, key := range oddkeys.Containing(t.key) {
 		for range 2 { // without a record, and with one
@@ -43,7 +43,7 @@ func entryWrites(t *storeTrial) {
 	}
 }
 
-func entryRefuses(t *storeTrial) {
+func storeEntryRefuses(t *storeTrial) {
 	first := t.create(t.key)
 	t.put(t.other, t.key, first, t.record(""))
 	for _, key := range []string{t.key, t.key + "'"} {

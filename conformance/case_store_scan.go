@@ -86,7 +86,7 @@ func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 	return found
 }
 
-func scanPrefix(t *storeTrial) {
+func storeScanPrefix(t *storeTrial) {
 	var keys []string
 	for _, end := range []string{"", "a", "ab", "A", "b", "%", "_", ".", "*", "/", "/a", "ä", "\xff", "\xff\xff"} {
 		keys = append(keys, t.key+end)
@@ -112,7 +112,7 @@ func scanPrefix(t *storeTrial) {
 	}
 }
 
-func scanEntries(t *storeTrial) {
+func storeScanEntries(t *storeTrial) {
 	long := t.record(`,"retired":["` + strings.Repeat("x", cas.MaxRecord-200) + `"]`)
 	want := map[string]cas.Entry{
 		t.key + "a": t.put(t.mine, t.key+"a", t.create(t.key+"a"), t.ownedRecord()),
@@ -152,7 +152,7 @@ func (t *storeTrial) scanned(err error) {
 	}
 }
 
-func scanSerial(t *storeTrial) {
+func storeScanSerial(t *storeTrial) {
 	var running atomic.Int32
 	t.scanned(t.scanFew(func(string, cas.Entry) error {
 		defer running.Add(-1)
@@ -164,7 +164,7 @@ func scanSerial(t *storeTrial) {
 	}))
 }
 
-func scanStops(t *storeTrial) {
+func storeScanStops(t *storeTrial) {
 	var calls atomic.Int32
 	stop := errors.New("the error of visit")
 	err := t.scanFew(func(string, cas.Entry) error { calls.Add(1); return stop })
@@ -176,7 +176,7 @@ func scanStops(t *storeTrial) {
 	}
 }
 
-func scanReentrant(t *storeTrial) {
+func storeScanReentrant(t *storeTrial) {
 	blocked := errors.New("blocked")
 	err := t.scanFew(func(key string, e cas.Entry) error {
 		goroutine, answer := make(chan []byte, 1), make(chan error, 1)
@@ -218,7 +218,7 @@ func waitsForMutex(goroutine []byte) bool {
 	return true
 }
 
-func scanLimit(t *storeTrial) {
+func storeScanLimit(t *storeTrial) {
 	t.create(t.key)
 	t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
 	const limit = budget - waitLimit
@@ -233,7 +233,7 @@ func scanLimit(t *storeTrial) {
 	}
 }
 
-func pageOwned(t *storeTrial) {
+func storePageOwned(t *storeTrial) {
 	t.create(t.key + "a")
 	want := t.put(t.mine, t.key+"b", cas.Entry{}, t.ownedRecord())
 	t.create(t.key + "c")
@@ -245,7 +245,7 @@ func pageOwned(t *storeTrial) {
 	}
 }
 
-func scanAll(t *storeTrial) {
+func storeScanAll(t *storeTrial) {
 	e := t.enumerators()[0] // the one that the backend uses
 	written := t.fill()
 	left, removers := maps.Clone(written), t.removers(t.mine)

@@ -15,9 +15,9 @@ func (t *storeTrial) turnOf(waiter string) []byte {
 	return t.record(fmt.Sprintf(`,"queue":[%q],"turn":%s`, waiter, t.period()))
 }
 
-// watchWakes allows what the contract does: Watch may fail, as before a listener is ready, and may
+// storeWatchWakes allows what the contract does: Watch may fail, as before a listener is ready, and may
 // miss a change. It can't be of use if it does so every time.
-func watchWakes(t *storeTrial) {
+func storeWatchWakes(t *storeTrial) {
 	const tries = 3
 	last, missed := t.create(t.key), 0
 	var failure error
@@ -43,7 +43,7 @@ func watchWakes(t *storeTrial) {
 	t.notChecked(fmt.Sprintf("Watch fails, so waiters poll: %v", failure))
 }
 
-func watchContext(t *storeTrial) {
+func storeWatchContext(t *storeTrial) {
 	last, waiter := t.create(t.key), crand.Text()[:22]
 	for n := range 3 { // the first may fail at once, while a listener starts
 		ctx, cancel := endings[n%len(endings)].begin(t.ctx)

@@ -10,7 +10,7 @@ var tokensChecks = []check{
 	{"tokens/over-release", 5, "A hold's token is larger than those of all earlier holds of the key, which were released.", fencing, tokensOverRelease},
 	{"tokens/over-expiry", 5, "A hold's token is larger than those of all earlier holds of the key, which ran out.", fencing | expiry, tokensOverExpiry},
 	{"tokens/over-repeats", 5, "A hold's token is larger than those of all earlier holds of the key, whatever was refused or repeated between.", fencing, tokensOverRepeats},
-	{"tokens/floor", 5, "A new grant is at least the floor asked for, and above all earlier tokens even if the floor is not.", fencing, tokenFloor},
+	{"tokens/floor", 5, "A new grant is at least the floor asked for, and above all earlier tokens even if the floor is not.", fencing, tokensFloor},
 	{"tokens/exact", 5, "Tokens of sixteen digits are exact.", fencing, tokensExact},
 	{"tokens/fast-clock", 5, "Tokens rise whatever a client's clock says.", fencing, tokensFastClock},
 }
@@ -65,7 +65,7 @@ func tokensOverRepeats(t *trial) {
 	}
 }
 
-func tokenFloor(t *trial) {
+func tokensFloor(t *trial) {
 	want := t.lease(long)
 	want.Token = 1 << 40
 	last := rising(t, t.b, want, want.Token-1)

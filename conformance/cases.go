@@ -7,7 +7,7 @@ func checks() []check {
 	return slices.Concat(
 		termChecks, // first: if no term ends, the other cases that need that are skipped
 		exclusionChecks, keysChecks, ownersChecks, acquireChecks, renewChecks, releaseChecks, tokensChecks,
-		raiseChecks, inputChecks, errorsChecks, cancelChecks, waitChecks, lineChecks, historyChecks, inspectChecks,
+		raiseChecks, inputChecks, errorsChecks, cancelChecks, waitChecks, queueChecks, historyChecks, inspectChecks,
 		revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
 		minorityChecks, forgetChecks, clockChecks,

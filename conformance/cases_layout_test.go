@@ -10,17 +10,19 @@ import (
 
 // The package's doc promises that an id leads to its source.
 func TestCasesAreInTheFilesOfTheirGroups(t *testing.T) {
+	spelling := strings.NewReplacer("line/", "queue", "/", "", "-", "")
 	for _, g := range groupsOf(append(storeChecks(), checks()...)) {
 		stem := "case_" + g.name
 		table := sourceOf(t, stem+".go")
 		functions := table + sourceOf(t, stem+"_*.go")
 		for _, c := range g.cases {
-			row := regexp.MustCompile(`(?m)"` + c.id + `", .*, (\w+)[})],$`).FindStringSubmatch(table)
+			name := spelling.Replace(c.id)
+			row := regexp.MustCompile(`"` + c.id + `", .*, ((?i)` + name + `)[})],\n`).FindStringSubmatch(table)
 			switch {
 			case row == nil:
-				t.Errorf("%s.go has no row for %s that ends with the name of a function", stem, c.id)
+				t.Errorf("%s.go has no row for %s whose function is named after that id", stem, c.id)
 			case !strings.Contains(functions, "\nfunc "+row[1]+"("):
-				t.Errorf("%s runs %s, which is neither in %s.go nor in %[3]s_*.go", c.id, row[1], stem)
+				t.Errorf("%s runs %s, which is neither in %s.go nor in %s_*.go", c.id, row[1], stem, stem)
 			}
 		}
 	}
