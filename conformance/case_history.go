@@ -99,7 +99,7 @@ func (p *player) play() {
 		case err == nil:
 			n++
 			p.hold(want, got, p.forgets && n%2 == 0)
-		case !errors.Is(err, backend.ErrHeld), want.Ticket != "": // a place in the queue is owed too
+		case !errors.Is(err, backend.ErrHeld), want.Ticket != "": // a queue entry has to be released too
 			p.t.undo(p.b, want)
 		}
 	}

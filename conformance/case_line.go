@@ -51,7 +51,7 @@ func queueCancelledHead(t *trial) {
 	time.Sleep(50 * time.Millisecond)
 	second := t.waiters.queue(t.b, long, 0)
 	cancel()
-	wg.Wait() // gone, and its place given up
+	wg.Wait() // gone, and its queue entry released
 	t.release(t.b, held)
 	t.release(t.b, t.waiters.served(second, waitLimit))
 	t.free()

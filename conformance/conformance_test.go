@@ -46,7 +46,7 @@ func hinting(every time.Duration) backend.Backend {
 			return backend.Lease{}, err
 		}
 		if want.Ticket == "" {
-			want.Ticket = "a place"
+			want.Ticket = "a ticket"
 		}
 		select {
 		case <-ctx.Done():

@@ -87,7 +87,7 @@ var shareFaults = []planted{
 			return backend.Lease{}, ctx.Err()
 		}
 	}},
-	{fault: "a writer's place that outlives it", id: "share/writer-leaves", plant: func(f *faulty) {
+	{fault: "a writer's queue entry that outlives it", id: "share/writer-leaves", plant: func(f *faulty) {
 		leaveGhost(f, func(l backend.Lease) backend.Lease {
 			if !l.Reader {
 				l.Owner += "'"

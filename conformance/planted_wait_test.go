@@ -129,7 +129,7 @@ var waitFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a place in the queue that outlives its waiter", id: "line/cancelled-head", plant: func(f *faulty) {
+	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faulty) {
 		leaveGhost(f, func(l backend.Lease) backend.Lease {
 			l.Owner += "'" // out of reach of the Release
 			return l
@@ -143,7 +143,7 @@ var waitFaults = []planted{
 	}},
 }
 
-// leaveGhost leaves one in line in the place of each that was cancelled.
+// leaveGhost leaves a queue entry behind for each Wait that was cancelled.
 func leaveGhost(f *faulty, ghost func(backend.Lease) backend.Lease) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

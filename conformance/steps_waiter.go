@@ -41,7 +41,7 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 			t.fits(want, got)
 			return got, nil
 		}
-		// After a refusal nothing is owed but, when giving up, the place in the queue.
+		// A refusal needs no Release, unless the waiter gives up and has a queue entry.
 		refused := errors.Is(err, backend.ErrHeld)
 		if !refused || ctx.Err() != nil {
 			t.undo(b, want)

@@ -185,7 +185,7 @@ func Loads() []Load {
 		warmUp: 10 * time.Second, length: 15 * time.Second,
 		bounds: Figures{Share: 1, Requests: idleRequests},
 	}, {
-		// Each call that gives up leaves a request in doubt or a place in a queue, and releases it.
+		// Each call that gives up leaves a request in doubt or a queue entry, and releases it.
 		Name:  "1000 waiters that give up",
 		Heavy: true,
 		groups: []group{
