@@ -20,6 +20,24 @@
 //
 // A run ends with a report of the laws that are kept and of those that were not checked. If the machine
 // stalls so that a case can't be judged, the case says so and does not blame the backend.
+//
+// # Finding a case
+//
+// The id leads to the source: renew/after-expiry is listed at the top of case_renew.go, and its
+// function is renewAfterExpiry. A large group continues in files such as case_store_scan.go.
+//
+//	run*.go              schedules the cases, and repeats or abandons them
+//	cases.go             the order of the groups
+//	case_*.go            the cases; case_store*.go check a cas.Store
+//	steps_*.go           the steps that cases share
+//	trial*.go            one run of a case: its clients, basic calls and failures
+//	internal/layercheck  the checks of CheckLayer
+//	internal/history     records calls, judges their order, and draws them
+//	internal/report      the laws, their verdicts, and the report
+//	internal/stall       detects stalls of the machine
+//	internal/oddkeys     keys that are easy to confuse
+//
+// The suite's own tests plant faults (planted*_test.go) in fake backends (fake_*_test.go).
 package conformance
 
 import "testing"
