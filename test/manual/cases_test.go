@@ -57,7 +57,7 @@ func TestCatalogueNamesATestForEveryKnownFailure(t *testing.T) {
 
 // The laws have the same names in the same order in the suite's report.
 func TestLawsAreThoseOfTheSuite(t *testing.T) {
-	source, err := os.ReadFile(filepath.Join(root, "conformance", "laws.go"))
+	source, err := os.ReadFile(filepath.Join(root, "conformance", "internal", "report", "laws.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
