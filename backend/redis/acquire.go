@@ -41,7 +41,9 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
 	case r.outcome == succeeded:
-		want.Token, want.First, want.Shared = r.token, r.first, r.shared
+		want.Token = r.token
+		want.First = r.first
+		want.Shared = r.shared
 		return want, nil
 	}
 	b.undoStrayAcquire(want)
@@ -62,8 +64,10 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
 	want = want.Started()
 	if s.mayShare(ctx) {
-		if p, sent := s.acquirePart(want, value), time.Now(); p != nil {
-			if s.share(ctx, p); p.decided() {
+		if p := s.acquirePart(want, value); p != nil {
+			sent := time.Now()
+			s.share(ctx, p)
+			if p.decided() {
 				return s.acquireReply(p, want, sent)
 			}
 		}
@@ -78,7 +82,8 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
 	switch {
 	case s.guard != nil:
-		r, err = s.acquireGuarded(ctx, want, value, keys, append(make([]any, 0, 8), args...), entry) // a copy, so that args stays on the stack
+		copied := append(make([]any, 0, 8), args...) // so that args stays on the stack
+		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
 	case s.hinted:
 		queue, turn := s.queueKeys(want.Key)
 		r, err = s.runScript(ctx, acquireInTurnScript, append(keys, queue, turn), value, append(args, entry)...)
@@ -94,7 +99,8 @@ func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 // withProposal fills in the token of a grant that has the proposed one.
 func (r reply) withProposal(want backend.Lease) reply {
 	if r.outcome == asProposed {
-		r.outcome, r.token = succeeded, backend.Token(want.Start.UnixMicro())
+		r.outcome = succeeded
+		r.token = backend.Token(want.Start.UnixMicro())
 	}
 	return r
 }
@@ -106,7 +112,8 @@ func (b *Backend) undoStrayAcquire(want backend.Lease) {
 		b.server.owners.drop(want)
 		return
 	}
-	want.Token, want.Ticket = 0, "" // without a ticket, its entry in the queue stays
+	want.Token = 0
+	want.Ticket = "" // without a ticket, its entry in the queue stays
 	b.server.owners.update(want, func(s *ownerState) { s.ticket = "" })
 	b.releaseInBackground(want)
 }

@@ -67,11 +67,18 @@ func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	return stamps, nil
 }
 
+// mayProbe reports whether the server is expected to accept one MGET for keys.
+func (s *server) mayProbe(keys []string) bool {
+	if refused := s.mgetRefused.Load(); refused != nil && time.Since(*refused) < probePause {
+		return false
+	}
+	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }
+	return s.Routing() != client.OneSlot || !slices.ContainsFunc(keys, inOtherSlot)
+}
+
 func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	s := b.server
-	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }
-	if refused := s.mgetRefused.Load(); !b.Batches(b) || refused != nil && time.Since(*refused) < probePause ||
-		s.Routing() == client.OneSlot && slices.ContainsFunc(keys, inOtherSlot) {
+	if !b.Batches(b) || !s.mayProbe(keys) {
 		return nil, errors.ErrUnsupported
 	}
 	if err := s.Begin(); err != nil {

@@ -28,7 +28,8 @@ func (e *entries) add(l backend.Lease, id, text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.m == nil {
-		e.m, e.failed = make(map[ownerID]entry), make(map[string]backend.Lease)
+		e.m = make(map[ownerID]entry)
+		e.failed = make(map[string]backend.Lease)
 	}
 	e.m[idOf(l)] = entry{id, text}
 }
@@ -57,7 +58,8 @@ func (e *entries) keep(l backend.Lease) {
 	}
 	l.Token = 0
 	e.failed[one.id] = l
-	id, all := one.id, weak.Make(e) // the timer must not keep a closed Backend in memory
+	id := one.id
+	all := weak.Make(e) // the timer must not keep a closed Backend in memory
 	time.AfterFunc(keptFor, func() {
 		if e := all.Value(); e != nil {
 			l, _ := e.kept(id)

@@ -24,7 +24,8 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 	if err == nil {
 		defer b.server.Done()
 		var id string
-		if id, err = b.identity(ctx); err == nil {
+		id, err = b.identity(ctx)
+		if err == nil {
 			return id, nil
 		}
 	}
@@ -39,7 +40,8 @@ func (b *Backend) identity(ctx context.Context) (string, error) {
 	p := b.guard.Fresh()
 	if p == nil {
 		var err error
-		if p, err = client.Await(ctx, b.server.Client, b.guard.Identify); err != nil {
+		p, err = client.Await(ctx, b.server.Client, b.guard.Identify)
+		if err != nil {
 			return "", err
 		}
 	}
@@ -91,7 +93,10 @@ func (b *Backend) Shares() bool { return false }
 // warnIfUnfit logs a warning if the server may lose locks. It checks once, concurrently with the
 // first acquire.
 func (b *Backend) warnIfUnfit(ctx context.Context) {
-	if b.checked.Load() || !b.checked.CompareAndSwap(false, true) || b.server.Begin() != nil {
+	if b.checked.Load() || !b.checked.CompareAndSwap(false, true) {
+		return
+	}
+	if b.server.Begin() != nil {
 		return
 	}
 	ctx = context.WithoutCancel(ctx)

@@ -14,11 +14,14 @@ import (
 // one slot. A key with '}' but without a tag can't be a tag; a number of the same slot is
 // used in its place.
 func sideKey(kind, key string) string {
-	tag, rest := key, ""
+	tag := key
+	rest := ""
 	if t, ok := hashTag(key); ok {
-		tag, rest = t, key
+		tag = t
+		rest = key
 	} else if strings.Contains(key, "}") {
-		tag, rest = slotTag(key), key
+		tag = slotTag(key)
+		rest = key
 	}
 	return "distmutex:1:" + kind + "\x00{" + tag + "}\x00" + rest
 }

@@ -30,7 +30,8 @@ type batch struct {
 
 // Command implements client.Batch.
 func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder {
-	keys, args := len(parts[0].Keys), len(parts[0].Args)
+	keys := len(parts[0].Keys)
+	args := len(parts[0].Args)
 	all := append(make([]any, 0, 8+len(parts)*(keys+args)), "evalsha", b.script.hash, 0)
 	for k := range keys {
 		for _, p := range parts {
@@ -39,10 +40,12 @@ func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder 
 	}
 	marker := ""
 	if b.process != nil {
-		all[1], marker = b.process.ManyScript, b.process.Marker
+		all[1] = b.process.ManyScript
+		marker = b.process.Marker
 		all = append(all, guard.MarkerKey)
 	} else if _, sent := b.server.sentScripts.LoadOrStore(b.script.hash, true); !sent || b.byText {
-		all[0], all[1] = "eval", b.script.text
+		all[0] = "eval"
+		all[1] = b.script.text
 	}
 	all[2] = len(all) - 3
 	switch b.script {
@@ -108,7 +111,8 @@ func (p *part) read(err error) (again bool) {
 	case !client.IsReply(err):
 		p.err = err
 	case isNoScript(err) && b.process == nil && !b.byText:
-		b.byText, again = true, true
+		b.byText = true
+		again = true
 		p.Batch = b
 	}
 	if !p.decided() && p.value.written.Load() > 0 {
@@ -153,7 +157,8 @@ func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
 		case s.guard.Uncounted(p, time.Now()) != nil:
 			return nil // a quarantined server grants nothing new
 		default:
-			b.process, keys = p, append(keys, turnKey(want.Key))
+			b.process = p
+			keys = append(keys, turnKey(want.Key))
 		}
 	}
 	return newPart(b, value, keys, value, want.Start.UnixMicro())

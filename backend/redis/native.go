@@ -35,7 +35,8 @@ func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cm
 	defer node.Detecting.Store(false)
 	// The owner does not exist, so the trials change nothing. A real owner would appear in the
 	// error of a server that lacks the command.
-	nobody, found := crand.Text(), client.NativeDelete{ClosedConns: node.ClosedConns()}
+	nobody := crand.Text()
+	found := client.NativeDelete{ClosedConns: node.ClosedConns()}
 	trials := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
 	if err := s.Do(ctx, append(cmds, trials...)...); err != nil {
 		return err

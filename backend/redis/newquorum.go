@@ -107,7 +107,8 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	for i, g := range guard.New(servers) {
 		b := nodes[i]
 		base := scripted{server: b.server, guard: g}
-		b.guard, b.protocol = g, base
+		b.guard = g
+		b.protocol = base
 		if queues && b.server.Single() {
 			b.protocol = queue{base}
 		}

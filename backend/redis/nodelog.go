@@ -65,23 +65,28 @@ func (l *nodeLog) record(s backend.NodeState) {
 // write logs the last state of a server. Unless that is settled, a server that is in use gets a
 // warning too. The caller holds l.mu.
 func (l *nodeLog) write(n *nodeLines, settled bool) {
-	text, level, args := "distmutex: a lock server is in use again", slog.LevelInfo, []any{"server", n.last.Name}
+	text := "distmutex: a lock server is in use again"
+	level := slog.LevelInfo
+	args := []any{"server", n.last.Name}
 	if n.last.Aside {
-		text, level = "distmutex: a lock server is set aside", slog.LevelWarn
+		text = "distmutex: a lock server is set aside"
+		level = slog.LevelWarn
 		if n.last.Err == nil {
 			text += ": it does not answer"
 		} else {
 			args = append(args, "error", n.last.Err)
 		}
 	} else if !settled {
-		text, level = "distmutex: a lock server is set aside now and then", slog.LevelWarn
+		text = "distmutex: a lock server is set aside now and then"
+		level = slog.LevelWarn
 	}
 	if n.changes > 1 {
 		args = append(args, "changes", n.changes)
 	}
 	l.log.Log(context.Background(), level, text, args...)
 	n.lines++
-	n.changes, n.inUse = 0, settled && !n.last.Aside
+	n.changes = 0
+	n.inUse = settled && !n.last.Aside
 	switch {
 	case l.closed:
 	case n.minute == nil:

@@ -115,7 +115,8 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 	err = b.checkAtOpen(ctx)
 	switch quarantine := b.server.quarantine != nil; {
 	case quarantine && err == nil:
-		if err = b.server.probeQuarantine(ctx); err != nil {
+		err = b.server.probeQuarantine(ctx)
+		if err != nil {
 			err = fmt.Errorf("identify %s: %w", b.Name(), err)
 		}
 	case !quarantine && errors.Is(err, guard.ErrEviction):
@@ -165,7 +166,8 @@ func (b *Backend) checkServer(ctx context.Context) error {
 	case errors.Is(err, goredis.Nil):
 		return fmt.Errorf("the sentinels know no primary of the name in the URL: %w", err)
 	case err == nil && mode == "cluster":
-		if text, err := b.server.Redis.ClusterInfo(ctx).Result(); err == nil && guard.Info(text).Field("cluster_size") != "1" {
+		text, err := b.server.Redis.ClusterInfo(ctx).Result()
+		if err == nil && guard.Info(text).Field("cluster_size") != "1" {
 			b.warn(ctx, client.ErrClusterNode) // not an error: all of a program's locks may be on this server
 		}
 	}

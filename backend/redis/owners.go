@@ -100,7 +100,8 @@ func (o *owners) state(l backend.Lease) ownerState {
 func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	id, life := idOf(l), o.lateWindow(l)
+	id := idOf(l)
+	life := o.lateWindow(l)
 	s := o.m[id]
 	if s != nil {
 		s.expiry.Reset(life)

@@ -32,7 +32,8 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 		params := strings.Split(query, "&")
 		for _, param := range params {
 			name, value, _ := strings.Cut(param, "=")
-			switch known, err := opts.setParam(name, value); {
+			known, err := opts.setParam(name, value)
+			switch {
 			case err != nil:
 				return nil, nil, invalidParam(i, name, err)
 			case !known:

@@ -74,7 +74,8 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 	if !p.InCluster() {
 		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))
 	}
-	if done, err := p.deleteNatively(ctx, held, value, wake...); done || err != nil {
+	done, err := p.deleteNatively(ctx, held, value, wake...)
+	if done || err != nil {
 		return reply{outcome: succeeded}, err
 	}
 	r, err := p.ifOwned(ctx, held, "del", held.Key)

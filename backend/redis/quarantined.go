@@ -39,8 +39,10 @@ func (s scripted) quarantined(ctx context.Context) error {
 			return nil
 		}
 		sent := time.Now()
-		keys, args := slices.Repeat([]string{guard.MarkerKey}, 7), []any{0, 0, 0, 0, 0, "", p.Marker, "1"}
-		switch r, err := s.runOn(ctx, p, guardedScript.forms, keys, &secret{}, args); {
+		keys := slices.Repeat([]string{guard.MarkerKey}, 7)
+		args := []any{0, 0, 0, 0, 0, "", p.Marker, "1"}
+		r, err := s.runOn(ctx, p, guardedScript.forms, keys, &secret{}, args)
+		switch {
 		case err != nil:
 			return err
 		case r.outcome == serverChanged:

@@ -26,7 +26,8 @@ func (l *quarantineLog) noteAside(id string, why *quorum.UncountedError) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if until := time.Now().Add(why.Left); until.After(l.until) {
-		l.last, l.until = id, until
+		l.last = id
+		l.until = until
 	}
 	if !l.aside.Swap(true) {
 		l.changes.note(backend.NodeState{Name: l.server, Aside: true, Err: why})

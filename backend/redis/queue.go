@@ -48,7 +48,8 @@ func (q queue) release(ctx context.Context, held backend.Lease, value *secret, t
 		if held.Token == 0 { // a failed attempt that has not waited
 			return q.releaseByScript(ctx, held, value, tombstone)
 		}
-		if done, err := q.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
+		done, err := q.releaseUnawaited(ctx, held, value, tombstone)
+		if done || err != nil {
 			return reply{outcome: succeeded}, err
 		}
 	}
@@ -110,7 +111,8 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 		if !w.Live() {
 			r.position = -1 // without notifications, it polls often
 		}
-		switch turn, err := awaitTurn(ctx, w, &r, r.pollDelay()); {
+		turn, err := awaitTurn(ctx, w, &r, r.pollDelay())
+		switch {
 		case err != nil:
 			return seen, err
 		case turn:

@@ -92,7 +92,9 @@ func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []an
 // readArgs returns the ARGV of lua/read.lua after the owner. came is when the caller began to wait.
 func (p readers) readArgs(verb string, want backend.Lease, inLine string, came int64) []any {
 	twins := quorum.Twins(want.Owner)
-	if verb == "acquire" && want.Token > 0 && want.Ticket == "" && (p.guard != nil || len(twins) > 0) {
+	inQuorum := p.guard != nil || len(twins) > 0
+	holdsElsewhere := want.Token > 0 && want.Ticket == ""
+	if verb == "acquire" && inQuorum && holdsElsewhere {
 		verb = "repair" // only a quorum may pass the waiters with a floor
 	}
 	ids := make([]string, len(twins))
@@ -114,7 +116,8 @@ func cameAt(ticket string) int64 {
 }
 
 func (p readers) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
-	keys, args := p.admissionKeys(want.Key), p.readArgs("acquire", want, "", cameAt(want.Ticket))
+	keys := p.admissionKeys(want.Key)
+	args := p.readArgs("acquire", want, "", cameAt(want.Ticket))
 	if p.guard != nil {
 		return p.runGuarded(ctx, want, value, guardedCall{readScript.forms, readScript, keys, args, []string{guard.MarkerKey}})
 	}

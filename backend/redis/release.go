@@ -94,7 +94,8 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 
 // release wakes all waiters. A single server uses handoff.release instead: see protocol.go.
 func (s scripted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
-	if done, err := s.releaseUnawaited(ctx, held, value, tombstone); done || err != nil {
+	done, err := s.releaseUnawaited(ctx, held, value, tombstone)
+	if done || err != nil {
 		return reply{outcome: succeeded}, err
 	}
 	return s.releaseByScript(ctx, held, value, tombstone)
@@ -132,7 +133,8 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 	if b.server.Begin() != nil {
 		return
 	}
-	owners, done := &b.server.owners, make(chan struct{})
+	owners := &b.server.owners
+	done := make(chan struct{})
 	last := owners.state(l).abandoned
 	owners.update(l, func(s *ownerState) { s.abandoned = done })
 	go func() {

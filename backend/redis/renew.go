@@ -59,7 +59,8 @@ func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, e
 	if !s.mayShare(ctx) {
 		return reply{}, nil
 	}
-	b, value := batch{server: s.server, script: &renewManyScript, ttl: held.TTL}, s.value(held)
+	b := batch{server: s.server, script: &renewManyScript, ttl: held.TTL}
+	value := s.value(held)
 	p := newPart(b, value, []string{held.Key, counterKey(held.Key)}, value, int64(held.Token))
 	s.share(ctx, p)
 	return p.reply, p.err

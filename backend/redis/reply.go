@@ -113,7 +113,9 @@ func (f forms) parse(values []any) (reply, error) {
 			return reply{}, err
 		}
 	}
-	if len(form.fields) > 0 && r.outcome == succeeded && (r.token == 0 || r.first > r.token) {
+	isGrant := len(form.fields) > 0 && r.outcome == succeeded
+	badToken := r.token == 0 || r.first > r.token
+	if isGrant && badToken {
 		return reply{}, fmt.Errorf("%w: a grant without a token, or with one below its first", errReply)
 	}
 	return r, nil

@@ -36,7 +36,8 @@ func (s *secret) answered() { s.written.Add(-1) }
 // it was sent twice and answered once, or sent and not answered, or abandoned.
 func (s *secret) mayArrive(err error) bool {
 	n := s.written.Load()
-	return n > 1 || n == 1 && err != nil && !client.IsReply(err) || client.Abandoned(err) != nil
+	unanswered := n == 1 && err != nil && !client.IsReply(err)
+	return n > 1 || unanswered || client.Abandoned(err) != nil
 }
 
 // unsent reports whether the command that ended with err never left this process, and never

@@ -53,11 +53,14 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	}
 	replicas := 0
 	if s.replicas > 0 && script.replicated != nil {
-		script, replicas = *script.replicated, s.replicas
+		script = *script.replicated
+		replicas = s.replicas
 	}
-	command, body := any("evalsha"), script.hash
+	command := any("evalsha")
+	body := script.hash
 	if _, sent := s.sentScripts.LoadOrStore(script.hash, true); !sent {
-		command, body = "eval", script.text
+		command = "eval"
+		body = script.text
 	}
 	values, err := s.sendScript(ctx, command, body, keys, owner, args, replicas)
 	if isNoScript(err) {

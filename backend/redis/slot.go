@@ -22,7 +22,8 @@ func slotTag(key string) string { return strconv.Itoa(slotTags()[slot(key)]) }
 
 var slotTags = sync.OnceValue(func() []int {
 	tags := make([]int, slots)
-	for n, left := 1, slots; left > 0; n++ {
+	left := slots
+	for n := 1; left > 0; n++ {
 		if s := slot(strconv.Itoa(n)); tags[s] == 0 {
 			tags[s] = n
 			left--

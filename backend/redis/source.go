@@ -56,7 +56,8 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 	err := ctx.Err()
 	if err == nil {
 		var token backend.Token
-		if token, err = t.draw(ctx, key, floor); err == nil {
+		token, err = t.draw(ctx, key, floor)
+		if err == nil {
 			return token, nil
 		}
 	}

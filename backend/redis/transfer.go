@@ -35,6 +35,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		b.undoStrayAcquire(to)
 		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, backend.ErrLost)
 	}
-	to.Token, to.First = r.token, r.token
+	to.Token = r.token
+	to.First = r.token
 	return to, nil
 }

@@ -78,7 +78,8 @@ func New(c Config) *Subscriber {
 		c.Heartbeat = heartbeat
 	}
 	s := &Subscriber{Config: c, wanted: make(chan struct{}, 1)}
-	s.channels, s.addresses = make(map[string]*channel), make(map[string]*Waiter)
+	s.channels = make(map[string]*channel)
+	s.addresses = make(map[string]*Waiter)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -104,7 +105,10 @@ func (c *channel) wakeAll() {
 func (s *Subscriber) run() {
 	end, again := s.serve(func() {})
 	for again {
-		s.each(func(c *channel) { c.asked, c.live = false, false })
+		s.each(func(c *channel) {
+			c.asked = false
+			c.live = false
+		})
 		end, again = s.serve(end)
 	}
 	end()
@@ -120,8 +124,15 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	endLast()
 	var heard atomic.Bool
 	received := make(chan struct{})
-	go func() { defer close(received); s.receive(ctx, ps, &heard) }()
-	end = func() { cancel(); ps.Close(); <-received }
+	go func() {
+		defer close(received)
+		s.receive(ctx, ps, &heard)
+	}()
+	end = func() {
+		cancel()
+		ps.Close()
+		<-received
+	}
 
 	tick := time.NewTicker(s.Heartbeat)
 	defer tick.Stop()
@@ -142,10 +153,12 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 				_ = ps.Unsubscribe(ctx, idle...)
 			}
 			silent := !heard.Swap(false)
-			if pinged && silent || s.ClosedConns() != connections {
+			unanswered := pinged && silent
+			if unanswered || s.ClosedConns() != connections {
 				return end, true // another server may answer at the address by now
 			}
-			if pinged = silent; silent {
+			pinged = silent
+			if silent {
 				_ = ps.Ping(ctx)
 			}
 		}
@@ -169,7 +182,10 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard *ato
 			return
 		}
 		missed := false // log the failure only if somebody is waiting
-		s.each(func(c *channel) { c.live, missed = false, missed || len(c.waiters) > 0 })
+		s.each(func(c *channel) {
+			c.live = false
+			missed = missed || len(c.waiters) > 0
+		})
 		if missed && !s.failed.Swap(true) {
 			s.Log.WarnContext(ctx, "distmutex: can't subscribe to notifications, so waiters poll", "server", s.Name, "error", err)
 		}
@@ -185,8 +201,10 @@ func (s *Subscriber) deliver(received any) {
 			s.confirm(m.Channel)
 		}
 	case *goredis.Message:
-		if told := s.tell(Message{m.Channel, m.Payload}); !told && s.Undelivered != nil {
-			s.Undelivered(Message{m.Channel, m.Payload})
+		message := Message{m.Channel, m.Payload}
+		told := s.tell(message)
+		if !told && s.Undelivered != nil {
+			s.Undelivered(message)
 		}
 	}
 }

@@ -37,14 +37,17 @@ func mergeParts(ctx context.Context, parts []*Part) (cmds []goredis.Cmder) {
 	for _, p := range parts {
 		i := slices.IndexFunc(groups, func(g []*Part) bool { return len(g) < maxParts && g[0].Batch == p.Batch })
 		if i < 0 {
-			i, groups = len(groups), append(groups, nil)
+			i = len(groups)
+			groups = append(groups, nil)
 		}
 		groups[i] = append(groups[i], p)
 	}
 	for _, group := range groups {
 		cmd := group[0].Batch.Command(ctx, group)
 		for i, p := range group {
-			p.Cmd, p.Index, p.Size = cmd, i, len(group)
+			p.Cmd = cmd
+			p.Index = i
+			p.Size = len(group)
 		}
 		cmds = append(cmds, cmd)
 	}

@@ -111,9 +111,13 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 // CredentialsLapsed reports whether err says that credentials which have worked have expired, or
 // that new ones could not be fetched. A fixed password does neither.
 func (c *Client) CredentialsLapsed(err error) bool {
+	if !c.accepted.Load() {
+		return false
+	}
 	// go-redis has no types for the failures of a provider.
 	unfetched := strings.Contains(err.Error(), "failed to resolve credentials") || strings.Contains(err.Error(), "streaming credentials")
-	return c.accepted.Load() && (unfetched || goredis.IsAuthError(err) && hasProvider(c.Redis))
+	expired := goredis.IsAuthError(err) && hasProvider(c.Redis)
+	return unfetched || expired
 }
 
 func hasProvider(client goredis.UniversalClient) bool {
@@ -157,7 +161,8 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 
 // Drain refuses new calls, and waits until ctx ends for those in progress.
 func (c *Client) Drain(ctx context.Context) error {
-	if c.calls.Close(); c.calls.Wait(ctx) > 0 {
+	c.calls.Close()
+	if c.calls.Wait(ctx) > 0 {
 		return fmt.Errorf("close %s: calls are still in progress: %w", c.Name, ctx.Err())
 	}
 	return nil

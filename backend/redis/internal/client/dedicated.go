@@ -73,7 +73,8 @@ func (d *dedicatedConn) take() *dedicatedClient {
 	}
 	if d.client == nil {
 		o := d.options()
-		o.PipelinePoolSize, o.MinIdleConns = -1, 0         // one connection, for pipelines too
+		o.PipelinePoolSize = -1 // one connection, for pipelines too
+		o.MinIdleConns = 0
 		o.ReadBufferSize, o.WriteBufferSize = 4<<10, 4<<10 // its messages are short
 		client := &dedicatedClient{Client: goredis.NewClient(o)}
 		client.open, client.cancel = context.WithCancel(context.Background())

@@ -87,7 +87,10 @@ func IsReadOnly(err error) bool {
 // IsRedirect reports whether a node of a cluster refused a command because some of its keys are, or
 // may be, on another node.
 func IsRedirect(err error) bool {
-	return err != nil && (goredis.HasErrorPrefix(err, "ASK ") || goredis.HasErrorPrefix(err, "MOVED") || goredis.HasErrorPrefix(err, "TRYAGAIN"))
+	if err == nil {
+		return false
+	}
+	return goredis.HasErrorPrefix(err, "ASK ") || goredis.HasErrorPrefix(err, "MOVED") || goredis.HasErrorPrefix(err, "TRYAGAIN")
 }
 
 // IsDial reports whether err says that no connection could be made.

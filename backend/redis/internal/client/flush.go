@@ -30,7 +30,10 @@ func (f *flusher) flush(calls *inflight.Counter, server *goredis.Client, pipelin
 	if stats.IdleConns == 0 {
 		return
 	}
-	if _, active := f.active.LoadOrStore(server, nil); active || !calls.Begin() {
+	if _, active := f.active.LoadOrStore(server, nil); active {
+		return
+	}
+	if !calls.Begin() {
 		return
 	}
 	go func() {

@@ -88,9 +88,11 @@ func (p *pipeline) send(execute executor, pipelined bool) {
 	}
 	var ctx context.Context = loneContext{p}
 	if len(p.requests) > 1 { // no caller's context may end the requests of the others
-		ctx, pipelined = context.WithoutCancel(ctx), true
+		ctx = context.WithoutCancel(ctx)
+		pipelined = true
 	}
-	if cmds = append(cmds, mergeParts(ctx, parts)...); len(cmds) > 0 {
+	cmds = append(cmds, mergeParts(ctx, parts)...)
+	if len(cmds) > 0 {
 		execute(ctx, cmds, pipelined)
 	}
 }

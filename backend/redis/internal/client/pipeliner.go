@@ -50,7 +50,8 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 	if client := p.takeDedicated(); client != nil {
 		defer p.releaseDedicated()
 		began := time.Now()
-		if intact := p.dedicated.do(ctx, client, cmds); !intact && time.Since(began) >= suspectAfter {
+		intact := p.dedicated.do(ctx, client, cmds)
+		if !intact && time.Since(began) >= suspectAfter {
 			p.flushIdle()
 		}
 		return nil
@@ -109,8 +110,10 @@ func (p *pipeliner) add(r request) *pipeline {
 	last := p.waiting[len(p.waiting)-1]
 	last.requests = append(last.requests, r)
 	p.requests++
+	nothingToWaitFor := p.inFlight <= p.overdue
+	worthSending := p.inFlight < maxInFlight && len(last.requests) >= worthAnother
 	switch {
-	case p.inFlight <= p.overdue || p.inFlight < maxInFlight && len(last.requests) >= worthAnother:
+	case nothingToWaitFor || worthSending:
 		p.startSending()
 	case len(last.requests) == 1 && len(p.waiting) == 1:
 		p.resetLate()
@@ -188,7 +191,8 @@ func (p *pipeliner) next(answered int) *pipeline {
 	next := p.waiting[0]
 	p.lastSize = len(next.requests)
 	p.waiting[0] = nil // free its memory before that of the others
-	if p.waiting = p.waiting[1:]; len(p.waiting) > 0 {
+	p.waiting = p.waiting[1:]
+	if len(p.waiting) > 0 {
 		p.resetLate()
 	}
 	return next

@@ -45,7 +45,9 @@ func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *gore
 func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
 	n, err := wait.Result()
 	if IsReply(err) && (goredis.HasErrorPrefix(err, "UNBLOCKED") || strings.Contains(err.Error(), "WAIT cannot be used")) {
-		n, err = 0, nil // the server has become a replica
+		// The server has become a replica.
+		n = 0
+		err = nil
 	}
 	for _, cmd := range cmds {
 		switch r, ok := cmd.(Replicated); {

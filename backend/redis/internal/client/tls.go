@@ -39,7 +39,8 @@ func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts
 		callers := c.VerifyConnection
 		c.InsecureSkipVerify = true // VerifyConnection does it
 		c.VerifyConnection = func(s tls.ConnectionState) (err error) {
-			if s.VerifiedChains, err = verify(s, c.RootCAs, append([]string{host}, hosts...)); err != nil || callers == nil {
+			s.VerifiedChains, err = verify(s, c.RootCAs, append([]string{host}, hosts...))
+			if err != nil || callers == nil {
 				return err
 			}
 			return callers(s)

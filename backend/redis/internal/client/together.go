@@ -30,7 +30,8 @@ func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Cont
 				round = append(round, m)
 			}
 		}
-		if n = len(round); n > 0 {
+		n = len(round)
+		if n > 0 {
 			err := c.Do(ctx, commandsOf(ctx, round)...)
 			for _, m := range round {
 				m.answer <- err
@@ -61,7 +62,8 @@ func (c *Client) memberOf(ctx context.Context) *member {
 
 // send is Do or Share for a member.
 func (m *member) send(cmds []goredis.Cmder, part *Part) error {
-	m.cmds, m.part = cmds, part
+	m.cmds = cmds
+	m.part = part
 	m.arrivals <- m
 	return <-m.answer
 }

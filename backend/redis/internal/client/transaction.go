@@ -36,7 +36,9 @@ func (s *spare) instead(own *goredis.Client) *goredis.Client {
 	}
 	if s.client == nil {
 		o := *own.Options()
-		o.MinIdleConns, o.ClientSideCache, o.ClientSideCacheConfig = 0, nil, nil
+		o.MinIdleConns = 0
+		o.ClientSideCache = nil
+		o.ClientSideCacheConfig = nil
 		o.MaintNotificationsConfig = noNotices() // the other client changes its own
 		s.client = goredis.NewClient(&o)
 	}

@@ -54,7 +54,8 @@ func FromURL(rawURL string, base TLSSource) (c goredis.UniversalClient, err erro
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
 		if recover() != nil { // go-redis panics at options that are out of bounds
-			c, err = nil, errOption
+			c = nil
+			err = errOption
 		}
 	}()
 	scheme, rest, ok := strings.Cut(rawURL, "://")
@@ -98,7 +99,8 @@ func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
 	if !u.Query().Has("max_retries") {
 		o.MaxRetries = -1 // the caller decides whether to try again
 	}
-	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
+	o.DialerRetries = 1
+	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	// One pool serves single commands and pipelines, so that either finds the other's connection.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
@@ -112,7 +114,8 @@ func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
 // Hosts are printed in names and errors, so none may be a password.
 func misread(u *url.URL, raw string) bool {
 	cut := u.User == nil && u.Scheme != "unix" && strings.Contains(raw, "@")
-	return cut || strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[")
+	strayColon := strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[")
+	return cut || strayColon
 }
 
 // suit sets the time-outs that a URL leaves out.
@@ -140,7 +143,8 @@ func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	if !u.Query().Has("max_redirects") {
 		o.MaxRedirects = redirects
 	}
-	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
+	o.DialerRetries = 1
+	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
 	o.MaintNotificationsConfig = noNotices()
@@ -157,26 +161,33 @@ func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 		return nil, err
 	}
 	name, db, hasDB := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
-	if name == "" || hasDB && db == "" || strings.ContainsAny(name+db, "@:/") {
+	emptyDB := hasDB && db == ""
+	if name == "" || emptyDB || strings.ContainsAny(name+db, "@:/") {
 		return nil, errPrimary
 	}
-	user, q := u.User, u.Query()
-	sentinelUser, sentinelPassword := q.Get("sentinel_username"), q.Get("sentinel_password")
+	user := u.User
+	q := u.Query()
+	sentinelUser := q.Get("sentinel_username")
+	sentinelPassword := q.Get("sentinel_password")
 	q.Del("sentinel_username")
 	q.Del("sentinel_password")
 	q.Set("master_name", name)
-	u.User, u.Path, u.RawQuery = nil, "/"+db, q.Encode()
+	u.User = nil
+	u.Path = "/" + db
+	u.RawQuery = q.Encode()
 	o, err := goredis.ParseFailoverURL(u.String())
 	if err != nil {
 		return nil, errOption
 	}
-	o.SentinelUsername, o.SentinelPassword = sentinelUser, sentinelPassword
+	o.SentinelUsername = sentinelUser
+	o.SentinelPassword = sentinelPassword
 	o.Username = user.Username()
 	o.Password, _ = user.Password()
 	if !q.Has("max_retries") {
 		o.MaxRetries = -1
 	}
-	o.DialerRetries, o.ContextTimeoutEnabled = 1, true
+	o.DialerRetries = 1
+	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
@@ -266,7 +277,8 @@ func merge(fromURL, base *tls.Config) *tls.Config {
 // the first server.
 func anyHost(c *tls.Config) *tls.Config {
 	if c != nil {
-		c.ServerName, c.MinVersion = "", tls.VersionTLS12
+		c.ServerName = ""
+		c.MinVersion = tls.VersionTLS12
 	}
 	return c
 }

@@ -36,12 +36,16 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 			by = max(by, low-past.high-allowed)
 		}
 	}
-	w.low, w.high, w.known = low, high, true
+	w.low = low
+	w.high = high
+	w.known = true
 	switch {
 	case by > 0:
-		w.before, w.recent = window{}, window{now, high}
+		w.before = window{}
+		w.recent = window{now, high}
 	case w.recent.begin.IsZero() || now.Sub(w.recent.begin) > length/2:
-		w.before, w.recent = w.recent, window{now, high}
+		w.before = w.recent
+		w.recent = window{now, high}
 	default:
 		w.recent.high = min(w.recent.high, high)
 	}

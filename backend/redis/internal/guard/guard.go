@@ -118,7 +118,8 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	reconsider := g.watchClock(server, sent, got)
 	g.mu.Lock()
 	if g.current == p {
-		g.known.seen, g.known.local = server, sent
+		g.known.seen = server
+		g.known.local = sent
 	}
 	g.mu.Unlock()
 	err := g.Uncounted(p, got)
@@ -142,7 +143,8 @@ func (g *Guard) Uncounted(p *Process, now time.Time) error {
 
 // quarantineLocked returns the quarantine of a server that has kept all locks since then, or nil.
 func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
-	recovering, ahead := intactSince.Add(Quarantine(g.clocks.longest())).Sub(now), g.skewedUntil.Sub(now)
+	recovering := intactSince.Add(Quarantine(g.clocks.longest())).Sub(now)
+	ahead := g.skewedUntil.Sub(now)
 	switch {
 	case ahead > 0 && ahead > recovering:
 		return &quorum.UncountedError{Reason: quorum.ClockAhead, Left: ahead}
@@ -173,7 +175,8 @@ const freshFor = time.Second
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stale || !g.used.IsZero() && time.Since(g.used) > freshFor {
+	expired := !g.used.IsZero() && time.Since(g.used) > freshFor
+	if g.stale || expired {
 		return nil
 	}
 	return g.current

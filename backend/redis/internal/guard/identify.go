@@ -34,7 +34,8 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 	unguardable, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		for range 10 {
 			var settled bool
-			if p, settled, err = g.identifyOn(ctx, conn); settled || err != nil {
+			p, settled, err = g.identifyOn(ctx, conn)
+			if settled || err != nil {
 				return err
 			}
 		}
@@ -93,7 +94,8 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 		runID: s.runID, generation: m.generation, Marker: m.String(),
 		Script: goredis.NewScript(one).Hash(), ManyScript: goredis.NewScript(many).Hash(),
 	}
-	if settled, err = g.prepare(ctx, conn, s, p, one, many); settled {
+	settled, err = g.prepare(ctx, conn, s, p, one, many)
+	if settled {
 		g.adopt(s, m, intact, p)
 	}
 	return p, settled, err
@@ -106,7 +108,10 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	var clock *goredis.TimeCmd
 	var inScripts *goredis.Cmd
 	_, err := conn.Pipelined(ctx, func(p goredis.Pipeliner) error {
-		info, mark, clock, inScripts = p.Info(ctx), p.Get(ctx, MarkerKey), p.Time(ctx), p.Eval(ctx, infoLua, nil)
+		info = p.Info(ctx)
+		mark = p.Get(ctx, MarkerKey)
+		clock = p.Time(ctx)
+		inScripts = p.Eval(ctx, infoLua, nil)
 		return nil
 	})
 	got := time.Now()
@@ -128,10 +133,12 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	if text.InCluster() && s.unguardable == "" {
 		return snapshot{}, errClusterNode // no script may name both the marker and a lock
 	}
-	s.server, s.local = clock.Val(), sent
+	s.server = clock.Val()
+	s.local = sent
 	s.text = mark.Val()
 	s.marker = parseMarker(s.text)
-	g.watchClock(s.server, sent, got)()
+	reconsider := g.watchClock(s.server, sent, got)
+	reconsider()
 	return s, nil
 }
 
@@ -186,7 +193,14 @@ func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
 		}
 	}
 	g.known = lastSeen{generation: m.generation, seen: s.server, local: s.local}
-	g.current, g.used, g.stale = p, time.Time{}, false
+	g.setCurrentLocked(p)
+}
+
+// setCurrentLocked stores the process that a check has just found.
+func (g *Guard) setCurrentLocked(p *Process) {
+	g.current = p
+	g.used = time.Time{}
+	g.stale = false
 }
 
 // unguarded returns the Process of a server that can't be guarded, unless a guarded one was here before.
@@ -196,7 +210,7 @@ func (g *Guard) unguarded(s snapshot) (*Process, error) {
 	if g.known.generation != "" {
 		return nil, fmt.Errorf("%w: %s", ErrSwitched, s.unguardable)
 	}
-	g.current, g.used, g.stale = &Process{runID: s.runID}, time.Time{}, false
+	g.setCurrentLocked(&Process{runID: s.runID})
 	if !g.warned {
 		g.warned = true
 		g.Log.Warn("distmutex: the lock server can't be guarded, so it counts at once after a restart", "server", g.Server, "reason", s.unguardable)

@@ -36,7 +36,8 @@ func (i Info) OnlineReplicas() int { return strings.Count(string(i), "state=onli
 
 // Unfit returns an error that wraps ErrReplica or ErrEviction, or nil.
 func (i Info) Unfit() error {
-	limit, policy := i.Field("maxmemory"), i.Field("maxmemory_policy")
+	limit := i.Field("maxmemory")
+	policy := i.Field("maxmemory_policy")
 	switch {
 	case i.Field("role") == "slave":
 		return ErrReplica

@@ -77,7 +77,9 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 		// clock was set back, is kept: or each client that returns would begin a new quarantine.
 		m = s.newGeneration(s.server, s.local)
 	}
-	m.runID, m.replID, m.maxTTL = s.runID, s.replID, maxTTL
+	m.runID = s.runID
+	m.replID = s.replID
+	m.maxTTL = maxTTL
 	if older {
 		return m, 0 // the safe answer, however the clocks were set
 	}
@@ -90,7 +92,8 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 // disconnects.
 func (s snapshot) hasSameData() bool {
 	samePrimary := s.marker.replID == s.replID || !s.promoted
-	return s.marker.generation != "" && samePrimary && (s.marker.runID == s.runID || s.durable)
+	survived := s.marker.runID == s.runID || s.durable
+	return s.marker.generation != "" && samePrimary && survived
 }
 
 // isOld reports whether the server has run for longer than any lock lasts. Its uptime is a

@@ -45,7 +45,8 @@ func parseMarker(text string) marker {
 	var n [3]int64
 	for i := range n {
 		var err error
-		if n[i], err = strconv.ParseInt(f[3+i], 10, 64); err != nil || n[i] < 0 {
+		n[i], err = strconv.ParseInt(f[3+i], 10, 64)
+		if err != nil || n[i] < 0 {
 			return marker{}
 		}
 	}
