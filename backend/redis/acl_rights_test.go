@@ -31,10 +31,10 @@ type duty struct {
 func duties(f redistest.Flavour) map[string]duty {
 	all := map[string]duty{
 		"wake-ups":               {rights: append(slices.Clone(wakeRights), "&distmutex:1:wake*"), beside: scriptRights, nodes: 1, do: wakesUp},
-		"standing in line":       {rights: lineRights[1:], beside: slices.Concat(scriptRights, lineRights[:1], wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: standsInLine},
-		"standing in a queue":    {rights: lineRights, beside: slices.Concat(scriptRights, guardRights, wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: standsInQueue},
+		"the hand-off queue":     {rights: queueRights[1:], beside: slices.Concat(scriptRights, queueRights[:1], wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesHandoffQueue},
+		"the ticket queue":       {rights: queueRights, beside: slices.Concat(scriptRights, guardRights, wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesTicketQueue},
 		"open":                   {rights: []string{"+info"}, beside: scriptRights, nodes: 1, do: opens},
-		"another database":       {rights: []string{"+select"}, beside: slices.Concat(scriptRights, lineRights, []string{"+info"}), nodes: 1, do: opensDatabase},
+		"another database":       {rights: []string{"+select"}, beside: slices.Concat(scriptRights, queueRights, []string{"+info"}), nodes: 1, do: opensDatabase},
 		"tokens":                 {rights: strings.Fields("+evalsha +eval +get +set +time"), nodes: 1, do: draws},
 		"tokens without scripts": {rights: strings.Fields("+watch +get +time +multi +set +exec"), nodes: 1, do: draws},
 	}
@@ -100,8 +100,8 @@ func (d duty) with(t *testing.T, servers []*redistest.Server, rights []string) e
 	return d.do(t, servers, as)
 }
 
-// standsInLine gets a lock whose holder's term ends, and gives another place up.
-func standsInLine(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+// usesHandoffQueue gets a lock whose holder's term ends, and gives up another entry.
+func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	b, ctx := asUser(t, s[0], nil, as), t.Context()
 	first, err := b.Acquire(ctx, lease("k", 200*time.Millisecond))
 	if err != nil {
@@ -124,21 +124,21 @@ func standsInLine(t *testing.T, s []*redistest.Server, as func(*goredis.Options)
 	return err
 }
 
-// standsInQueue joins the queue of a one-node quorum, gives up an entry, and is notified of its
+// usesTicketQueue joins the queue of a one-node quorum, gives up an entry, and is notified of its
 // turn.
-func standsInQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	q, c, ctx := strangers(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, as), s[0].Client(), t.Context()
 	declare(t, q)
 	holder := mustAcquire(t, q, lease("k", 10*time.Second))
 	holder.Ticket = "1 1-holder" // it has waited, so it tells the next
-	stands := func() int64 { return c.ZCard(ctx, redis.QueueKey("k")).Val() }
+	queued := func() int64 { return c.ZCard(ctx, redis.TicketQueueKey("k")).Val() }
 	wait := func(ctx context.Context, want backend.Lease) <-chan error {
 		got := make(chan error, 1)
 		go func() {
 			_, err := q.Wait(ctx, want)
 			got <- err
 		}()
-		promptly(time.Second, func() bool { return stands() > 0 }, c) // it never does without the rights
+		promptly(time.Second, func() bool { return queued() > 0 }, c) // it never does without the rights
 		return got
 	}
 	var errs []error
@@ -146,12 +146,12 @@ func standsInQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options
 	defer cancel()
 	gone := lease("k", 10*time.Second)
 	waited := wait(brief, gone)
-	if stands() != 1 {
-		errs = append(errs, fmt.Errorf("%w: it does not stand in the queue", errCost))
+	if queued() != 1 {
+		errs = append(errs, fmt.Errorf("%w: it is not in the queue", errCost))
 	}
 	cancel()
 	<-waited
-	if err := q.Release(ctx, gone); err != nil || stands() != 0 {
+	if err := q.Release(ctx, gone); err != nil || queued() != 0 {
 		errs = append(errs, fmt.Errorf("%w: the place is kept (%v)", errCost, err))
 	}
 	waited = wait(ctx, lease("k", 10*time.Second))

@@ -20,7 +20,7 @@ import (
 // The rights that doc/security.md lists.
 var (
 	scriptRights = strings.Fields("+evalsha +eval +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore")
-	lineRights   = strings.Fields("+zpopmin +zrange +zrank +zrem") // of one node that is not Unordered, beside those
+	queueRights  = strings.Fields("+zpopmin +zrange +zrank +zrem") // of one node that is not Unordered, beside those
 	wakeRights   = strings.Fields("+publish +subscribe +unsubscribe +ping")
 	guardRights  = strings.Fields("+info +script|load +dbsize")
 	plainRights  = strings.Fields("+set +get +pttl +pexpire +watch +unwatch +multi +exec +del")
@@ -35,7 +35,7 @@ type mode struct {
 }
 
 var modes = map[string]mode{
-	"line":             {rights: slices.Concat(lineRights[:1], scriptRights), nodes: 1, open: alone(redis.Options{})},
+	"handoff":          {rights: slices.Concat(queueRights[:1], scriptRights), nodes: 1, open: alone(redis.Options{})},
 	"scripts":          {rights: scriptRights, nodes: 1, open: alone(redis.Options{Unordered: true})},
 	"plain":            {rights: plainRights, nodes: 1, open: alone(redis.Options{Plain: true}), plain: true},
 	"guarded quorum":   {rights: slices.Concat(guardRights, scriptRights), nodes: 3, open: several(redis.Options{})},
@@ -90,7 +90,7 @@ func TestLeastRightsAreEnough(t *testing.T) {
 	effort.Long(t, "the suite with the least rights")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		for i, name := range []string{"line", "plain", "guarded quorum", "scripts"} {
+		for i, name := range []string{"handoff", "plain", "guarded quorum", "scripts"} {
 			if i == 0 || inTurn(f, i) {
 				t.Run(name, func(t *testing.T) { modes[name].enough(t, f) })
 			}
@@ -101,7 +101,7 @@ func TestLeastRightsAreEnough(t *testing.T) {
 func (m mode) enough(t *testing.T, f redistest.Flavour) {
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, m.nodes)
-	as := user(t, servers, slices.Concat(m.rights, lineRights, wakeRights, []string{"+scan", "~*", "&distmutex:1:wake*"})...)
+	as := user(t, servers, slices.Concat(m.rights, queueRights, wakeRights, []string{"+scan", "~*", "&distmutex:1:wake*"})...)
 	if err := declareAll(t, m.open(t, servers, as)); err != nil {
 		t.Fatal(err)
 	}

@@ -85,7 +85,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		copied := append(make([]any, 0, 8), args...) // so that args stays on the stack
 		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
 	case s.hinted:
-		queue, turn := s.queueKeys(want.Key)
+		queue, turn := s.ticketQueueKeys(want.Key)
 		r, err = s.runScript(ctx, acquireInTurnScript, append(keys, queue, turn), value, append(args, entry)...)
 	default:
 		r, err = s.runScript(ctx, acquireScript, keys, value, args...)

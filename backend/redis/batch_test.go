@@ -274,7 +274,7 @@ func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
 
 func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, lineRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
 		b, admin, ctx := asUser(t, s, nil, as), s.Client(), t.Context()
 		b.AlwaysShare()
 		warm := func(prefix string) {

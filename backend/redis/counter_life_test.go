@@ -49,13 +49,13 @@ func TestCounterLifeIsValidated(t *testing.T) {
 // Each protocol has its own script for a release.
 func TestReleaseShortensTheCounter(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		for _, protocol := range []string{"handoff", "scripted", "queue"} {
+		for _, protocol := range []string{"handoff", "scripted", "tickets"} {
 			t.Run(protocol, func(t *testing.T) {
 				o := shortLived()
 				o.Unordered = protocol != "handoff"
 				b := silent(t, worst(t, s.Addr), o)
-				if protocol == "queue" {
-					b.StandInQueues()
+				if protocol == "tickets" {
+					b.UseTicketQueue()
 				}
 				shortensCounters(t, b, s.Client(), protocol)
 			})
@@ -147,7 +147,7 @@ func TestPassedLockKeepsItsCounter(t *testing.T) {
 			got, _ := b.Wait(t.Context(), lease("k", time.Hour)) // a late waiter asks again, and sets the same life
 			passed <- got
 		}()
-		eventually(t, "the waiter joins", func() bool { return c.ZCard(t.Context(), redis.LineKey("k")).Val() == 1 })
+		eventually(t, "the waiter joins", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
 		mustRelease(t, b, held)
 		next := <-passed
 		wantCounterLife(t, c, "k", keptLong+time.Hour, "a hand-over")

@@ -106,7 +106,7 @@ func TestUserWithoutPermission(t *testing.T) {
 			}
 		}
 		// What doc/security.md asks for is enough, also without a channel.
-		least := user("least", slices.Concat(scriptRights, lineRights, wakeRights, []string{"~k", "~distmutex:*", "resetchannels"})...)
+		least := user("least", slices.Concat(scriptRights, queueRights, wakeRights, []string{"~k", "~distmutex:*", "resetchannels"})...)
 		held := mustAcquire(t, least, lease("k", 20*time.Second))
 		if err := least.Renew(ctx, held); err != nil {
 			t.Error(err)

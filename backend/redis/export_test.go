@@ -32,20 +32,20 @@ func (b *Backend) Listening(key string) bool {
 
 // What tests look for on a server.
 var (
-	CounterKey  = counterKey
-	TombsKey    = tombstonesKey
-	WakeChannel = wakeChannel
-	LineKey     = lineKey
-	QueueKey    = queueKey
-	WaitersKey  = waitersKey
-	NextKey     = nextKey
-	TurnKey     = turnKey
-	ParkKey     = parkKey
-	HolderKey   = holderKey
-	ReadersKey  = readersKey
-	GapKey      = gapKey
-	SourceKey   = sourceKey // where Tokens counts
-	Slot        = slot
+	CounterKey     = counterKey
+	TombsKey       = tombstonesKey
+	WakeChannel    = wakeChannel
+	HandoffKey     = handoffKey
+	TicketQueueKey = ticketQueueKey
+	WaitersKey     = waitersKey
+	NextKey        = nextKey
+	TurnKey        = turnKey
+	ParkKey        = parkKey
+	HolderKey      = holderKey
+	ReadersKey     = readersKey
+	GapKey         = gapKey
+	SourceKey      = sourceKey // where Tokens counts
+	Slot           = slot
 )
 
 // Unawaited is before the owner of a lock for which nobody waits.
@@ -65,9 +65,9 @@ func Passed(message string, want backend.Lease, sent, read time.Time) (backend.L
 	return parseGrant([]wake.Message{{Text: message}}).lease(want, sent, read)
 }
 
-// StandInQueues makes b a node of a quorum as far as queues go. Before its first
+// UseTicketQueue makes b a node of a quorum as far as queues go. Before its first
 // call only.
-func (b *Backend) StandInQueues() { b.protocol = queue{scripted{server: b.server}} }
+func (b *Backend) UseTicketQueue() { b.protocol = ticketQueue{scripted{server: b.server}} }
 
 // TurnLife is how long a turn lasts by default.
 const TurnLife = turnLife

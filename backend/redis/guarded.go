@@ -27,7 +27,7 @@ type guardedCall struct {
 
 func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, keys []string, args []any, entry string) (reply, error) {
 	all := append(make([]string, 0, 7), keys...)
-	more := []string{queueKey(want.Key), turnKey(want.Key), guard.MarkerKey}
+	more := []string{ticketQueueKey(want.Key), turnKey(want.Key), guard.MarkerKey}
 	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, all, append(args, entry), more})
 }
 

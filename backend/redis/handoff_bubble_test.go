@@ -25,7 +25,7 @@ var (
 	firstBubble = flag.Uint64("bubble", 1, "the seed of the first")
 )
 
-// TestStormOverTheLine in time that costs nothing: a simulated server, whose
+// TestStormOverTheHandoffQueue in time that costs nothing: a simulated server, whose
 // clock is wrong within the drift, networks of which each piece of a stream is
 // late by itself, and everything else as it is. A seed makes the same faults;
 // which goroutine is first is for the scheduler to say.
@@ -120,7 +120,7 @@ func (b *bubble) leftNothing(t *testing.T) {
 	c := worst(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer = func(context.Context, string, string) (net.Conn, error) { return b.dial() }
 	})
-	for _, key := range []string{"k", redis.LineKey("k")} {
+	for _, key := range []string{"k", redis.HandoffKey("k")} {
 		if n, err := c.Exists(t.Context(), key).Result(); n != 0 || err != nil {
 			t.Errorf("%q is there after all have gone (error %v)", key, err)
 		}

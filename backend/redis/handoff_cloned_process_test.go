@@ -16,7 +16,7 @@ func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
 		copied.CopyOf(one)
 		first, second := lease("first", 20*time.Second), lease("second", 20*time.Second)
 		heldFirst, heldSecond := mustAcquire(t, other, lease("first", 20*time.Second)), mustAcquire(t, other, lease("second", 20*time.Second))
-		gotFirst, gotSecond := standing(t, one, c, first), standing(t, copied, c, second)
+		gotFirst, gotSecond := queueWaiter(t, one, c, first), queueWaiter(t, copied, c, second)
 		mustRelease(t, other, heldFirst)
 		a := (<-gotFirst).of(t, first)
 		mustRelease(t, other, heldSecond)

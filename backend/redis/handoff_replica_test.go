@@ -28,10 +28,10 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 		moved := newBackend(t, worst(t, old.Addr, leadingTo(&addr)))
 		held := mustAcquire(t, moved, lease("k", 30*time.Second))
 		want := lease("k", 20*time.Second)
-		got := standing(t, moved, old.Client(), want)
+		got := queueWaiter(t, moved, old.Client(), want)
 		follow(t, next, old.Addr)
 		eventually(t, "the replica has all", func() bool {
-			return next.Client().Exists(t.Context(), "k", redis.LineKey("k")).Val() == 2
+			return next.Client().Exists(t.Context(), "k", redis.HandoffKey("k")).Val() == 2
 		})
 		next.Client().Do(t.Context(), "replicaof", "no", "one")
 		follow(t, old, next.Addr)
@@ -43,8 +43,8 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 		for range 3 { // so that the lock is never free
 			all.Go(func() { takeTurns(ctx, others) })
 		}
-		eventually(t, "the others stand in line", func() bool {
-			return next.Client().ZCard(t.Context(), redis.LineKey("k")).Val() >= 3
+		eventually(t, "the others are in the queue", func() bool {
+			return next.Client().ZCard(t.Context(), redis.HandoffKey("k")).Val() >= 3
 		})
 		mustRelease(t, moved, held)
 		last := (<-got).of(t, want)

@@ -52,7 +52,7 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 			t.Error(err)
 		}
 		if err := <-waited; err != nil || told.Sub(released) > 10*time.Millisecond {
-			t.Errorf("the next in line was told after %v (error %v)", told.Sub(released), err)
+			t.Errorf("the next waiter was told after %v (error %v)", told.Sub(released), err)
 		}
 		if err := three.Release(t.Context(), second); err != nil {
 			t.Error(err)
@@ -63,7 +63,7 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 
 // Nobody cleans up a queue whose last process died, so it expires by itself. That holds even if the
 // lock could not be passed on and the dequeued waiter was put back.
-func TestLineThatIsPutBackEnds(t *testing.T) {
+func TestHandoffQueueThatIsPutBackEnds(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
@@ -81,14 +81,14 @@ func TestLineThatIsPutBackEnds(t *testing.T) {
 			},
 		} {
 			held := mustAcquire(t, b, lease("k", 10*time.Second))
-			c.ZAdd(ctx, redis.LineKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
-			c.Expire(ctx, redis.LineKey("k"), time.Minute)
+			c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
+			c.Expire(ctx, redis.HandoffKey("k"), time.Minute)
 			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute) // so nothing is granted
 			pass(held)
-			if left := c.PTTL(ctx, redis.LineKey("k")).Val(); left <= 0 || left > time.Minute {
-				t.Errorf("%s: the line ends after %v, want a minute at most", verb, left)
+			if left := c.PTTL(ctx, redis.HandoffKey("k")).Val(); left <= 0 || left > time.Minute {
+				t.Errorf("%s: the queue ends after %v, want a minute at most", verb, left)
 			}
-			c.Del(ctx, redis.LineKey("k"), redis.CounterKey("k"))
+			c.Del(ctx, redis.HandoffKey("k"), redis.CounterKey("k"))
 		}
 	})
 }
@@ -109,7 +109,7 @@ func TestClosedBackendIsForgotten(t *testing.T) {
 		defer cancel()
 		want, waited := lease("k", 10*time.Second), make(chan error)
 		go func() { _, err := b.Wait(ctx, want); waited <- err }()
-		eventually(t, "it stands in line", func() bool { return s.Look().ZCard(t.Context(), redis.LineKey("k")).Val() == 1 })
+		eventually(t, "it is in the queue", func() bool { return s.Look().ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
 		cancel()
 		<-waited
 		p.Refuse(true)
@@ -130,7 +130,7 @@ func TestWrongTypeBesideTheLock(t *testing.T) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
 		held := mustAcquire(t, b, lease("k", 10*time.Second))
-		c.Set(ctx, redis.LineKey("k"), "by hand", time.Minute)
+		c.Set(ctx, redis.HandoffKey("k"), "by hand", time.Minute)
 		want := lease("k", 10*time.Second)
 		_, err := b.Wait(ctx, want)
 		wantCause(t, "wait", err, "WRONGTYPE")
@@ -140,9 +140,9 @@ func TestWrongTypeBesideTheLock(t *testing.T) {
 			t.Errorf("there are %q", got)
 		}
 
-		c.Del(ctx, redis.LineKey("k"))
+		c.Del(ctx, redis.HandoffKey("k"))
 		held = mustAcquire(t, b, lease("k", 10*time.Second))
-		c.ZAdd(ctx, redis.LineKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
+		c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
 		c.Del(ctx, redis.CounterKey("k"))
 		c.HSet(ctx, redis.CounterKey("k"), "by", "hand")
 		mustRelease(t, b, held)

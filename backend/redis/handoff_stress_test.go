@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-var stormFor = flag.Duration("storm", 2*time.Second, "how long TestStormOverTheLine runs for each flavour")
+var stormFor = flag.Duration("storm", 2*time.Second, "how long TestStormOverTheHandoffQueue runs for each flavour")
 
 // storm is clients that contend for one key over a network that fails.
 type storm struct {
@@ -36,7 +36,7 @@ type stormHold struct {
 
 // Whatever becomes of requests, answers and news, no two hold at once, from when
 // they were told to the end of validity, and tokens rise.
-func TestStormOverTheLine(t *testing.T) {
+func TestStormOverTheHandoffQueue(t *testing.T) {
 	effort.Long(t, "storms")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

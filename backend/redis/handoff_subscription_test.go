@@ -9,15 +9,15 @@ import (
 
 // Who asks while it can't hear of a grant, as when the subscription is made anew, keeps
 // the place that it had.
-func TestPlaceInLineOutlivesADeafMoment(t *testing.T) {
+func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
 		b.SetHeartbeat(time.Second) // a silent subscription lasts for two: in that time it asks
 		held := mustAcquire(t, other, lease("k", 20*time.Second))
 		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
-		got := standing(t, b, c, first)
-		next := standing(t, other, c, second)
+		got := queueWaiter(t, b, c, first)
+		next := queueWaiter(t, other, c, second)
 		deaf := p.KeepReply(1, "subscribe")
 		c.ClientKillByFilter(t.Context(), "type", "pubsub")
 		<-deaf

@@ -21,18 +21,18 @@ type grant struct {
 	err error
 }
 
-// standing runs Wait in the background, and returns when the waiter is in the queue.
-func standing(t *testing.T, b backend.Backend, c *goredis.Client, want backend.Lease) <-chan grant {
+// queueWaiter runs Wait in the background, and returns when the waiter is in the queue.
+func queueWaiter(t *testing.T, b backend.Backend, c *goredis.Client, want backend.Lease) <-chan grant {
 	t.Helper()
 	w, _ := backend.As[backend.Waiter](b)
-	before := c.ZCard(t.Context(), redis.LineKey(want.Key)).Val()
+	before := c.ZCard(t.Context(), redis.HandoffKey(want.Key)).Val()
 	got := make(chan grant, 1)
 	go func() {
 		l, err := w.Wait(t.Context(), want)
 		got <- grant{l, err}
 	}()
-	eventually(t, "it stands in line", func() bool {
-		return c.ZCard(context.Background(), redis.LineKey(want.Key)).Val() > before
+	eventually(t, "it is in the queue", func() bool {
+		return c.ZCard(context.Background(), redis.HandoffKey(want.Key)).Val() > before
 	})
 	return got
 }
@@ -47,7 +47,7 @@ func (g grant) of(t *testing.T, want backend.Lease) backend.Lease {
 
 // Who waits gets the lock in the order of coming, whichever client it is of, with
 // tokens that rise; and it lasts when it is renewed.
-func TestLineIsFirstComeFirstServed(t *testing.T) {
+func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		clients := []*redis.Backend{newBackend(t, s.Client()), newBackend(t, worst(t, s.Addr))}
@@ -56,7 +56,7 @@ func TestLineIsFirstComeFirstServed(t *testing.T) {
 		var all []<-chan grant
 		for i := range 6 {
 			wants = append(wants, lease("k", 20*time.Second))
-			all = append(all, standing(t, clients[i%2], c, wants[i]))
+			all = append(all, queueWaiter(t, clients[i%2], c, wants[i]))
 		}
 		for i, want := range wants {
 			mustRelease(t, holder, last)
@@ -70,21 +70,21 @@ func TestLineIsFirstComeFirstServed(t *testing.T) {
 			}
 		}
 		mustRelease(t, holder, last)
-		if n := c.Exists(t.Context(), "k", redis.LineKey("k")).Val(); n != 0 {
+		if n := c.Exists(t.Context(), "k", redis.HandoffKey("k")).Val(); n != 0 {
 			t.Errorf("%d keys are left", n)
 		}
 	})
 }
 
 // A process that has gone is passed over in the same step.
-func TestLinePassesOverAProcessThatHasGone(t *testing.T) {
+func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b, gone := newBackend(t, s.Client()), newBackend(t, s.Client())
 		held := mustAcquire(t, b, lease("k", 20*time.Second))
 		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
-		lost := standing(t, gone, c, first)
-		got := standing(t, b, c, second)
+		lost := queueWaiter(t, gone, c, first)
+		got := queueWaiter(t, b, c, second)
 		closeWithin(t, gone)
 		if g := <-lost; !errors.Is(g.err, goredis.ErrClosed) {
 			t.Errorf("wait: got %v, want goredis.ErrClosed", g.err)
@@ -99,7 +99,7 @@ func TestLinePassesOverAProcessThatHasGone(t *testing.T) {
 }
 
 // One that listens and does nothing costs two seconds, as one that was stopped.
-func TestLinePassesOverAProcessThatIsStopped(t *testing.T) {
+func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
@@ -109,9 +109,9 @@ func TestLinePassesOverAProcessThatIsStopped(t *testing.T) {
 		if _, err := listens.Receive(ctx); err != nil {
 			t.Fatal(err)
 		}
-		c.ZAdd(ctx, redis.LineKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:stopped 20000 0 nobody"})
+		c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:stopped 20000 0 nobody"})
 		want := lease("k", 20*time.Second)
-		got := standing(t, b, c, want)
+		got := queueWaiter(t, b, c, want)
 		mustRelease(t, b, held)
 		if left := c.PTTL(ctx, "k").Val(); ownerOf(c, "k") != "nobody" || left > 2*time.Second {
 			t.Errorf("it is %q for %v, want nobody's for two seconds at most", ownerOf(c, "k"), left)
@@ -122,20 +122,20 @@ func TestLinePassesOverAProcessThatIsStopped(t *testing.T) {
 
 // Who missed the news, as its connection broke, has the lock all the same, or its
 // old place.
-func TestPlaceInLineOutlivesTheConnection(t *testing.T) {
+func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b, other := newBackend(t, worst(t, s.Addr)), newBackend(t, s.Client())
 		held := mustAcquire(t, other, lease("k", 20*time.Second))
 		want, behind := lease("k", 20*time.Second), lease("k", 20*time.Second)
-		got := standing(t, b, c, want)
-		was := c.ZRangeWithScores(ctx, redis.LineKey("k"), 0, 0).Val()[0]
-		next := standing(t, other, c, behind)
-		c.ZRem(ctx, redis.LineKey("k"), was.Member) // as by a release while nobody listened
+		got := queueWaiter(t, b, c, want)
+		was := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()[0]
+		next := queueWaiter(t, other, c, behind)
+		c.ZRem(ctx, redis.HandoffKey("k"), was.Member) // as by a release while nobody listened
 		c.ClientKillByFilter(ctx, "type", "pubsub")
 		eventually(t, "it has its place again", func() bool {
-			line := c.ZRangeWithScores(ctx, redis.LineKey("k"), 0, 0).Val()
-			return len(line) == 1 && line[0] == was
+			entries := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()
+			return len(entries) == 1 && entries[0] == was
 		})
 		eventually(t, "both listen", func() bool { return subscribers(t, c) == 2 })
 		mustRelease(t, other, held)
@@ -152,7 +152,7 @@ func TestLockThatIsDeletedByHandIsTheFirstOnes(t *testing.T) {
 		b := newBackend(t, s.Client())
 		mustAcquire(t, b, lease("k", 20*time.Second))
 		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
-		got := standing(t, b, c, first)
+		got := queueWaiter(t, b, c, first)
 		c.Del(t.Context(), "k")
 		later := make(chan grant, 1)
 		go func() {
@@ -165,7 +165,7 @@ func TestLockThatIsDeletedByHandIsTheFirstOnes(t *testing.T) {
 }
 
 // Clients with and without a queue exclude each other, and none is left waiting.
-func TestLineBesideClientsThatStandInNone(t *testing.T) {
+func TestHandoffBesideClientsThatDoNotQueue(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b, hinted := newBackend(t, s.Client()), unordered(t, s.Client())
@@ -173,7 +173,7 @@ func TestLineBesideClientsThatStandInNone(t *testing.T) {
 		hint := waiting(t, hinted, t.Context(), "k")
 		eventually(t, "it listens", func() bool { return hinted.Listening("k") })
 		want := lease("k", 20*time.Second)
-		got := standing(t, b, c, want)
+		got := queueWaiter(t, b, c, want)
 		mustRelease(t, b, held)
 		held = (<-got).of(t, want)
 		if _, err := hinted.Acquire(t.Context(), lease("k", time.Second)); !errors.Is(err, backend.ErrHeld) {
@@ -185,7 +185,7 @@ func TestLineBesideClientsThatStandInNone(t *testing.T) {
 		}
 		held = mustAcquire(t, hinted, lease("k", 20*time.Second))
 		want = lease("k", 20*time.Second)
-		got = standing(t, b, c, want)
+		got = queueWaiter(t, b, c, want)
 		mustRelease(t, hinted, held) // this client knows of no queue
 		releaseShort(t, b, (<-got).of(t, want))
 	})
@@ -208,8 +208,8 @@ func honoursFloors(t *testing.T, b, other backend.Backend) {
 	}
 }
 
-// givesPlacesUp waits for a while.
-func givesPlacesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
+// givesEntriesUp waits for a while.
+func givesEntriesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
 	held := mustAcquire(t, b, lease("place", 10*time.Second))
 	want := lease("place", 10*time.Second)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -219,14 +219,14 @@ func givesPlacesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
 		_, err := w.Wait(ctx, want)
 		ended <- err
 	}()
-	eventually(t, "it stands in line", func() bool { return c.ZCard(t.Context(), redis.LineKey("place")).Val() == 1 })
+	eventually(t, "it is in the queue", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("place")).Val() == 1 })
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("wait: %v", err)
 	}
 	mustRelease(t, b, want)
-	if n := c.ZCard(t.Context(), redis.LineKey("place")).Val(); n != 0 {
-		t.Errorf("noticed: %d stand in line", n)
+	if n := c.ZCard(t.Context(), redis.HandoffKey("place")).Val(); n != 0 {
+		t.Errorf("noticed: %d are in the queue", n)
 	}
 	mustRelease(t, b, held)
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster and on a
-// Ring. It uses the protocol queue, with tickets from that primary's clock. A message only tells the
-// first waiter to ask, so one that is lost, stale or miscounted costs order and not exclusion.
+// Ring. It uses a ticketQueue, with tickets from that primary's clock. A message only tells the first
+// waiter to ask, so a message that is lost, stale or miscounted costs order and not exclusion.
 //
 // A waiter that gets no messages, or lacks the rights for the queue, would never have its turn. It stays
 // outside, and competes with the first waiter as Unordered clients do.
@@ -36,7 +36,7 @@ type poller interface {
 const unqueued = "!"
 
 func newHinted(s *server) *hinted {
-	return &hinted{poller: queue{scripted{server: s, hinted: true}}, outside: scripted{server: s}, server: s}
+	return &hinted{poller: ticketQueue{scripted{server: s, hinted: true}}, outside: scripted{server: s}, server: s}
 }
 
 func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {

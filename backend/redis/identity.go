@@ -81,7 +81,7 @@ func (b *Backend) Clock() (ahead, within time.Duration, ok bool) {
 // Queues is plumbing for package quorum. It reports whether the node keeps a queue of waiters,
 // which a single server of a guarded quorum does unless it is Unordered.
 func (b *Backend) Queues() bool {
-	_, yes := b.protocol.(queue)
+	_, yes := b.protocol.(ticketQueue)
 	return yes
 }
 

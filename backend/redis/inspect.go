@@ -80,12 +80,12 @@ func (s scripted) inspect(ctx context.Context, key string) (backend.Inspection, 
 	return s.inspectWith(ctx, key)
 }
 
-func (l *handoff) inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	return l.inspectWith(ctx, key, lineKey(key))
+func (h *handoff) inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	return h.inspectWith(ctx, key, handoffKey(key))
 }
 
-func (q queue) inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	waiters, _ := q.queueKeys(key)
+func (q ticketQueue) inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	waiters, _ := q.ticketQueueKeys(key)
 	return q.inspectWith(ctx, key, waiters)
 }
 

@@ -21,7 +21,7 @@ func inspect(t *testing.T, b backend.Inspector, key string) backend.Inspection {
 	return seen
 }
 
-func TestInspectTellsHolderAndLine(t *testing.T) {
+func TestInspectTellsHolderAndWaiters(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, worst(t, s.Addr)), s.Client()
 		if seen := inspect(t, b, "job"); seen != (backend.Inspection{}) {
@@ -98,7 +98,7 @@ func TestInspectOfOtherClients(t *testing.T) {
 	})
 }
 
-func TestInspectWithoutALine(t *testing.T) {
+func TestInspectWithoutAQueue(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		held := mustAcquire(t, newBackend(t, worst(t, s.Addr)), lease("job", 10*time.Second))
 		if seen := inspect(t, unordered(t, worst(t, s.Addr)), "job"); seen.Token != held.Token || seen.Waiting != -1 {
@@ -167,7 +167,7 @@ func TestInspectNeedsNoMoreRights(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		servers := redistest.Start(t, f, 1)
-		for waiting, rights := range map[int][]string{0: lineRights, -1: lineRights[:1]} {
+		for waiting, rights := range map[int][]string{0: queueRights, -1: queueRights[:1]} {
 			as := user(t, servers, slices.Concat(scriptRights, rights, []string{"~*"})...)
 			b := asUser(t, servers[0], nil, as)
 			held := mustAcquire(t, b, lease("job", 10*time.Second))

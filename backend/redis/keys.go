@@ -36,18 +36,18 @@ func lockOf(kind, name string) (key string, ok bool) {
 	return key, backend.ValidateKey(key) == nil && sideKey(kind, key) == name
 }
 
-func counterKey(key string) string    { return sideKey("token", key) }
-func tombstonesKey(key string) string { return sideKey("dead", key) }
-func lineKey(key string) string       { return sideKey("line", key) }
-func queueKey(key string) string      { return sideKey("queue", key) }
-func turnKey(key string) string       { return sideKey("turn", key) }
-func waitersKey(key string) string    { return sideKey("waiters", key) }
-func nextKey(key string) string       { return sideKey("next", key) }
-func holderKey(key string) string     { return sideKey("holder", key) }
-func parkKey(key string) string       { return sideKey("park", key) }
-func readersKey(key string) string    { return sideKey("holders", key) }
-func gapKey(key string) string        { return sideKey("gap", key) }
-func wakeChannel(key string) string   { return sideKey("wake", key) }
+func counterKey(key string) string     { return sideKey("token", key) }
+func tombstonesKey(key string) string  { return sideKey("dead", key) }
+func handoffKey(key string) string     { return sideKey("line", key) }
+func ticketQueueKey(key string) string { return sideKey("queue", key) }
+func turnKey(key string) string        { return sideKey("turn", key) }
+func waitersKey(key string) string     { return sideKey("waiters", key) }
+func nextKey(key string) string        { return sideKey("next", key) }
+func holderKey(key string) string      { return sideKey("holder", key) }
+func parkKey(key string) string        { return sideKey("park", key) }
+func readersKey(key string) string     { return sideKey("holders", key) }
+func gapKey(key string) string         { return sideKey("gap", key) }
+func wakeChannel(key string) string    { return sideKey("wake", key) }
 
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"

@@ -54,9 +54,9 @@ func TestShortTombstoneCutsNoLongerOne(t *testing.T) {
 // Nobody cleans up a queue whose waiters have all died, so it expires by itself.
 func TestThoseWhoWaitLeaveNothingForEver(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		inLine, inQueue := newBackend(t, s.Client()), newBackend(t, s.Client())
-		inQueue.StandInQueues()
-		for side, b := range map[string]*redis.Backend{redis.LineKey("k"): inLine, redis.QueueKey("k"): inQueue} {
+		handoff, tickets := newBackend(t, s.Client()), newBackend(t, s.Client())
+		tickets.UseTicketQueue()
+		for side, b := range map[string]*redis.Backend{redis.HandoffKey("k"): handoff, redis.TicketQueueKey("k"): tickets} {
 			held, want := mustAcquire(t, b, lease("k", 20*time.Second)), lease("k", 20*time.Second)
 			want.Ticket = "1000-me"
 			ctx, cancel := context.WithCancel(t.Context())

@@ -269,7 +269,7 @@ func TestReleaseThatTheClientRepeatsSaysSo(t *testing.T) {
 			_, err := other.Wait(ctx, next)
 			granted <- err
 		}()
-		eventually(t, "the other one is in line", func() bool { return direct.ZCard(ctx, redis.LineKey("k")).Val() == 1 })
+		eventually(t, "the other one is in the queue", func() bool { return direct.ZCard(ctx, redis.HandoffKey("k")).Val() == 1 })
 		sentAgain := func(err error) bool {
 			repeated, ok := errors.AsType[backend.RepeatedError](err)
 			return ok && repeated.SentAgain()

@@ -53,16 +53,16 @@ var mutants = map[string]mutant{
 	"a waiter whose Acquire is not known":    {"acquire", ".. holder == ARGV[1] then", "== holder then", "wait/grant"},
 
 	"passed on by whoever releases":          {"pass", "if holder == ARGV[1] then", "if holder then", "release/foreign"},
-	"nobody in line, and it is not released": {"lib/free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
+	"nobody waits, and it is not released":   {"lib/free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
 	"freed by whoever releases":              {"lib/free", "if holder == ARGV[1] and", "if holder and", "release/foreign"},
-	"a loss that is not told, in line":       {"pass", "status = -1", "status = 0", "release/spares-next"},
-	"no tombstones, in line":                 {"lib/tombstone", "redis.call('ZADD', tombs, string.format('%.0f', now + ms), owner)", "", "tombstone"},
-	"a place that is kept after all":         {"pass", "redis.call('ZREM', KEYS[4], ARGV[4])", "", "place"},
-	"passed on without a token":              {"lib/line", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
-	"a waiter's floor that is ignored":       {"lib/line", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
-	"passed on for ever":                     {"lib/line", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
-	"told for longer than it is":             {"lib/line", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
-	"had by whoever stands in line":          {"join", "if not holder then\n  local token,", "if true then\n  local token,", "wait/grant"},
+	"a loss that is not told, in a hand-off": {"pass", "status = -1", "status = 0", "release/spares-next"},
+	"no tombstones, in a hand-off":           {"lib/tombstone", "redis.call('ZADD', tombs, string.format('%.0f', now + ms), owner)", "", "tombstone"},
+	"an entry that is kept after all":        {"pass", "redis.call('ZREM', KEYS[4], ARGV[4])", "", "entry"},
+	"passed on without a token":              {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
+	"a waiter's floor that is ignored":       {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
+	"passed on for ever":                     {"lib/handoff", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
+	"told for longer than it is":             {"lib/handoff", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
+	"had by whoever joins the queue":         {"join", "if not holder then\n  local token,", "if true then\n  local token,", "wait/grant"},
 
 	"described by whoever asks":      {"describe", "if holder ~= ARGV[1] then", "if not holder then", "inspect/holder"},
 	"described as the holder before": {"lib/description", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
@@ -76,17 +76,17 @@ var mutants = map[string]mutant{
 	"transferred with the token before":   {"transfer", "math.max(last + 1, time[1] * 1000000 + time[2], tonumber(ARGV[4]))", "last", "transfer/holder"},
 	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', KEYS[3], ARGV[1])", "", "moved"},
 
-	"a queue by the text of tickets":     {"enqueue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
-	"a place that nobody takes":          {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
-	"whoever looks is the first":         {"enqueue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
-	"one who was told stays in front":    {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
-	"a turn that is not kept":            {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
-	"a turn that is kept for ever":       {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
-	"a turn that is not told":            {"lib/turn", "tell(first, '') ~= 0", "true", "turns"},
-	"reserved, and not released":         {"reserve", "redis.call('DEL', KEYS[1])", "", "turns"},
-	"reserved by whoever releases":       {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
-	"a turn that is kept after all":      {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
-	"a place that is kept, in the queue": {"reserve", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
+	"a queue by the text of tickets":  {"enqueue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
+	"an entry that nobody takes":      {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
+	"whoever looks is the first":      {"enqueue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
+	"one who was told stays in front": {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
+	"a turn that is not kept":         {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
+	"a turn that is kept for ever":    {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
+	"a turn that is not told":         {"lib/turn", "tell(first, '') ~= 0", "true", "turns"},
+	"reserved, and not released":      {"reserve", "redis.call('DEL', KEYS[1])", "", "turns"},
+	"reserved by whoever releases":    {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
+	"a turn that is kept after all":   {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
+	"a ticket that is kept":           {"reserve", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
 
 	"a reader beside a writer":              {"read", "if value and not group and not invited(value) then", "if false then", "readers-share"},
 	"readers with the token before":         {"read", "math.max(text + 1, hint, ARGV[13] + 0)", "math.max(text + 0, hint)", "readers-share"},
@@ -112,7 +112,7 @@ var mutants = map[string]mutant{
 	"a clock that is never set back":        {"lib/readers", " or group.awaited > ms() + silence then", " then", "readers-set-back"},
 	"readers that are not let in again":     {"reopen", "  summon(group)\n", "", "readers-gave-up"},
 	"readers that enter one by one":         {"read", "  summon(group)\n", "", "readers-together"},
-	"readers that pass a writer in line":    {"lib/admission", "if heard and not reader and entry ~= overdue then", "if false then", "readers-order"},
+	"readers that pass a queued writer":     {"lib/admission", "if heard and not reader and entry ~= overdue then", "if false then", "readers-order"},
 	"an invitation that is kept":            {"leave", "free = invited(value) == id", "", "readers-reader-left"},
 	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
@@ -262,7 +262,7 @@ func TestMutant(t *testing.T) {
 	t.Run("tombstone", func(t *testing.T) { honoursTombstones(t, m.client(t, addr), m.client(t, addr)) })
 	t.Run("clamp", func(t *testing.T) { clampsClocks(t, m.client(t, addr)) })
 	t.Run("floor", func(t *testing.T) { honoursFloors(t, m.client(t, addr), m.client(t, addr)) })
-	t.Run("place", func(t *testing.T) { givesPlacesUp(t, m.client(t, addr), redistest.NewClient(t, addr)) })
+	t.Run("entry", func(t *testing.T) { givesEntriesUp(t, m.client(t, addr), redistest.NewClient(t, addr)) })
 	t.Run("moved", func(t *testing.T) { refusesReleased(t, m.client(t, addr), m.client(t, addr)) })
 	for scenario := range readerScenarios {
 		t.Run("readers-"+scenario, func(t *testing.T) {
@@ -286,7 +286,7 @@ func TestScriptsThatNoticersPass(t *testing.T) {
 	honoursTombstones(t, same.client(t, addr), same.client(t, addr))
 	clampsClocks(t, same.client(t, addr))
 	honoursFloors(t, same.client(t, addr), same.client(t, addr))
-	givesPlacesUp(t, same.client(t, addr), redistest.NewClient(t, addr))
+	givesEntriesUp(t, same.client(t, addr), redistest.NewClient(t, addr))
 	refusesReleased(t, same.client(t, addr), same.client(t, addr))
 	if mutantFlavour() != redistest.Miniredis {
 		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr // a new one, which counts at once

@@ -110,7 +110,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		b.guard = g
 		b.protocol = base
 		if queues && b.server.Single() {
-			b.protocol = queue{base}
+			b.protocol = ticketQueue{base}
 		}
 		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox // so that a ticket has the same text in all queues
 	}

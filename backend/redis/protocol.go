@@ -11,22 +11,22 @@ import (
 // protocol is a way to store locks on a server, and to wait for them. New and guardAll
 // choose one:
 //
-//	handoff   one server: a release passes the lock to the first waiter (handoff.go)
-//	queue     a node of a guarded quorum: a release reserves it for the first waiter (queue.go)
-//	hinted    sentinels, a cluster, a Ring: the same queue, with tickets of its own (hinted.go)
-//	scripted  all others: a release wakes all waiters, and the fastest gets the lock
-//	plain     Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
+//	handoff      one server: a release passes the lock to the first waiter (handoff.go)
+//	ticketQueue  a node of a guarded quorum: a release reserves it for the first waiter (ticketqueue.go)
+//	hinted       sentinels, a cluster, a Ring: a ticket queue that makes its own tickets (hinted.go)
+//	scripted     all others: a release wakes all waiters, and the fastest gets the lock
+//	plain        Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
 //
 // Beside each of the first four, the protocol readers serves the leases with Reader (readers.go).
 //
 // They send these scripts of the folder lua, each in one request:
 //
-//	          acquire  renew         wait     release
-//	handoff   acquire  renew         join     pass
-//	queue     acquire  renew         enqueue  reserve
-//	hinted    acquire  renew         enqueue  reserve  (and clock, before the first wait)
-//	scripted  acquire  renew         wait     release
-//	readers   read     renew_reader  read     leave
+//	             acquire  renew         wait     release
+//	handoff      acquire  renew         join     pass
+//	ticketQueue  acquire  renew         enqueue  reserve
+//	hinted       acquire  renew         enqueue  reserve  (and clock, before the first wait)
+//	scripted     acquire  renew         wait     release
+//	readers      read     renew_reader  read     leave
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
@@ -60,7 +60,7 @@ type protocol interface {
 }
 
 // scripted uses scripts, and wakes all waiters when a lock is released. The protocols handoff and
-// queue embed it. Its methods follow those of Backend in acquire.go, wait.go, renew.go and
+// ticketQueue embed it. Its methods follow those of Backend in acquire.go, wait.go, renew.go and
 // release.go.
 type scripted struct {
 	*server
@@ -68,13 +68,13 @@ type scripted struct {
 	hinted bool         // it serves the queue of the protocol hinted
 }
 
-// queueKeys returns the keys of a lock's queue and turn. The protocol hinted has its own, since the
-// readers of earlier versions, which don't queue there, would yield to a quorum's for ever.
-func (s scripted) queueKeys(key string) (queue, turn string) {
+// ticketQueueKeys returns the keys of a lock's queue and turn. The protocol hinted has its own, since
+// the readers of earlier versions, which don't queue there, would yield to a quorum's for ever.
+func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	if s.hinted {
 		return waitersKey(key), nextKey(key)
 	}
-	return queueKey(key), turnKey(key)
+	return ticketQueueKey(key), turnKey(key)
 }
 
 func (s scripted) value(l backend.Lease) *secret {

@@ -24,8 +24,8 @@ const (
 // scripts of their own, and wait where the writers of their Backend do.
 type readers struct {
 	scripted
-	line  *handoff // nil unless waiters are in the line of one server
-	queue *queue   // nil unless they are in a queue
+	handoff *handoff     // nil unless the writers wait in a hand-off queue
+	tickets *ticketQueue // nil unless they wait in a ticket queue
 }
 
 // protocolOf returns the protocol that serves a lease.
@@ -45,12 +45,12 @@ func (b *Backend) readers() readers {
 	p := readers{scripted: scripted{server: b.server, guard: b.guard}}
 	switch writers := b.protocol.(type) {
 	case *handoff:
-		p.line = writers
-	case queue:
-		p.queue = &writers
+		p.handoff = writers
+	case ticketQueue:
+		p.tickets = &writers
 	case *hinted:
 		p.hinted = true
-		p.queue = &queue{p.scripted}
+		p.tickets = &ticketQueue{p.scripted}
 	}
 	return p
 }
@@ -66,31 +66,31 @@ func (p readers) value(l backend.Lease) *secret { return &secret{owner: l.Owner}
 
 // admissionKeys are the KEYS of lua/lib/admission.lua.
 func (p readers) admissionKeys(key string) []string {
-	queue, turn := p.queueKeys(key)
-	return append(lineKeys(key), readersKey(key), gapKey(key), queue, turn)
+	queue, turn := p.ticketQueueKeys(key)
+	return append(handoffKeys(key), readersKey(key), gapKey(key), queue, turn)
 }
 
 // admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, and then those of one script.
-func (p readers) admissionArgs(l backend.Lease, inLine string, more ...any) []any {
-	var inQueue, unordered string
-	if p.queue != nil {
-		inQueue = p.queue.entry(l)
+func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any) []any {
+	var ticketEntry, unordered string
+	if p.tickets != nil {
+		ticketEntry = p.tickets.entry(l)
 	}
 	switch {
-	case p.line != nil, p.queue != nil && !p.hinted: // no writer is expected outside
+	case p.handoff != nil, p.tickets != nil && !p.hinted: // no writer is expected outside
 	case p.gaps:
 		unordered = "gaps"
 	default:
 		unordered = wakeChannel(l.Key)
 	}
 	return append([]any{
-		&secret{owner: inLine}, inQueue, unordered,
+		&secret{owner: handoffEntry}, ticketEntry, unordered,
 		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds(),
 	}, more...)
 }
 
 // readArgs returns the ARGV of lua/read.lua after the owner. came is when the caller began to wait.
-func (p readers) readArgs(verb string, want backend.Lease, inLine string, came int64) []any {
+func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, came int64) []any {
 	twins := quorum.Twins(want.Owner)
 	inQuorum := p.guard != nil || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
@@ -101,7 +101,7 @@ func (p readers) readArgs(verb string, want backend.Lease, inLine string, came i
 	for i, twin := range twins {
 		ids[i] = readerID(twin)
 	}
-	return p.admissionArgs(want, inLine, verb, want.TTL.Milliseconds(), want.Started().Start.UnixMicro(),
+	return p.admissionArgs(want, handoffEntry, verb, want.TTL.Milliseconds(), want.Started().Start.UnixMicro(),
 		p.clockReach().Microseconds(), int64(want.Token), came, &secret{owner: strings.Join(ids, " ")})
 }
 
@@ -129,19 +129,19 @@ func (p readers) poll(ctx context.Context, want backend.Lease) (reply, error) {
 }
 
 // ask runs lua/read.lua for a waiter.
-func (p readers) ask(ctx context.Context, verb string, want backend.Lease, inLine string, came int64) (reply, error) {
+func (p readers) ask(ctx context.Context, verb string, want backend.Lease, handoffEntry string, came int64) (reply, error) {
 	value := p.value(want)
 	return p.owners.doGrant(ctx, want, value, func() (reply, error) {
-		return p.runScript(ctx, readScript, p.admissionKeys(want.Key), value, p.readArgs(verb, want, inLine, came)...)
+		return p.runScript(ctx, readScript, p.admissionKeys(want.Key), value, p.readArgs(verb, want, handoffEntry, came)...)
 	})
 }
 
 func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if p.line != nil {
-		return p.line.waitInLine(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
+	if p.handoff != nil {
+		return p.handoff.waitInQueue(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
 			r, err := p.ask(ctx, "acquire", want, entry, joinedAt)
 			if entry == "" {
-				r.position = -1 // it is not in the line, and polls often
+				r.position = -1 // it is not in the queue, and polls often
 			}
 			return r, err
 		})
@@ -155,11 +155,11 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 		came = max(came, r.joinedAt)
 		return r, err
 	}
-	if p.queue != nil && want.Ticket != "" {
-		return p.queue.waitForTurn(ctx, want, look)
+	if p.tickets != nil && want.Ticket != "" {
+		return p.tickets.waitForTurn(ctx, want, look)
 	}
 	hint, err := p.waitForHint(ctx, want, look)
-	if err == nil && came > 0 && want.Ticket == "" && p.queue == nil {
+	if err == nil && came > 0 && want.Ticket == "" && p.tickets == nil {
 		hint.Ticket = strconv.FormatInt(came, 10) // so that it enters with the first readers after a writer
 	}
 	return hint, err
@@ -190,15 +190,15 @@ func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal err
 }
 
 func (p readers) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
-	leave := func(inLine string) (reply, error) {
+	leave := func(handoffEntry string) (reply, error) {
 		return p.runScript(ctx, leaveScript, p.admissionKeys(held.Key), value,
-			p.admissionArgs(held, inLine, wakeChannel(held.Key), tombstone.Milliseconds(), p.keepCounter.Milliseconds())...)
+			p.admissionArgs(held, handoffEntry, wakeChannel(held.Key), tombstone.Milliseconds(), p.keepCounter.Milliseconds())...)
 	}
-	if p.line == nil {
+	if p.handoff == nil {
 		return leave("")
 	}
-	r, err := leave(p.line.entries.of(held))
-	p.line.released(held, err)
+	r, err := leave(p.handoff.entries.of(held))
+	p.handoff.released(held, err)
 	return r, err
 }
 

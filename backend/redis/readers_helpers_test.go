@@ -27,7 +27,7 @@ const (
 const readTerm = time.Hour
 
 // waitingKinds are the places in which readers and writers wait.
-var waitingKinds = []string{"line", "queue", "unordered"}
+var waitingKinds = []string{"handoff", "tickets", "unordered"}
 
 // library is one key of one server, with readers and writers of one protocol. Its failures begin
 // with "noticed", since the mutants of the scripts run the same scenarios.
@@ -50,8 +50,8 @@ func newLibrary(t *testing.T, s *redistest.Server, kind string, connect func() *
 // client returns the backend of another process.
 func (l *library) client() *redis.Backend {
 	b := silent(l.t, l.connect(), redis.Options{Unordered: l.kind == "unordered", MaxTTL: readTerm})
-	if l.kind == "queue" {
-		b.StandInQueues()
+	if l.kind == "tickets" {
+		b.UseTicketQueue()
 	}
 	return b
 }
@@ -163,7 +163,7 @@ func (l *library) enter(want backend.Lease) *caller {
 	l.t.Helper()
 	ctx, cancel := context.WithCancel(l.t.Context())
 	c := &caller{l: l, b: l.client(), cancel: cancel, ended: make(chan struct{}), lease: want}
-	if l.kind == "queue" {
+	if l.kind == "tickets" {
 		c.lease.Ticket = ticketAt(l.raw.Time(ctx).Val())
 	}
 	before, polls := l.inspect().Waiting, l.polls()
@@ -189,11 +189,11 @@ func (l *library) polls() int {
 	return n["eval"] + n["evalsha"]
 }
 
-// pollLast makes the last waiter of the line or the queue, a writer, poll now.
+// pollLast makes the last waiter of the queue, a writer, poll now.
 func (l *library) pollLast() {
-	waiters, sign := redis.LineKey(l.key), ""
-	if l.kind == "queue" {
-		waiters, sign = redis.QueueKey(l.key), "?"
+	waiters, sign := redis.HandoffKey(l.key), ""
+	if l.kind == "tickets" {
+		waiters, sign = redis.TicketQueueKey(l.key), "?"
 	}
 	before := l.polls()
 	for _, entry := range l.raw.ZRange(l.t.Context(), waiters, -1, -1).Val() {

@@ -25,23 +25,23 @@ var readerScenarios = map[string]struct {
 	kinds []string
 }{
 	"share":       {readersShare, waitingKinds},
-	"terms":       {readersHaveOwnTerms, []string{"line"}},
-	"late":        {lateReaderIsRefused, []string{"line"}},
-	"twins":       {readerHasOneVote, []string{"line"}},
-	"deleted":     {readersOutliveTheirKeys, []string{"line"}},
-	"operator":    {operatorSeesReaders, []string{"line"}},
-	"full":        {readersOnAFullServer, []string{"line"}},
-	"thousand":    {thousandReaders, []string{"line"}},
+	"terms":       {readersHaveOwnTerms, []string{"handoff"}},
+	"late":        {lateReaderIsRefused, []string{"handoff"}},
+	"twins":       {readerHasOneVote, []string{"handoff"}},
+	"deleted":     {readersOutliveTheirKeys, []string{"handoff"}},
+	"operator":    {operatorSeesReaders, []string{"handoff"}},
+	"full":        {readersOnAFullServer, []string{"handoff"}},
+	"thousand":    {thousandReaders, []string{"handoff"}},
 	"writer":      {writerStopsReaders, waitingKinds},
 	"gave-up":     {writerGivesUp, waitingKinds},
 	"silent":      {writerFallsSilent, waitingKinds},
-	"between":     {readerBehindADeadWriter, []string{"line", "queue"}},
+	"between":     {readerBehindADeadWriter, []string{"handoff", "tickets"}},
 	"set-back":    {clockIsSetBack, []string{"unordered"}},
 	"together":    {readersEnterTogether, waitingKinds},
-	"order":       {readersKeepTheOrder, []string{"line", "queue"}},
-	"reader-left": {waitingReaderLeaves, []string{"line", "queue"}},
-	"expired":     {writerIsNextAfterATerm, []string{"line", "queue"}},
-	"outsider":    {writerWithoutAnEntry, []string{"line", "queue"}},
+	"order":       {readersKeepTheOrder, []string{"handoff", "tickets"}},
+	"reader-left": {waitingReaderLeaves, []string{"handoff", "tickets"}},
+	"expired":     {writerIsNextAfterATerm, []string{"handoff", "tickets"}},
+	"outsider":    {writerWithoutAnEntry, []string{"handoff", "tickets"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
 	"gap":         {readersLeaveAGap, []string{"unordered"}},
 	"subscriber":  {readersLeaveAGapToASubscriber, []string{"unordered"}},
@@ -175,7 +175,7 @@ func operatorSeesReaders(l *library) {
 	l.want("renewal after Revoke", l.renew(b), backend.ErrLost)
 	l.want("release after Revoke", l.b.Release(ctx, a), backend.ErrLost)
 	l.refused("a reader during the revoked term", l.reader(readTerm))
-	l.raw.Del(ctx, l.key, redis.LineKey(l.key))
+	l.raw.Del(ctx, l.key, redis.HandoffKey(l.key))
 	l.refused("a revoked reader", b)
 }
 
@@ -304,7 +304,7 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 			})
 			entered++
 			eventually(t, "all nodes have the waiter", func() bool {
-				return !slices.ContainsFunc(s, func(x *redistest.Server) bool { return x.Look().ZCard(ctx, redis.QueueKey("k")).Val() < entered })
+				return !slices.ContainsFunc(s, func(x *redistest.Server) bool { return x.Look().ZCard(ctx, redis.TicketQueueKey("k")).Val() < entered })
 			})
 			return granted
 		}
@@ -473,7 +473,7 @@ func plainWriterStopsReaders(l *library) {
 	l.want("the writer", <-wrote, nil)
 }
 
-// Readers need the rights of a waiter in line. Without them they get an error and leave nothing.
+// Readers need the rights of a waiter in the queue. Without them they get an error and leave nothing.
 func TestRightsOfReaders(t *testing.T) {
 	real(t, func(t *testing.T, s *redistest.Server) {
 		as := func(rights ...[]string) func() *goredis.Client {
@@ -481,7 +481,7 @@ func TestRightsOfReaders(t *testing.T) {
 			return func() *goredis.Client { return worst(t, s.Addr, login) }
 		}
 		for _, name := range []string{"share", "writer", "order"} {
-			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, lineRights, wakeRights)) })
+			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, queueRights, wakeRights)) })
 		}
 		l := newLibrary(t, s, "unordered", as(scriptRights))
 		if _, err := l.b.Acquire(t.Context(), l.reader(readTerm)); err == nil || backend.IsDefinite(err) || l.inspect().Held {
@@ -554,7 +554,7 @@ func stormOfReaders(l *library) {
 		all.Go(func() {
 			for round := range effort.Rounds(60) {
 				want, patience := l.reader(readTerm), time.Minute
-				if want.Reader = reader; l.kind == "queue" {
+				if want.Reader = reader; l.kind == "tickets" {
 					want.Ticket = ticketAt(time.Now())
 				}
 				if round%5 == 4 {
@@ -613,7 +613,7 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 				want.Ticket = hint.Ticket
 			}
 		})
-		eventually(t, "the writer is in the queue", func() bool { return node.ZCard(ctx, redis.QueueKey("k")).Val() > 0 })
+		eventually(t, "the writer is in the queue", func() bool { return node.ZCard(ctx, redis.TicketQueueKey("k")).Val() > 0 })
 		second.Start = time.Now()
 		if err := c.clients[0].Renew(ctx, second); err != nil {
 			t.Fatal(err)
@@ -643,7 +643,7 @@ func TestGapsWithoutTheRightToCountSubscribers(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		s := redistest.StartClocked(t, f, 1)[0]
 		with := func(rights ...string) *library {
-			login := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, lineRights, rights, []string{"~*", "&*"})...)
+			login := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, rights, []string{"~*", "&*"})...)
 			return newLibrary(t, s, "unordered", func() *goredis.Client { return worst(t, s.Addr, login) })
 		}
 		readersAloneAreNeverRefused(with())

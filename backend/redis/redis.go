@@ -218,9 +218,9 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	case !b.server.Single():
 		b.protocol = newHinted(b.server)
 	default:
-		l := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
-		b.server.subscribers.all.Undelivered = l.releaseUnclaimed
-		b.protocol = l
+		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
+		b.server.subscribers.all.Undelivered = h.releaseUnclaimed
+		b.protocol = h
 	}
 	return b, nil
 }

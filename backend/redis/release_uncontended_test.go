@@ -72,7 +72,7 @@ func TestWaiterTakesTheMarkOff(t *testing.T) {
 
 // No notification is sent when the term of a passed lock ends. Newcomers may then take the lock any
 // number of times, but only until the next waiter polls.
-func TestNewcomersDoNotKeepTheLineWaiting(t *testing.T) {
+func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
 		c, b, newcomer := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
 		polling, sent := s.Client(), new(scriptWatch)
@@ -80,8 +80,8 @@ func TestNewcomersDoNotKeepTheLineWaiting(t *testing.T) {
 		waiter := newBackend(t, polling)
 		held := mustAcquire(t, b, lease("k", 30*time.Second))
 		short, want := lease("k", 100*time.Millisecond), lease("k", 20*time.Second)
-		first := standing(t, b, c, short)
-		second := standing(t, waiter, c, want)
+		first := queueWaiter(t, b, c, short)
+		second := queueWaiter(t, waiter, c, want)
 		mustRelease(t, b, held)
 		(<-first).of(t, short)
 		for polls, deadline := 0, time.Now().Add(time.Minute); ; {
@@ -132,7 +132,7 @@ func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 		c, b, other := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
 		warm(t, b)
 		held, want := mustAcquire(t, b, lease("k", 20*time.Second)), lease("k", 20*time.Second)
-		waits := standing(t, other, c, want)
+		waits := queueWaiter(t, other, c, want)
 		c.Do(t.Context(), "acl", "setuser", "default", "-evalsha", "-eval")
 		err := b.Release(t.Context(), held)
 		c.Do(t.Context(), "acl", "setuser", "default", "+evalsha", "+eval")
@@ -188,7 +188,7 @@ func TestReleaseTakesThePlaceOfAWaitInVain(t *testing.T) {
 			_, err := b.Wait(ctx, want)
 			ended <- err
 		}()
-		eventually(t, "it stands in line", func() bool { return c.ZCard(t.Context(), redis.LineKey("k")).Val() == 1 })
+		eventually(t, "it is in the queue", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
@@ -196,12 +196,12 @@ func TestReleaseTakesThePlaceOfAWaitInVain(t *testing.T) {
 		c.Del(t.Context(), "k")
 		want.Start = time.Now()
 		held := mustAcquire(t, b, want)
-		if c.ZCard(t.Context(), redis.LineKey("k")).Val() != 1 {
-			t.Fatal("it stands in no line")
+		if c.ZCard(t.Context(), redis.HandoffKey("k")).Val() != 1 {
+			t.Fatal("it is not in the queue")
 		}
 		mustRelease(t, b, held)
-		if c.Exists(t.Context(), "k", redis.LineKey("k")).Val() != 0 {
-			t.Error("it stands in line after its release")
+		if c.Exists(t.Context(), "k", redis.HandoffKey("k")).Val() != 0 {
+			t.Error("it is in the queue after its release")
 		}
 	})
 }

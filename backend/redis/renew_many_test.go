@@ -157,7 +157,7 @@ func TestRareCasesAmongSharedRenewals(t *testing.T) {
 
 func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
 	onReal(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, lineRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
 		b, gate := stalled(t, s.Addr, as)
 		b.AlwaysShare()
 		admin := s.Client()

@@ -24,20 +24,20 @@ var (
 		-4: means(lockTaken, leftField).byForeigner(),
 	})
 
-	// The queue of a single server.
-	passScript = primaryScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/line", "pass"), releaseForms)
-	joinScript = grantingScript(lua("lib/holder", "lib/park", "lib/line", "lib/foreign", "join"), forms{
+	// The hand-off queue of a single server.
+	passScript = primaryScript(lua("lib/holder", "lib/counter", "lib/free", "lib/tombstone", "lib/handoff", "pass"), releaseForms)
+	joinScript = grantingScript(lua("lib/holder", "lib/park", "lib/handoff", "lib/foreign", "join"), forms{
 		1:  means(succeeded, tokenField, timeField),
 		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
 		-4: means(lockTaken, leftField, positionField, joinedAtField, timeField).byForeigner(),
 		-1: means(ownerReleased),
 	})
 
-	// A node of a guarded quorum, and its queue. Each server process gets an acquire script with
-	// a hash of its own: see guardedTexts.
+	// A node of a guarded quorum, and its ticket queue. Each server process gets an acquire script
+	// with a hash of its own: see guardedTexts.
 	// That script is also the readers', who send one more key.
 	guardedScript = primaryScript(lua("lib/guard", "lib/turn")+
-		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/line", "lib/admission", "read")+"end\n"+
+		"if KEYS[9] then\n"+lua("lib/holder", "lib/readers", "lib/handoff", "lib/admission", "read")+"end\n"+
 		lua("lib/park", "acquire"), acquireScript.forms.with(-2, means(serverChanged)))
 	reserveScript = primaryScript(lua("lib/holder", "lib/counter", "lib/tombstone", "lib/turn", "reserve"), releaseForms)
 	enqueueScript = primaryScript(lua("lib/holder", "lib/turn", "lib/foreign", "enqueue"), forms{
@@ -46,7 +46,7 @@ var (
 		-4: means(lockTaken, leftField, positionField).byForeigner(),
 	})
 
-	// The same queue without a guard: see hinted.go.
+	// The ticket queue without a guard: see hinted.go.
 	acquireInTurnScript = grantingScript(lua("lib/turn", "lib/park", "acquire"), acquireScript.forms)
 	clockScript         = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
 
@@ -54,7 +54,7 @@ var (
 	assertTokenScript = newScript(lua("assert_token"), forms{1: means(succeeded)})
 
 	// Readers: see readers.go.
-	admission  = lua("lib/holder", "lib/readers", "lib/line", "lib/turn", "lib/admission")
+	admission  = lua("lib/holder", "lib/readers", "lib/handoff", "lib/turn", "lib/admission")
 	readScript = grantingScript(admission+lua("read"), forms{
 		2:  means(succeeded),
 		1:  means(succeeded, tokenField, timeField).byReaders(),

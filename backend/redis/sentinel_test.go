@@ -36,7 +36,7 @@ func TestPrimaryBehindSentinelsAsOneNode(t *testing.T) {
 	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
 		conformOf(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return behind(t, s) })
 		t.Run("Open", func(t *testing.T) { opensSentinels(t, s) })
-		t.Run("Wakes", func(t *testing.T) { hasNoLine(t, s.Primary, behind(t, s)) })
+		t.Run("Wakes", func(t *testing.T) { hasNoHandoff(t, s.Primary, behind(t, s)) })
 		t.Run("Queue", queuedBehind(s).run)
 		t.Run("IsDemoted", func(t *testing.T) { isDemoted(t, s) })
 	})
@@ -85,8 +85,8 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 	}
 }
 
-// hasNoLine waits for a hint: what would be passed on is not safe from a failover.
-func hasNoLine(t *testing.T, s *redistest.Server, b *redis.Backend) {
+// hasNoHandoff waits for a hint: what would be passed on is not safe from a failover.
+func hasNoHandoff(t *testing.T, s *redistest.Server, b *redis.Backend) {
 	held := mustAcquire(t, b, lease("hint", 20*time.Second))
 	woken := waiting(t, b, t.Context(), "hint")
 	eventually(t, "it listens", func() bool { return b.Listening("hint") })

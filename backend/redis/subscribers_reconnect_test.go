@@ -21,8 +21,8 @@ func TestSubscriptionLastsUntilTheNext(t *testing.T) {
 		warm(t, b)
 		held := mustAcquire(t, other, lease("k", 20*time.Second))
 		want := lease("k", 20*time.Second)
-		got := standing(t, b, c, want)
-		inbox := strings.Fields(c.ZRange(t.Context(), redis.LineKey("k"), 0, 0).Val()[0])[1]
+		got := queueWaiter(t, b, c, want)
+		inbox := strings.Fields(c.ZRange(t.Context(), redis.HandoffKey("k"), 0, 0).Val()[0])[1]
 		before := listener(t, c)
 		closed := b.ClosedConns()
 		// A call is not cut off if it meets a request of the waiter, or if its context ends before it is sent.

@@ -282,7 +282,7 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 		b.SetHeartbeat(500 * time.Millisecond) // a good subscription may take as long to answer
 		held := mustAcquire(t, b, lease("k", 30*time.Second))
 		want := lease("k", 20*time.Second)
-		got := standing(t, b, s.Client(), want)
+		got := queueWaiter(t, b, s.Client(), want)
 		eventually(t, "it listens", func() bool { return b.Listening("k") })
 		dials.Store(0)
 		deaf.Store(0)

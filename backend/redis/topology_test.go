@@ -150,7 +150,7 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
 	b := newBackend(t, worst(t, primary.Addr))
-	held := mustAcquire(t, b, lease("{"+keyOn(t, c, primary)+"}line", 30*time.Second))
+	held := mustAcquire(t, b, lease("{"+keyOn(t, c, primary)+"}handoff", 30*time.Second))
 	elsewhere := c.Masters[1].Client().Subscribe(ctx, "inbox")
 	defer elsewhere.Close()
 	if _, err := elsewhere.Receive(ctx); err != nil {
@@ -158,7 +158,7 @@ func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	}
 	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // without the mark
 	for i := range 3 {
-		primary.Look().ZAdd(ctx, redis.LineKey(held.Key), goredis.Z{Member: fmt.Sprintf("%d inbox 30000 0 waiter%[1]d", i)})
+		primary.Look().ZAdd(ctx, redis.HandoffKey(held.Key), goredis.Z{Member: fmt.Sprintf("%d inbox 30000 0 waiter%[1]d", i)})
 	}
 	mustRelease(t, b, held)
 	primary.Look().Publish(ctx, "inbox", "end")
@@ -178,11 +178,11 @@ func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
 	b := byURL(t, c.Masters[0].Addr)
 	held := mustAcquire(t, b, lease("{"+keyOn(t, c, c.Masters[0])+"}checked", 30*time.Second))
 	want := lease(held.Key, held.TTL)
-	got := standing(t, b, primary, want)
-	entry := strings.Fields(primary.ZRange(ctx, redis.LineKey(held.Key), 0, 0).Val()[0])
-	primary.Del(ctx, redis.LineKey(held.Key))
+	got := queueWaiter(t, b, primary, want)
+	entry := strings.Fields(primary.ZRange(ctx, redis.HandoffKey(held.Key), 0, 0).Val()[0])
+	primary.Del(ctx, redis.HandoffKey(held.Key))
 	primary.Publish(ctx, entry[1], fmt.Sprint(entry[0], " 1 2000 ", primary.Time(ctx).Val().UnixMicro()))
-	eventually(t, "the waiter reacts", func() bool { return len(got) > 0 || primary.Exists(ctx, redis.LineKey(held.Key)).Val() == 1 })
+	eventually(t, "the waiter reacts", func() bool { return len(got) > 0 || primary.Exists(ctx, redis.HandoffKey(held.Key)).Val() == 1 })
 	if len(got) > 0 {
 		t.Fatal("a second holder")
 	}

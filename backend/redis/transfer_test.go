@@ -32,7 +32,7 @@ func TestTransferBuriesTheOwnerBefore(t *testing.T) {
 }
 
 // Those who wait are told when the new holder unlocks, whoever they waited for.
-func TestTransferKeepsTheLine(t *testing.T) {
+func TestTransferKeepsTheQueue(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, worst(t, s.Addr))
 		held, waits := mustAcquire(t, b, lease("job", 20*time.Second)), lease("job", 20*time.Second)

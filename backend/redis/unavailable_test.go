@@ -64,7 +64,7 @@ func TestURLOfOneServerLeadsToACluster(t *testing.T) {
 func TestKeyThatIsNoLock(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		s.Client().Set(t.Context(), "k", "data", 0)
-		for name, o := range map[string]redis.Options{"in line": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
+		for name, o := range map[string]redis.Options{"handoff": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
 			var log logs
 			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			b := overWith(t, s.Client(), &o)

@@ -15,13 +15,13 @@ import (
 
 // eachWayToWait runs test in a bubble for each protocol that has scripts.
 func eachWayToWait(t *testing.T, test func(t *testing.T, b *redis.Backend, other *goredis.Client)) {
-	for _, way := range []string{"line", "queue", "unordered"} {
+	for _, way := range []string{"handoff", "tickets", "unordered"} {
 		t.Run(way, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := &network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}
 				b := silent(t, n.client(t), redis.Options{Unordered: way == "unordered"})
-				if way == "queue" {
-					b.StandInQueues()
+				if way == "tickets" {
+					b.UseTicketQueue()
 				}
 				test(t, b, n.client(t))
 			})

@@ -17,13 +17,13 @@ func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		of := func(o redis.Options) *redis.Backend { return silent(t, s.Client(), o) }
 		queues := of(redis.Options{})
-		queues.StandInQueues()
+		queues.UseTicketQueue()
 		mustAcquire(t, of(redis.Options{}), lease("k", 20*time.Second))
 		for name, b := range map[string]*redis.Backend{
-			"line": of(redis.Options{}), "hint": of(redis.Options{Unordered: true}), "plain": of(redis.Options{Plain: true}), "queue": queues,
+			"handoff": of(redis.Options{}), "hint": of(redis.Options{Unordered: true}), "plain": of(redis.Options{Plain: true}), "tickets": queues,
 		} {
 			want := lease("k", 20*time.Second)
-			if name == "queue" {
+			if name == "tickets" {
 				want.Ticket = "0000000000000001"
 			}
 			sayHeld(t, name, b, want)

@@ -146,8 +146,8 @@ func TestValuesPassBetweenOldAndNewProcesses(t *testing.T) {
 		if err := errors.Join(a.Lock(), b.Lock()); err != nil {
 			t.Fatal(err)
 		}
-		for _, heir := range []anyMutex{changed.NewMutex("a", redsync.WithValue(a.Value())), old.NewMutex("b", oldsync.WithValue(b.Value()))} {
-			if ok, err := heir.Unlock(); !ok {
+		for _, nextOwner := range []anyMutex{changed.NewMutex("a", redsync.WithValue(a.Value())), old.NewMutex("b", oldsync.WithValue(b.Value()))} {
+			if ok, err := nextOwner.Unlock(); !ok {
 				t.Errorf("unlock with the other's value: %v", err)
 			}
 		}

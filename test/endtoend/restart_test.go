@@ -35,7 +35,7 @@ func TestWaitersOutliveARestart(t *testing.T) {
 		for range waiters {
 			go func() { results <- shop.Do(ctx, func(context.Context) error { return nil }) }()
 		}
-		time.Sleep(100 * time.Millisecond) // some are at the server, and some at the gate
+		time.Sleep(100 * time.Millisecond) // some wait at the server, and some for the local lock
 		s.Stop()
 		s.Restart()
 		if err := holder.Unlock(ctx); err != nil {

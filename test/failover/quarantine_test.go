@@ -83,7 +83,7 @@ func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 			_, err := b.Wait(t.Context(), lease(b, "k"))
 			waited <- err
 		}()
-		eventually(t, "the waiter is in line", func() bool {
+		eventually(t, "the waiter is in the queue", func() bool {
 			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
 		})
 		follow(t, s, start(t, f, 1)...) // a first replica changes the ID, and connections stay

@@ -1,4 +1,4 @@
--- Joins the queue for a lock, unless it is the caller's turn. It is appended to
+-- Joins the ticket queue of a lock, unless it is the caller's turn. It is appended to
 -- lib/holder.lua, lib/turn.lua and lib/foreign.lua.
 --
 -- KEYS[1]  the lock

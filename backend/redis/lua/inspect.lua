@@ -6,7 +6,7 @@
 -- KEYS[3]  the holder's description
 -- KEYS[4]  the record of a park
 -- KEYS[5]  the set of the readers
--- KEYS[6]  the line or the queue of the waiters, if there is one
+-- KEYS[6]  the queue of the waiters, if there is one
 -- ARGV[1]  unused
 -- ARGV[2]  how long a counter outlives the term of its lock, in milliseconds
 --

@@ -1,23 +1,23 @@
--- Acquires a lock, or joins the line for it. It is appended to lib/holder.lua, lib/park.lua,
--- lib/line.lua and lib/foreign.lua.
+-- Acquires a lock, or joins its hand-off queue. It is appended to lib/holder.lua, lib/park.lua,
+-- lib/handoff.lua and lib/foreign.lua.
 --
--- KEYS     as in lib/line.lua
+-- KEYS     as in lib/handoff.lua
 -- KEYS[5]  the record of a park
 -- ARGV[1]  the owner
 -- ARGV[2]  the term in milliseconds
 -- ARGV[3]  the floor that the caller insists on: a token, 0 for none
 -- ARGV[4]  how long the counter outlives this call, in milliseconds
--- ARGV[5]  the caller's entry, as lib/line.lua has it; empty: a grant could not reach it, and
+-- ARGV[5]  the caller's entry, as lib/handoff.lua has it; empty: a grant could not reach it, and
 --          it does not join
 -- ARGV[6]  when it joined, in microseconds of this server's clock; 0: now
 -- ARGV[7]  the longest term of a lock that is passed on, in milliseconds
--- ARGV[8]  how long the line outlives this call, in milliseconds
+-- ARGV[8]  how long the queue outlives this call, in milliseconds
 --
 -- Returns  {1, token, time}                      granted, or this owner's already
 --          {0, milliseconds, position, came, time}  another's: the rest of the term
 --                                                (-1: it never ends), how many waiters
 --                                                are before the caller (-1: it is not in
---                                                the line), when it joined
+--                                                the queue), when it joined
 --          {-4, …}                               the same, for a holder of another library
 --          {-1}                                  this owner was released before
 

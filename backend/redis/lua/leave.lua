@@ -3,7 +3,7 @@
 --
 -- KEYS      as in lib/admission.lua
 -- ARGV      as in lib/admission.lua
--- ARGV[9]   the channel of the waiters that are in neither the line nor the queue
+-- ARGV[9]   the channel of the waiters that are in neither queue
 -- ARGV[10]  how long a tombstone is kept, in milliseconds; 0: none is needed
 -- ARGV[11]  how long the counter is kept if nobody gets the lock, as in lib/counter.lua
 --
@@ -33,18 +33,18 @@ if free then
   local function isNext(waiters, entry)
     return entry and not (closed and readerIn(waiters, entry))
   end
-  local head = first(line)
-  if not (isNext(line, head) and passOn()) then
+  local head = first(handoff)
+  if not (isNext(handoff, head) and passOn()) then
     redis.call('DEL', KEYS[1])
     if value then
       shortenCounter(KEYS[2], ARGV[11])
     end
-    if not (isNext(queue, (first(queue))) and offer(queue, KEYS[8], ARGV[6])) then
+    if not (isNext(tickets, (first(tickets))) and offer(tickets, KEYS[8], ARGV[6])) then
       if closed then
         redis.call('SET', KEYS[6], redis.call('GET', KEYS[2]) or '0', 'PX', gap)
       end
       if head then
-        nudge(line, head)
+        nudge(handoff, head)
       end
       if not group or closed or group.awaited > 0 or ARGV[3] ~= '' then -- somebody has waited
         redis.pcall('PUBLISH', ARGV[9], '') -- only a hint, which the user may not be allowed to send

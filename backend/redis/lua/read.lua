@@ -4,9 +4,9 @@
 -- KEYS      as in lib/admission.lua
 -- KEYS[9]   guarded: the marker
 -- ARGV      as in lib/admission.lua
--- ARGV[9]   'acquire': one attempt, and with an entry for the line it joins if that is refused;
+-- ARGV[9]   'acquire': one attempt, and with an entry for the hand-off queue it joins if that is refused;
 --           'repair': an attempt that waiters do not stop, for a reader that holds a quorum's majority;
---           'wait': it grants nothing, and with an entry for the queue it joins if it would be refused
+--           'wait': it grants nothing, and with an entry for the ticket queue it joins if it would be refused
 -- ARGV[10]  the term in milliseconds
 -- ARGV[11]  the client's clock at the start of the attempt, in microseconds
 -- ARGV[12]  how far from this server's clock that may lie, in microseconds
@@ -41,9 +41,9 @@ if redis.call('ZSCORE', KEYS[3], id) then
   return {-1, text, micros()}
 end
 
-local head = first(line) -- before any write, so that a user without the right changes nothing
+local head = first(handoff) -- before any write, so that a user without the right changes nothing
 local value = redis.call('GET', KEYS[1])
-if not value and head and not readerIn(line, head) and verb ~= 'repair' then
+if not value and head and not readerIn(handoff, head) and verb ~= 'repair' then
   -- No release passed it on: a term ended, or the lock was deleted by hand.
   if passOn() then
     value = redis.call('GET', KEYS[1])
@@ -54,7 +54,7 @@ if not value and head and not readerIn(line, head) and verb ~= 'repair' then
 end
 local group = groupOf(value, KEYS[5])
 
--- refuse joins the line or the queue, if the caller waits there.
+-- refuse joins a queue, if the caller waits there.
 local function refuse(left)
   if group and group.changed then
     store(group, ARGV[8], 0)
@@ -64,9 +64,9 @@ local function refuse(left)
   if came == 0 or came > micros() and ARGV[3] == '' then -- this server's clock was set back
     came = micros()
   end
-  local waiters, entry, position = line, ARGV[2], 0
+  local waiters, entry, position = handoff, ARGV[2], 0
   if verb == 'wait' then
-    waiters, entry = queue, ARGV[3]
+    waiters, entry = tickets, ARGV[3]
   end
   if entry ~= '' then
     redis.call('ZADD', waiters, decimal(came), entry)
@@ -81,11 +81,11 @@ local function reservedFor()
   if redis.call('GET', KEYS[6]) == text then
     return math.min(redis.call('PTTL', KEYS[6]), gap / 5) -- the writer may be gone before the gap is
   end
-  local turn, next = redis.call('GET', KEYS[8]), first(queue)
+  local turn, next = redis.call('GET', KEYS[8]), first(tickets)
   if not turn and next and before(next, ARGV[3]) then
-    turn, next = offer(queue, KEYS[8], ARGV[6]), first(queue)
+    turn, next = offer(tickets, KEYS[8], ARGV[6]), first(tickets)
   end
-  if turn and before(turn, ARGV[3]) and (not readerIn(queue, turn) or next and before(next, ARGV[3])) then
+  if turn and before(turn, ARGV[3]) and (not readerIn(tickets, turn) or next and before(next, ARGV[3])) then
     return math.max(redis.call('PTTL', KEYS[8]), 0)
   end
 end

@@ -3,7 +3,7 @@
 --
 -- KEYS     as in lib/admission.lua
 -- ARGV     as in lib/admission.lua, without an owner or entries
--- ARGV[9]  the channel of the waiters that are in neither the line nor the queue
+-- ARGV[9]  the channel of the waiters that are in neither queue
 --
 -- Returns  {1}
 

@@ -1,4 +1,4 @@
--- Releases a lease, removes its owner from the queue, and notifies the next waiter. It
+-- Releases a lease, removes its owner from the ticket queue, and notifies the next waiter. It
 -- is appended to lib/holder.lua, lib/counter.lua, lib/tombstone.lua and lib/turn.lua.
 --
 -- KEYS[1]  the lock

@@ -1,27 +1,27 @@
 -- Shared by the scripts that decide who is next while readers take part. It is appended to
--- lib/readers.lua, lib/line.lua and lib/turn.lua.
+-- lib/readers.lua, lib/handoff.lua and lib/turn.lua.
 --
--- Readers wait in the same line or queue as writers. In the line, the owner in a reader's entry is
+-- Readers wait in the same queue as writers. In the hand-off queue, the owner in a reader's entry is
 -- an invitation with its ID. A writer of any release passes the lock to that owner as to any other,
--- and the next reader's script turns it into a group. In the queue, the word "reader" follows the
--- ticket.
+-- and the next reader's script turns it into a group. In the ticket queue, the word "reader" follows
+-- the ticket.
 --
--- KEYS     as in lib/line.lua
+-- KEYS     as in lib/handoff.lua
 -- KEYS[5]  the set of the readers
 -- KEYS[6]  the gap: while it has the value of the counter, readers leave a free lock to writers
--- KEYS[7]  the queue
+-- KEYS[7]  the ticket queue
 -- KEYS[8]  the turn
 -- ARGV[1]  the reader's owner, without the mark
--- ARGV[2]  the caller's entry in the line; empty: none
--- ARGV[3]  its entry in the queue; empty: none
+-- ARGV[2]  the caller's entry in the hand-off queue; empty: none
+-- ARGV[3]  its entry in the ticket queue; empty: none
 -- ARGV[4]  empty on one server or a quorum that keeps an order; otherwise the channel of the waiters, or
 --          'gaps' for Options.Gaps
 -- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
 -- ARGV[6]  how long a turn lasts, in milliseconds
--- ARGV[7]  how long the line and the queue outlive this call, in milliseconds
+-- ARGV[7]  how long the queues outlive this call, in milliseconds
 -- ARGV[8]  how long the counter outlives the lock, in milliseconds
 
-local line, queue = KEYS[4], KEYS[7]
+local handoff, tickets = KEYS[4], KEYS[7]
 local invitation = '\0reader\0'
 
 -- The milliseconds for which the last reader leaves the lock to a writer that waits without an entry.
@@ -37,15 +37,15 @@ local function invited(value)
   return value and string.sub(value, 1, #invitation) == invitation and string.sub(value, #invitation + 1) or nil
 end
 
--- first returns the first entry of the line or the queue, and when its waiter came.
+-- first returns the first entry of a queue, and when its waiter came.
 local function first(waiters)
   local head = redis.call('ZRANGE', waiters, 0, 0, 'WITHSCORES')
   return head[1], tonumber(head[2] or 0)
 end
 
--- readerIn returns nil for a writer's entry, and for a reader's entry in the line its ID.
+-- readerIn returns nil for a writer's entry, and for a reader's entry in the hand-off queue its ID.
 local function readerIn(waiters, entry)
-  if waiters == line then
+  if waiters == handoff then
     return invited(string.match(entry, '^%d+ %S+ %d+ %d+ (.+)$'))
   end
   return string.match(entry, '^%S+ (reader) ')
@@ -53,24 +53,24 @@ end
 
 -- nudge makes a waiter ask again, and returns false if its process is not subscribed.
 local function nudge(waiters, entry)
-  if waiters == queue then
-    return tell(entry, readerIn(queue, entry) and '' or '?') ~= 0
+  if waiters == tickets then
+    return tell(entry, readerIn(tickets, entry) and '' or '?') ~= 0
   end
   local address, inbox = string.match(entry, '^(%d+) (%S+)')
   return address ~= nil and redis.pcall('PUBLISH', inbox, address) ~= 0
 end
 
--- passOn is pass of lib/line.lua.
+-- passOn is pass of lib/handoff.lua.
 local function passOn()
   return pass(ARGV[5] + 0, decimal(ARGV[5] + ARGV[8]), ARGV[7])
 end
 
--- summon takes the readers that are ahead of the first writer out of the line and the queue, and
--- notifies them. Those of the line get a short term, so the group lasts until they have asked. The
+-- summon takes the readers that are ahead of the first writer out of both queues, and notifies them.
+-- Readers from the hand-off queue get a short term, so the group lasts until they have asked. The ticket
 -- queue grants nothing, so its readers get in by the group's cut. With silent, the first waiter has
 -- not polled for too long and loses its entry. If it is alive, it gets its old place when it asks again.
 local function summon(group, silent)
-  for _, waiters in ipairs({line, queue}) do
+  for _, waiters in ipairs({handoff, tickets}) do
     local entry, came = first(waiters)
     local overdue = silent and entry
     while entry do
@@ -84,7 +84,7 @@ local function summon(group, silent)
       if reader then
         group.cut = math.max(group.cut, came)
       end
-      if reader and heard and waiters == line then
+      if reader and heard and waiters == handoff then
         admit(group, reader, ARGV[5])
       end
       entry, came = first(waiters)
@@ -119,10 +119,10 @@ end
 -- withdraw removes the caller's entries.
 local function withdraw()
   if ARGV[2] ~= '' then
-    redis.call('ZREM', line, ARGV[2])
+    redis.call('ZREM', handoff, ARGV[2])
   end
   if ARGV[3] ~= '' then
-    redis.call('ZREM', queue, ARGV[3])
+    redis.call('ZREM', tickets, ARGV[3])
   end
 end
 

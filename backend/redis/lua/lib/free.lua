@@ -2,7 +2,7 @@
 -- is deleted. KEYS and ARGV are as there.
 
 local holder, awaited = whose()
-local head -- the first of the line, removed from it; empty if there is no line
+local head -- the first entry, removed from the queue; empty if nobody is queued
 if holder == ARGV[1] and ARGV[4] == '' then
   head = redis.call('ZPOPMIN', KEYS[4])
   if not head[1] and ARGV[2] == '0' then

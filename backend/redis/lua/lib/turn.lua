@@ -1,5 +1,5 @@
--- Shared by the scripts of the queue. A primary, or each node of a quorum, keeps the waiters in
--- a sorted set of tickets, each with the channel on which its process is notified. A
+-- Shared by the scripts of the ticket queue. A primary, or each node of a quorum, keeps the
+-- waiters in a sorted set of tickets, each with the channel on which its process is notified. A
 -- ticket begins with the time at which its waiter came, in microseconds, and is unique,
 -- so all nodes agree on the order. The queue grants nothing: the first waiter is
 -- notified, and the lock is reserved for it.

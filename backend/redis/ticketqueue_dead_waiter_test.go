@@ -15,7 +15,7 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 		for _, released := range []bool{true, false} {
 			holder := c.holdEverywhere() // or a node without the lock would take the dead out at once
 			for i := range 20 {
-				c.each("zadd", redis.QueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
+				c.each("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
 			}
 			got := make(chan served, 1)
 			c.queue(c.t.Context(), 1, got)
@@ -32,8 +32,8 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 			}
 			next := c.await(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
-			c.allExist("k", 0)                                     // Release waits for a majority only, and the others would refuse the next holder
-			c.each("del", redis.QueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
+			c.allExist("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
+			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
 		}
 	})
 }

@@ -26,7 +26,7 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 				b := newBubble(t, 1)
 				process := func() *network { return &network{bubble: b, dice: rand.New(rand.NewPCG(1, 2))} }
 				holder, next := unordered(t, process().client(t)), newBackend(t, process().client(t))
-				next.StandInQueues()
+				next.UseTicketQueue()
 				held := mustAcquire(t, holder, lease("k", queueTerm))
 
 				first := process().client(t)
@@ -37,7 +37,7 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				first.Do(t.Context(), "zadd", redis.QueueKey("k"), 1000, "1000-first")
+				first.Do(t.Context(), "zadd", redis.TicketQueueKey("k"), 1000, "1000-first")
 
 				told := make(chan error, 1)
 				go func() {
@@ -46,8 +46,8 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 					_, err := next.Wait(t.Context(), want)
 					told <- err
 				}()
-				eventually(t, "it stands in the queue", func() bool {
-					return first.ZCard(t.Context(), redis.QueueKey("k")).Val() == 2
+				eventually(t, "it is in the queue", func() bool {
+					return first.ZCard(t.Context(), redis.TicketQueueKey("k")).Val() == 2
 				}) // and asks again in a second at the earliest
 				mustRelease(t, holder, held)
 				began := time.Now()
@@ -65,7 +65,7 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := (&network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}).client(t)
 		b := newBackend(t, client)
-		b.StandInQueues()
+		b.UseTicketQueue()
 		client.Set(t.Context(), "k", "another library's", time.Minute)
 
 		patience, giveUp := context.WithCancel(t.Context())
@@ -106,7 +106,7 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 		process := func() (*redis.Backend, *network) {
 			link := &network{bubble: server, dice: rand.New(rand.NewPCG(1, 2))}
 			b := newBackend(t, link.client(t))
-			b.StandInQueues()
+			b.UseTicketQueue()
 			return b, link
 		}
 		wait := func(b *redis.Backend, came int, patience time.Duration) {

@@ -1,5 +1,5 @@
--- Shared by the scripts of the line: a sorted set of the waiters of a lock, by the time
--- of the server's clock at which they joined. Each entry is
+-- Shared by the scripts of the hand-off queue: a sorted set of the waiters of a lock, by the
+-- time of the server's clock at which they joined. Each entry is
 --
 --   id inbox term floor owner
 --
@@ -9,7 +9,7 @@
 -- KEYS[1]  the lock
 -- KEYS[2]  the token counter
 -- KEYS[3]  the tombstones
--- KEYS[4]  the line
+-- KEYS[4]  the hand-off queue
 
 local now, stamp -- the server's clock in microseconds, after readClock()
 
@@ -41,11 +41,11 @@ end
 
 -- pass grants the lock to the first waiter whose process is subscribed, for maxTerm
 -- milliseconds at most, and returns whether there was one. If not, the caller deletes the lock.
--- head is the first entry, if the caller has removed it from the line already.
+-- head is the first entry, if the caller has removed it from the queue already.
 --
 -- PUBLISH also reaches subscribers that it does not count, at a replica or another node of a
 -- cluster. So an empty message does the counting, and a grant that was sent is never taken back.
-local function pass(maxTerm, counterLife, lineLife, head)
+local function pass(maxTerm, counterLife, queueLife, head)
   for _ = 1, 1000 do
     head = head or redis.call('ZPOPMIN', KEYS[4])
     local id, inbox, term, floor, owner = string.match(head[1] or '', '^(%d+) (%S+) (%d+) (%d+) (.+)$')
@@ -59,7 +59,7 @@ local function pass(maxTerm, counterLife, lineLife, head)
       local token = type(heard) == 'number' and grant(owner, term, tonumber(floor), counterLife)
       if not token then -- the user may not publish, or the grant failed: let them poll
         redis.call('ZADD', KEYS[4], head[2], head[1])
-        redis.call('PEXPIRE', KEYS[4], lineLife) -- it may have been empty, and is a new key then
+        redis.call('PEXPIRE', KEYS[4], queueLife) -- it may have been empty, and is a new key then
         return false
       end
       redis.pcall('PUBLISH', inbox, table.concat({id, token, term, stamp}, ' '))

@@ -23,17 +23,17 @@ func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
 			defer close(waited)
 			_, _ = c.clients[1].Wait(ctx, want)
 		}()
-		c.allExist(redis.QueueKey("k"), 1)
+		c.allExist(redis.TicketQueueKey("k"), 1)
 		cancel()
 		<-waited
 		for _, s := range c.servers {
-			all := s.Client().ZRangeWithScores(c.t.Context(), redis.QueueKey("k"), 0, -1).Val()
+			all := s.Client().ZRangeWithScores(c.t.Context(), redis.TicketQueueKey("k"), 0, -1).Val()
 			if len(all) != 1 {
-				c.t.Fatalf("%d stand in the queue of %s", len(all), s.Addr)
+				c.t.Fatalf("%d are in the queue of %s", len(all), s.Addr)
 			}
 			ticket := fmt.Sprint(all[0].Member)
 			if !strings.HasPrefix(ticket, fmt.Sprintf("%.0f-", all[0].Score)) || strings.Contains(ticket, want.Owner) {
-				c.t.Errorf("ticket %q stands at %v", ticket, all[0].Score)
+				c.t.Errorf("ticket %q has the score %v", ticket, all[0].Score)
 			}
 			if came := time.UnixMicro(int64(all[0].Score)); came.Before(began.Truncate(time.Millisecond)) || came.After(time.Now()) {
 				c.t.Errorf("it came at %v, want between %v and now", came, began)

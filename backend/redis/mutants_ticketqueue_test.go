@@ -17,19 +17,19 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	t.Helper()
 	ctx, holder := t.Context(), mustAcquire(t, q, lease("k", queueTerm))
 	holder.Ticket = "1 1-holder" // it has waited
-	stand := func(ctx context.Context, ticket string) (backend.Lease, <-chan error) {
+	enqueue := func(ctx context.Context, ticket string) (backend.Lease, <-chan error) {
 		want, told := lease("k", queueTerm), make(chan error, 1)
 		want.Ticket = "1 " + ticket
 		go func() {
 			_, err := other.Wait(ctx, want)
 			entry := other.Entry(ticket)
-			for err == nil && c.Get(ctx, redis.TurnKey("k")).Val() != entry && c.ZScore(ctx, redis.QueueKey("k"), entry).Err() == nil {
+			for err == nil && c.Get(ctx, redis.TurnKey("k")).Val() != entry && c.ZScore(ctx, redis.TicketQueueKey("k"), entry).Err() == nil {
 				_, err = other.Wait(ctx, want) // it was only time to poll
 			}
 			told <- err
 		}()
-		if !promptly(time.Second, func() bool { return c.ZScore(ctx, redis.QueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
-			t.Fatalf("noticed: %s does not stand in the queue", ticket)
+		if !promptly(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
+			t.Fatalf("noticed: %s is not in the queue", ticket)
 		}
 		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") }) // or it is passed over
 		return want, told
@@ -48,8 +48,8 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 		case <-time.After(moment):
 		}
 	}
-	second, toSecond := stand(ctx, "1000-b")
-	first, toFirst := stand(ctx, "900-a")
+	second, toSecond := enqueue(ctx, "1000-b")
+	first, toFirst := enqueue(ctx, "900-a")
 	told("the second", toSecond, false)
 	if err := q.Release(ctx, lease("k", queueTerm)); err != nil { // nobody's
 		t.Fatal(err)
@@ -65,8 +65,8 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	if left := c.PTTL(ctx, redis.TurnKey("k")).Val(); c.Get(ctx, redis.TurnKey("k")).Val() != other.Entry("900-a") || left <= 0 {
 		t.Fatalf("noticed: it is kept for %q, %v", c.Get(ctx, redis.TurnKey("k")).Val(), left)
 	}
-	if n := c.ZCard(ctx, redis.QueueKey("k")).Val(); n != 1 {
-		t.Fatalf("noticed: %d stand in the queue", n)
+	if n := c.ZCard(ctx, redis.TicketQueueKey("k")).Val(); n != 1 {
+		t.Fatalf("noticed: %d are in the queue", n)
 	}
 	if err := other.Release(ctx, first); err != nil {
 		t.Fatal(err)
@@ -76,23 +76,23 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	if err != nil {
 		t.Fatalf("noticed: whose turn it is does not get the lock: %v", err)
 	}
-	_, toThird := stand(ctx, "1500-d")
+	_, toThird := enqueue(ctx, "1500-d")
 	third := lease("k", queueTerm)
 	third.Ticket = "1 1400-e"
-	c.ZAdd(ctx, redis.QueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // and gives up
-	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.QueueKey("k"), q.Entry("1400-e")).Err() == nil {
+	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // and gives up
+	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.TicketQueueKey("k"), q.Entry("1400-e")).Err() == nil {
 		t.Fatalf("noticed: who gives up keeps its place (%v)", err)
 	}
 	mustRelease(t, other, got)
 	told("the third", toThird, true)
-	if n := c.ZCard(ctx, redis.QueueKey("k")).Val(); n != 0 {
-		t.Fatalf("noticed: %d stand in the queue", n)
+	if n := c.ZCard(ctx, redis.TicketQueueKey("k")).Val(); n != 0 {
+		t.Fatalf("noticed: %d are in the queue", n)
 	}
 	c.Del(ctx, redis.TurnKey("k"))
-	c.ZAdd(ctx, redis.QueueKey("k"), goredis.Z{Score: 100, Member: "100-f"})
+	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 100, Member: "100-f"})
 	waits, cancel := context.WithCancel(ctx)
 	defer cancel()
-	last, toLast := stand(waits, "300-g")
+	last, toLast := enqueue(waits, "300-g")
 	if c.Get(ctx, redis.TurnKey("k")).Val() != "100-f" {
 		t.Fatal("noticed: a free lock is not kept for the first")
 	}

@@ -19,15 +19,15 @@ const turnLife = time.Second
 // waiter asks whose turn it is, since the first may have died or stopped.
 const firstWaiterLead = 50 * time.Millisecond
 
-// queue keeps a queue of the waiters on each server of a quorum, ordered by tickets that the
+// ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the
 // quorum makes. A release notifies the first waiter, and the lock is reserved for it for a
 // moment. Clients without queues notify all waiters instead, and the first one tries. A
 // caller without a ticket is not in the queue.
-type queue struct{ scripted }
+type ticketQueue struct{ scripted }
 
 // entry is the text of a lease in the queue: its ticket, and the channel on which this
 // process is notified when its turn has come. Empty: the lease is not in the queue.
-func (q queue) entry(l backend.Lease) string {
+func (q ticketQueue) entry(l backend.Lease) string {
 	switch {
 	case l.Ticket == "":
 		return ""
@@ -37,13 +37,13 @@ func (q queue) entry(l backend.Lease) string {
 	return l.Ticket + " " + q.subscribers.all.Inbox
 }
 
-func (q queue) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (q ticketQueue) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
 	return q.runAcquire(ctx, want, value, q.entry(want))
 }
 
 // release leaves the queue, and reserves the lock for the first waiter. It does that for a holder
 // without a ticket too, which could otherwise take the lock again before that waiter.
-func (q queue) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
 	if held.Ticket == "" {
 		if held.Token == 0 { // a failed attempt that has not waited
 			return q.releaseByScript(ctx, held, value, tombstone)
@@ -53,7 +53,7 @@ func (q queue) release(ctx context.Context, held backend.Lease, value *secret, t
 			return reply{outcome: succeeded}, err
 		}
 	}
-	waiters, turn := q.queueKeys(held.Key)
+	waiters, turn := q.ticketQueueKeys(held.Key)
 	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
 	r, err := q.runScript(ctx, reserveScript, keys, value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo())
@@ -73,7 +73,7 @@ const announcedPerRound = 4
 // announceUpTo draws the greatest length of the queue at which a release announces the turn, or returns
 // -1 for none. Waiters outside the queue need that message, but all in the queue get it too. So with
 // n of them its chance is announcedPerRound/n, and the cost of a release does not grow with n.
-func (q queue) announceUpTo() int64 {
+func (q ticketQueue) announceUpTo() int64 {
 	if !q.hinted {
 		return -1 // all clients of a quorum respect the turn
 	}
@@ -81,7 +81,7 @@ func (q queue) announceUpTo() int64 {
 	return announcedPerRound * steps / (1 + rand.Int64N(steps))
 }
 
-func (q queue) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (q ticketQueue) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if want.Ticket == "" {
 		return q.scripted.wait(ctx, want)
 	}
@@ -93,7 +93,7 @@ func (q queue) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 }
 
 // waitForTurn waits in the queue, and calls enqueue for each request.
-func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func() (reply, error)) (seen backend.Lease, err error) {
+func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func() (reply, error)) (seen backend.Lease, err error) {
 	w, err := q.subscribers.all.Listen(ctx, want.Ticket, q.subscribers.all.Inbox, wakeChannel(want.Key))
 	if err != nil {
 		return seen, err
@@ -122,10 +122,10 @@ func (q queue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func
 }
 
 // poll asks whether it is the caller's turn, and joins the queue if not.
-func (q queue) poll(ctx context.Context, want backend.Lease) (reply, error) {
+func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
-		waiters, turn := q.queueKeys(want.Key)
+		waiters, turn := q.ticketQueueKeys(want.Key)
 		keys := []string{want.Key, waiters, turn, tombstonesKey(want.Key), counterKey(want.Key)}
 		return q.runScript(ctx, enqueueScript, keys, value,
 			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds())

@@ -61,7 +61,7 @@ func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 				c.t.Fatal(err)
 			}
 		}
-		c.each("zadd", redis.QueueKey("k"), 1000, "1000-stopped")
+		c.each("zadd", redis.TicketQueueKey("k"), 1000, "1000-stopped")
 		got := make(chan served, 2)
 		for who := range 2 {
 			c.queue(c.t.Context(), who, got)
@@ -101,17 +101,17 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			{true, "1 500-a", nil}, {true, "1 1000-a", nil}, {true, "1 1000-c", backend.ErrHeld}, {true, "1 2000-a", backend.ErrHeld}, {true, "", backend.ErrHeld},
 			{false, "1 500-a", nil}, {false, "1 2000-a", backend.ErrHeld}, {false, "", nil},
 		} {
-			c.each("del", redis.QueueKey("k"), redis.TurnKey("k"))
+			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 			if x.kept {
 				c.each("set", redis.TurnKey("k"), "1000-b")
 			} else {
-				c.each("zadd", redis.QueueKey("k"), 1000, "1000-b")
+				c.each("zadd", redis.TicketQueueKey("k"), 1000, "1000-b")
 			}
 			l := lease("k", queueTerm)
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
-				c.each("zadd", redis.QueueKey("k"), score, shown) // it stands there
+				c.each("zadd", redis.TicketQueueKey("k"), score, shown) // it is there
 			}
 			got, err := c.clients[0].Acquire(c.t.Context(), l)
 			if !errors.Is(err, x.want) {
@@ -119,13 +119,13 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			}
 			if err == nil {
 				eventually(c.t, "turn and place are over", func() bool {
-					kept, stand := c.placesOf("1000-b", shown)
-					return kept+stand == 0
+					kept, waiting := c.entriesOf("1000-b", shown)
+					return kept+waiting == 0
 				})
 				c.release(c.clients[0], got)
 			}
 		}
-		c.each("del", redis.QueueKey("k"), redis.TurnKey("k"))
+		c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 	})
 }
 
@@ -147,9 +147,9 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			"kept for one behind":   {me, "600-you", true},
 			"kept for the same one": {"600-you", me, true},
 		} {
-			c.each("del", redis.QueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
+			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
 			score, _, _ := strings.Cut(x.queue, "-")
-			c.each("zadd", redis.QueueKey("k"), score, x.queue)
+			c.each("zadd", redis.TicketQueueKey("k"), score, x.queue)
 			if x.turn != "" {
 				c.each("set", redis.TurnKey("k"), x.turn)
 			}
@@ -165,14 +165,14 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 				if err := <-told; err != nil {
 					c.t.Errorf("%s: %v", name, err)
 				}
-				if kept, stand := c.placesOf(me, me); kept == 0 || kept+stand > len(c.servers) { // some may not have been asked
-					c.t.Errorf("%s: %d nodes keep it for the caller, and it stands in the queue of %d", name, kept, stand)
+				if kept, waiting := c.entriesOf(me, me); kept == 0 || kept+waiting > len(c.servers) { // some may not have been asked
+					c.t.Errorf("%s: %d nodes keep it for the caller, and it is in the queue of %d", name, kept, waiting)
 				}
 				cancel()
 			} else {
-				eventually(c.t, name+": all keep it for the first, and the caller stands in line", func() bool {
-					kept, stand := c.placesOf("400-you", me)
-					return kept+stand == 2*len(c.servers)
+				eventually(c.t, name+": all keep it for the first, and the caller is in the queue", func() bool {
+					kept, waiting := c.entriesOf("400-you", me)
+					return kept+waiting == 2*len(c.servers)
 				})
 				cancel()
 				if err := <-told; !errors.Is(err, context.Canceled) {
@@ -184,7 +184,7 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			}
 			c.allExist(redis.TombsKey("k"), 1) // a release that came late would take the next case out of the queue
 		}
-		c.each("del", redis.QueueKey("k"), redis.TurnKey("k"))
+		c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 	})
 }
 
@@ -201,7 +201,7 @@ func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 		}()
 		time.Sleep(100 * time.Millisecond)
 		for _, s := range servers {
-			if n := s.Client().Exists(t.Context(), redis.QueueKey("k"), redis.TurnKey("k")).Val(); n != 0 {
+			if n := s.Client().Exists(t.Context(), redis.TicketQueueKey("k"), redis.TurnKey("k")).Val(); n != 0 {
 				t.Errorf("%s has a queue", s.Addr)
 			}
 		}
@@ -280,7 +280,7 @@ func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 		defer cancel()
 		go c.clients[1].Wait(ctx, waiter) // and makes no attempt, as if it were far away
 		entry := c.clients[1].Entry("500-me")
-		eventually(c.t, "it is in all queues", func() bool { _, queued := c.placesOf(entry, entry); return queued == len(c.servers) })
+		eventually(c.t, "it is in all queues", func() bool { _, queued := c.entriesOf(entry, entry); return queued == len(c.servers) })
 		c.release(c.clients[0], holder)
 		if _, err := c.clients[0].Acquire(c.t.Context(), lease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("the holder's next attempt: %v, want ErrHeld", err)

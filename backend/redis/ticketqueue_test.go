@@ -30,7 +30,7 @@ type crowd struct {
 func crowds(t *testing.T, test func(c *crowd)) {
 	five(t, func(t *testing.T, servers []*redistest.Server) {
 		if servers[0].Flavour == redistest.Miniredis {
-			t.Skip("not checked: miniredis does not say who it is, so nothing is guarded and nobody stands in a queue")
+			t.Skip("not checked: miniredis does not say who it is, so nothing is guarded and nobody is in a queue")
 		}
 		c := &crowd{t: t, servers: servers}
 		for range 3 {
@@ -61,7 +61,7 @@ func (c *crowd) release(q *redis.Quorum, l backend.Lease) {
 }
 
 // holdEverywhere has the first client hold "k" on all nodes. One that is still free would tell a
-// waiter that it is its turn, and the waiter would never stand in its queue.
+// waiter that it is its turn, and the waiter would never be in its queue.
 func (c *crowd) holdEverywhere() backend.Lease {
 	c.t.Helper()
 	held := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
@@ -129,20 +129,20 @@ func (c *crowd) queue(ctx context.Context, who int, to chan<- served) {
 		got, err := patient(ctx, c.clients[who%len(c.clients)], "k")
 		to <- served{got, who, err}
 	}()
-	eventually(c.t, "it stands in the queue of every node", func() bool { return c.inQueue("k") == before+len(c.servers) })
+	eventually(c.t, "it is in the queue of every node", func() bool { return c.inQueue("k") == before+len(c.servers) })
 }
 
 // inQueue returns the total number of entries in the queues.
 func (c *crowd) inQueue(key string) (n int) {
 	for _, s := range c.servers {
-		n += int(s.Look().ZCard(context.Background(), redis.QueueKey(key)).Val())
+		n += int(s.Look().ZCard(context.Background(), redis.TicketQueueKey(key)).Val())
 	}
 	return n
 }
 
 // tickets returns the tickets in the queues, in order.
 func (c *crowd) tickets(key string) []string {
-	return c.servers[0].Look().ZRange(context.Background(), redis.QueueKey(key), 0, -1).Val()
+	return c.servers[0].Look().ZRange(context.Background(), redis.TicketQueueKey(key), 0, -1).Val()
 }
 
 // kept is for how many nodes the lock is kept for somebody.
@@ -153,18 +153,18 @@ func (c *crowd) kept(key string) (n int) {
 	return n
 }
 
-// placesOf returns on how many nodes the lock is reserved for one ticket, and in how many queues
+// entriesOf returns on how many nodes the lock is reserved for one ticket, and in how many queues
 // another ticket is.
-func (c *crowd) placesOf(first, other string) (kept, stand int) {
+func (c *crowd) entriesOf(first, other string) (kept, waiting int) {
 	for _, s := range c.servers {
 		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == first {
 			kept++
 		}
-		if s.Look().ZScore(c.t.Context(), redis.QueueKey("k"), other).Err() == nil {
-			stand++
+		if s.Look().ZScore(c.t.Context(), redis.TicketQueueKey("k"), other).Err() == nil {
+			waiting++
 		}
 	}
-	return kept, stand
+	return kept, waiting
 }
 
 // allExist waits until a key is on every server, or on none: a minority may be told later.
@@ -302,7 +302,7 @@ func TestTurnIsToldToOneProcess(t *testing.T) {
 
 // A waiter that gives up leaves no entry, whatever its position and progress, and the waiters
 // behind it move up.
-func TestPlaceInTheQueueIsGivenUp(t *testing.T) {
+func TestTicketQueueEntryIsGivenUp(t *testing.T) {
 	crowds(t, func(c *crowd) {
 		holder := c.holdEverywhere()
 		got, gone := make(chan served, 2), make(chan served, 2)

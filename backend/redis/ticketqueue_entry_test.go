@@ -15,12 +15,12 @@ import (
 
 // Whoever is refused keeps its place in the queue for the next attempt, also where
 // the server has to be told that an attempt which it did not answer is over.
-func TestPlaceInTheQueueOutlivesARefusal(t *testing.T) {
+func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		other := unordered(t, direct)
 		once := func(o *goredis.Options) { o.MaxRetries = -1 }
 		b := newBackend(t, worst(t, p.Addr, once))
-		b.StandInQueues()
+		b.UseTicketQueue()
 		warm(t, b)
 		mustAcquire(t, other, lease("k", 20*time.Second))
 
@@ -29,8 +29,8 @@ func TestPlaceInTheQueueOutlivesARefusal(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		waited := make(chan error)
 		go func() { _, err := b.Wait(ctx, want); waited <- err }()
-		stands := func() bool { return direct.ZCard(t.Context(), redis.QueueKey("k")).Val() == 1 }
-		eventually(t, "it stands in the queue", stands)
+		queued := func() bool { return direct.ZCard(t.Context(), redis.TicketQueueKey("k")).Val() == 1 }
+		eventually(t, "it is in the queue", queued)
 		cancel()
 		if err := <-waited; !errors.Is(err, context.Canceled) {
 			t.Errorf("wait: %v", err)
@@ -47,7 +47,7 @@ func TestPlaceInTheQueueOutlivesARefusal(t *testing.T) {
 		eventually(t, "the attempt is over for the server", func() bool {
 			return direct.ZCard(t.Context(), redis.TombsKey("k")).Val() == 1
 		})
-		if !stands() {
+		if !queued() {
 			t.Error("its place was given up with the attempt")
 		}
 	})
@@ -55,10 +55,10 @@ func TestPlaceInTheQueueOutlivesARefusal(t *testing.T) {
 
 // An abandoned request to join the queue may arrive after the lock was acquired and released. It
 // then adds no entry.
-func TestLateWaitTakesNoPlaceInTheQueue(t *testing.T) {
+func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		other, b := unordered(t, direct), byURL(t, p.Addr)
-		b.StandInQueues()
+		b.UseTicketQueue()
 		warm(t, b)
 		first, want := lease("warm", 20*time.Second), lease("k", 20*time.Second)
 		first.Ticket, want.Ticket = "0000000000000001", "0000000000000002"
@@ -79,8 +79,8 @@ func TestLateWaitTakesNoPlaceInTheQueue(t *testing.T) {
 		mustRelease(t, b, mustAcquire(t, b, want))
 		mustAcquire(t, other, lease("k", 20*time.Second))
 		time.Sleep(500 * time.Millisecond) // the request has arrived
-		if n := direct.ZCard(t.Context(), redis.QueueKey("k")).Val(); n != 0 {
-			t.Errorf("%d stand in the queue", n)
+		if n := direct.ZCard(t.Context(), redis.TicketQueueKey("k")).Val(); n != 0 {
+			t.Errorf("%d are in the queue", n)
 		}
 	})
 }
