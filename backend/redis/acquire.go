@@ -36,8 +36,8 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		}
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, explainQuarantine(failed)
-	case r.uncounted != nil:
-		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.uncounted)
+	case r.quarantined != nil:
+		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.quarantined)
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
 	case r.outcome == succeeded:

@@ -34,8 +34,8 @@ func (b *Backend) validate(l backend.Lease) error {
 // temporary.
 func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.Error {
 	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.mark(client.Cause(ctx, err))}
-	if uncounted, ok := errors.AsType[*quorum.UncountedError](err); ok {
-		failed.For = uncounted.Left
+	if quarantine, ok := errors.AsType[*quorum.UncountedError](err); ok {
+		failed.For = quarantine.Left
 	}
 	if goredis.HasErrorPrefix(err, "MOVED") && b.server.Single() {
 		failed.Err = fmt.Errorf("%w: %w", client.ErrClusterNode, err)

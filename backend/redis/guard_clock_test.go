@@ -81,7 +81,7 @@ func (a *ambush) toldOfTheClock(t *testing.T, term time.Duration) bool {
 	if told.left > guard.Quarantine(term) {
 		t.Errorf("told %+v, want to wait for %v at most", told, guard.Quarantine(term))
 	}
-	return told.uncounted[quorum.ClockAhead] > 0
+	return told.quarantined[quorum.ClockAhead] > 0
 }
 
 // A clock that is set back ends nothing early, so the node counts. When it

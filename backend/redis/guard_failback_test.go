@@ -24,7 +24,7 @@ func TestNodeThatFollowedItsOwnReplica(t *testing.T) {
 		follow(t, s[2], replica.Addr)
 		s[2].Client().Do(t.Context(), "replicaof", "no", "one")
 		_, at, told := next.persist(t, "k", o.MaxTTL, time.Until(held.Until())-100*time.Millisecond)
-		if !at.IsZero() || told.uncounted[quorum.Recovering] == 0 {
+		if !at.IsZero() || told.quarantined[quorum.Recovering] == 0 {
 			t.Errorf("let in %v before the end of the first hold, told %+v", held.Until().Sub(at), told)
 		}
 	}, syncAtOnce...)

@@ -207,7 +207,7 @@ func (a amnesia) guarded(t *testing.T, f redistest.Flavour) {
 	case got.Token <= s.held.Token:
 		t.Errorf("token %d after %d", got.Token, s.held.Token)
 	}
-	if told.uncounted[quorum.Recovering] == 0 || told.left <= 0 || told.left > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.left <= 0 || told.left > guard.Quarantine(o.MaxTTL) {
 		t.Errorf("got %+v, want to be told that the node is recovering, and for how long", told)
 	}
 	t.Logf("let in %v after the end of the first hold; %+v", at.Sub(until), told)

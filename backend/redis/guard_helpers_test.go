@@ -149,15 +149,15 @@ func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 
 // refusals is what a party was told until it got the key.
 type refusals struct {
-	held      int
-	uncounted map[string]int // by reason
-	left      time.Duration  // the longest that was told
+	held        int
+	quarantined map[string]int // by reason
+	left        time.Duration  // the longest that was told
 }
 
 // persist tries until it has the key, and says when it was told so.
 func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time.Duration) (backend.Lease, time.Time, refusals) {
 	t.Helper()
-	r := refusals{uncounted: make(map[string]int)}
+	r := refusals{quarantined: make(map[string]int)}
 	for deadline := time.Now().Add(within); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		want := lease(key, ttl)
 		got, err := p.Acquire(t.Context(), want)
@@ -166,7 +166,7 @@ func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time
 		}
 		var e *quorum.UncountedError
 		if errors.As(err, &e) {
-			r.uncounted[e.Reason]++
+			r.quarantined[e.Reason]++
 			r.left = max(r.left, e.Left)
 		}
 		if errors.Is(err, backend.ErrHeld) {

@@ -84,7 +84,7 @@ func (a *ambush) wantNone(t *testing.T, o redis.Options) {
 	case got.Token <= a.held.Token:
 		t.Errorf("token %d after %d", got.Token, a.held.Token)
 	}
-	if told.uncounted[quorum.Recovering] == 0 || told.left > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.left > guard.Quarantine(o.MaxTTL) {
 		t.Errorf("told %+v, want that nodes are recovering, and for how long", told)
 	}
 }
@@ -133,10 +133,10 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 			again.Start = time.Now()
 			err := holder.Renew(t.Context(), again)
 			// The third node stops counting if it misses a whole term, which a longer term mends.
-			_, uncounted := errors.AsType[*quorum.UncountedError](err)
+			_, quarantined := errors.AsType[*quorum.UncountedError](err)
 			if err == nil {
 				held = again
-			} else if !uncounted && time.Now().Before(held.Until()) {
+			} else if !quarantined && time.Now().Before(held.Until()) {
 				t.Errorf("renew: %v", err)
 			}
 			return err == nil

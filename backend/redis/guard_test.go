@@ -67,7 +67,7 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 		s[2].Restart()
 		wary.lines[0].to("")
 		_, _, told := wary.persist(t, "third", time.Second, time.Second)
-		if told.uncounted[quorum.Recovering] == 0 {
+		if told.quarantined[quorum.Recovering] == 0 {
 			t.Errorf("without the operator's word: told %+v", told)
 		}
 	}, redistest.Durable()...)

@@ -46,7 +46,7 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 		}
 		// A quarantined server grants only repairs. Otherwise a retry after the quarantine
 		// could win with a token that was issued during it.
-		checkOnly := s.guard.Uncounted(p, time.Now()) != nil && !quorum.IsRepair(ctx)
+		checkOnly := s.guard.Quarantined(p, time.Now()) != nil && !quorum.IsRepair(ctx)
 		flag := any("0")
 		if checkOnly {
 			flag = "1"
@@ -61,9 +61,9 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 			s.guard.Changed(p)
 			continue
 		}
-		r.uncounted = s.guard.Answered(p, r.time, sent, time.Now())
-		if r.uncounted == nil && checkOnly {
-			r.uncounted = &quorum.UncountedError{Reason: quorum.Recovering}
+		r.quarantined = s.guard.Answered(p, r.time, sent, time.Now())
+		if r.quarantined == nil && checkOnly {
+			r.quarantined = &quorum.UncountedError{Reason: quorum.Recovering}
 		}
 		return r, nil
 	}

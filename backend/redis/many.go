@@ -154,7 +154,7 @@ func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
 		case p == nil:
 			return nil
 		case p.Unguarded():
-		case s.guard.Uncounted(p, time.Now()) != nil:
+		case s.guard.Quarantined(p, time.Now()) != nil:
 			return nil // a quarantined server grants nothing new
 		default:
 			b.process = p
@@ -172,7 +172,7 @@ func (s scripted) acquireReply(p *part, want backend.Lease, sent time.Time) (rep
 	case p.err != nil:
 		s.guard.Failed()
 	default:
-		r.uncounted = s.guard.Answered(process, r.time, sent, time.Now())
+		r.quarantined = s.guard.Answered(process, r.time, sent, time.Now())
 	}
 	return r, p.err
 }

@@ -201,8 +201,8 @@ func (e *QuarantineError) Error() string {
 func (e *QuarantineError) Unwrap() error { return e.Err }
 
 func explainQuarantine(err error) error {
-	u, uncounted := errors.AsType[*quorum.UncountedError](err)
-	if uncounted && u.Reason == quorum.Recovering && backend.UnavailableFor(err) > 0 {
+	u, quarantined := errors.AsType[*quorum.UncountedError](err)
+	if quarantined && u.Reason == quorum.Recovering && backend.UnavailableFor(err) > 0 {
 		return &QuarantineError{err}
 	}
 	return err

@@ -41,8 +41,8 @@ type reply struct {
 	shared  bool  // readers hold the lock; after a grant, the caller is one of them
 	foreign bool  // the holder may use another library, whose release notifies nobody
 
-	uncounted error // why the node is quarantined, if it is
-	sentAgain bool  // the client repeated a release, and this answers the last request
+	quarantined error // a *quorum.UncountedError if the node is quarantined
+	sentAgain   bool  // the client repeated a release, and this answers the last request
 }
 
 // field names a field of a reply.

@@ -229,10 +229,10 @@ func (w *worker) use(id, key string, h hold) bool {
 
 // word classifies an error in one word.
 func word(err error) string {
-	var uncounted *quorum.UncountedError
+	var quarantine *quorum.UncountedError
 	switch {
-	case errors.As(err, &uncounted):
-		return uncounted.Reason
+	case errors.As(err, &quarantine):
+		return quarantine.Reason
 	case errors.Is(err, mutex.ErrHeld):
 		return "held"
 	case errors.Is(err, mutex.ErrLost):

@@ -122,13 +122,13 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 		g.known.local = sent
 	}
 	g.mu.Unlock()
-	err := g.Uncounted(p, got)
+	err := g.Quarantined(p, got)
 	reconsider()
 	return err
 }
 
-// Uncounted returns a *quorum.UncountedError if p is quarantined.
-func (g *Guard) Uncounted(p *Process, now time.Time) error {
+// Quarantined returns a *quorum.UncountedError if p is quarantined.
+func (g *Guard) Quarantined(p *Process, now time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch err := g.quarantineLocked(g.intactSince, now); {
