@@ -96,8 +96,8 @@ func (a *acquireTrips) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 
 // No request can prove that an address is one server, so by default no script names two locks.
 func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		c, admin, seen := worst(t, s.Addr), s.Client(), new(acquireTrips)
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c, admin, seen := defaultClient(t, s.Addr), s.Client(), new(acquireTrips)
 		c.AddHook(seen)
 		b := newBackend(t, c)
 		b.AlwaysBusy()
@@ -123,9 +123,9 @@ func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
 
 // An owner waits for its own abandoned request, and the other leases of its batch don't.
 func TestBatchWithAnOwnerThatHasToWait(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		wants, admin := leases("k", 3), s.Client()
-		c, held := worst(t, s.Addr), &keyStall{key: wants[0].Key, arrived: make(chan struct{}, 2), release: make(chan struct{})}
+		c, held := defaultClient(t, s.Addr), &keyStall{key: wants[0].Key, arrived: make(chan struct{}, 2), release: make(chan struct{})}
 		c.AddHook(held)
 		b := newBackend(t, c)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -164,7 +164,7 @@ func (s *keyStall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis
 }
 
 func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour, Unsharded: true}), s.Client()
 		for n, want := range map[int]int{100: 1, backend.MaxBatch: 2} {
 			admin.ConfigResetStat(t.Context())
@@ -260,7 +260,7 @@ func (d *denier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 
 func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
-		onReal(t, func(t *testing.T, s *redistest.Server) {
+		onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 			c, wants := s.Client(), leases("k", 3)
 			c.AddHook(&denier{key: wants[1].Key})
 			b := silent(t, c, o)
@@ -273,7 +273,7 @@ func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
 }
 
 func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
 		b, admin, ctx := asUser(t, s, nil, as), s.Client(), t.Context()
 		b.AlwaysShare()
@@ -313,7 +313,7 @@ func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
 
 // A refusal of one key says nothing about the command.
 func TestProbeOfAForbiddenKey(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := asUser(t, s, nil, user(t, []*redistest.Server{s}, "+mget", "~app:*"))
 		if _, err := b.Probe(t.Context(), []string{"forbidden"}); !refusal(err) || errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("got %v, want a refusal", err)
@@ -384,7 +384,7 @@ func TestBatchWhoseReplyIsLost(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 		behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 			for _, retries := range []int{-1, 1} {
-				b := silent(t, worst(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
+				b := silent(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
 				warm(t, b)
 				wants := leases(fmt.Sprint(retries, "-"), 3)
 				lost := p.LoseReply(1, wants[0].Owner)
@@ -411,8 +411,8 @@ func TestBatchWhoseReplyIsLost(t *testing.T) {
 // A release waits for the abandoned batch of its owner, and so undoes its grant.
 func TestBatchThatIsCancelled(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
-		real(t, func(t *testing.T, s *redistest.Server) {
-			b := silent(t, worst(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
+		onRealServer(t, func(t *testing.T, s *redistest.Server) {
+			b := silent(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
 			mustRelease(t, b, mustAcquireBatch(t, b, leases("first", 1))[0]) // so that it has a connection
 			wants := leases("k", 3)
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -449,7 +449,7 @@ func TestGuardChecksABatch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
-				real(t, func(t *testing.T, s *redistest.Server) {
+				onRealServer(t, func(t *testing.T, s *redistest.Server) {
 					o.Logger = slog.New(slog.DiscardHandler)
 					q, admin := strangers(t, []string{s.Addr}, &o), s.Client()
 					declare(t, q)
@@ -478,21 +478,21 @@ func TestGuardChecksABatch(t *testing.T) {
 	}
 }
 
-// stall is a hook that can hold pipelines back. An RWMutex would deadlock here, because go-redis
+// pipelineBlocker is a hook that can hold pipelines back. An RWMutex would deadlock here, because go-redis
 // calls the hook again, from within a pipeline, to set up a new connection.
-type stall struct {
+type pipelineBlocker struct {
 	limit
 	open atomic.Pointer[chan struct{}]
 }
 
 // hold holds back the pipelines that begin before release is called.
-func (s *stall) hold() (release func()) {
+func (s *pipelineBlocker) hold() (release func()) {
 	open := make(chan struct{})
 	s.open.Store(&open)
 	return sync.OnceFunc(func() { close(open) })
 }
 
-func (s *stall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (s *pipelineBlocker) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if open := s.open.Load(); open != nil {
 			<-*open
@@ -502,9 +502,9 @@ func (s *stall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.Pr
 }
 
 func TestGoroutinesShareScripts(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		c, admin, gate := worst(t, s.Addr), s.Client(), new(stall)
-		c.AddHook(gate)
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c, admin, blocker := defaultClient(t, s.Addr), s.Client(), new(pipelineBlocker)
+		c.AddHook(blocker)
 		o := shortLived() // so no release is a native command
 		o.Unsharded = true
 		b := silent(t, c, o)
@@ -515,7 +515,7 @@ func TestGoroutinesShareScripts(t *testing.T) {
 		atOnce := func(what string, call func(l *backend.Lease) error) {
 			admin.ConfigResetStat(t.Context())
 			var calls sync.WaitGroup
-			release := gate.hold()
+			release := blocker.hold()
 			defer release() // if the test fails, Close waits for the calls
 			for i := range all {
 				calls.Go(func() {

@@ -30,7 +30,7 @@ type network struct {
 // client is a process's. While go-redis sleeps, or makes a round trip, with a mutex
 // for which another goroutine waits, no time passes: so it must not.
 func (n *network) client(t *testing.T) *goredis.Client {
-	return worst(t, "127.0.0.1:0", func(o *goredis.Options) {
+	return defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer, o.PoolSize = n.dial, 20
 		o.MaxRetries, o.ReadTimeout, o.DialTimeout = 1, 300*time.Millisecond, 300*time.Millisecond
 		o.DisableIdentity, o.DialerRetries = true, 1

@@ -42,12 +42,12 @@ func byURL(t *testing.T, addr string) *redis.Backend {
 func eitherWay(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
 	t.Parallel()
 	t.Run("New", func(t *testing.T) {
-		real(t, func(t *testing.T, s *redistest.Server) {
-			test(t, s, newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = 5 * time.Minute })))
+		onRealServer(t, func(t *testing.T, s *redistest.Server) {
+			test(t, s, newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = 5 * time.Minute })))
 		})
 	})
 	t.Run("Open", func(t *testing.T) {
-		real(t, func(t *testing.T, s *redistest.Server) { test(t, s, byURL(t, s.Addr)) })
+		onRealServer(t, func(t *testing.T, s *redistest.Server) { test(t, s, byURL(t, s.Addr)) })
 	})
 }
 
@@ -83,7 +83,7 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 	}
 	eitherWay(t, test)
 	t.Run("shared scripts", func(t *testing.T) {
-		real(t, func(t *testing.T, s *redistest.Server) {
+		onRealServer(t, func(t *testing.T, s *redistest.Server) {
 			b := byURL(t, s.Addr)
 			b.AlwaysShare()
 			test(t, s, b)
@@ -147,16 +147,16 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	clients := map[string]func(*goredis.Options){
 		"patient": func(*goredis.Options) {},
 		// Gives up on a connection, and with it on the order of requests.
-		"hasty": func(o *goredis.Options) { o.ReadTimeout, o.MaxRetries = 5*time.Millisecond, 2 },
+		"impatient": func(o *goredis.Options) { o.ReadTimeout, o.MaxRetries = 5*time.Millisecond, 2 },
 	}
 	for name, edit := range clients {
 		t.Run(name, func(t *testing.T) {
-			real(t, func(t *testing.T, s *redistest.Server) {
+			onRealServer(t, func(t *testing.T, s *redistest.Server) {
 				c := s.Client()
-				haste := new(haste)
-				b := newBackend(t, worst(t, s.Addr, edit, haste.control))
+				timeouts := new(timeoutSwitch)
+				b := newBackend(t, defaultClient(t, s.Addr, edit, timeouts.control))
 				for range 30 {
-					overtake(t, s, b, haste)
+					overtake(t, s, b, timeouts)
 				}
 				// What the server read last may be carried out last: let it come.
 				for range 20 {
@@ -170,18 +170,18 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	}
 }
 
-func overtake(t *testing.T, s *redistest.Server, b *redis.Backend, haste *haste) {
+func overtake(t *testing.T, s *redistest.Server, b *redis.Backend, timeouts *timeoutSwitch) {
 	t.Helper()
 	warm(t, b)
 	s.Freeze()
-	haste.on.Store(true)
+	timeouts.on.Store(true)
 	l := lease("k", 30*time.Second)
 	for _, verb := range []string{"acquire", "release"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 		_ = verbs(b, l)[verb](ctx) // the server says nothing
 		cancel()
 	}
-	haste.on.Store(false)
+	timeouts.on.Store(false)
 	s.Thaw()
 	eventually(t, "nothing is left on its way", func() bool { return b.OwnerStates() == 0 || b.Release(t.Context(), l) == nil })
 }
@@ -191,24 +191,24 @@ func overtake(t *testing.T, s *redistest.Server, b *redis.Backend, haste *haste)
 func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*goredis.Options){
-		"patient": func(o *goredis.Options) { o.MaxRetries = -1 },                                     // the release waits for the answer
-		"hasty":   func(o *goredis.Options) { o.MaxRetries, o.ReadTimeout = -1, 30*time.Millisecond }, // it overtakes, and leaves a tombstone
+		"patient":   func(o *goredis.Options) { o.MaxRetries = -1 },                                     // the release waits for the answer
+		"impatient": func(o *goredis.Options) { o.MaxRetries, o.ReadTimeout = -1, 30*time.Millisecond }, // it overtakes, and leaves a tombstone
 	}
 	for name, edit := range clients {
 		t.Run(name, func(t *testing.T) {
 			behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-				haste := new(haste)
-				b := newBackend(t, worst(t, p.Addr, edit, haste.control))
+				timeouts := new(timeoutSwitch)
+				b := newBackend(t, defaultClient(t, p.Addr, edit, timeouts.control))
 				warm(t, b)
 				p.Delay(500*time.Millisecond, 0)
-				haste.on.Store(true)
+				timeouts.on.Store(true)
 				l := lease("k", 30*time.Second)
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 				defer cancel()
 				if _, err := b.Acquire(ctx, l); err == nil {
 					t.Fatal("the acquire was not delayed")
 				}
-				haste.on.Store(false)
+				timeouts.on.Store(false)
 				p.Delay(0, 0)
 				eventually(t, "the release is carried out", func() bool { return b.Release(t.Context(), l) == nil })
 				time.Sleep(600 * time.Millisecond) // the acquire has arrived
@@ -221,8 +221,8 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 }
 
 func TestCloseWaitsForWhatIsOnItsWay(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		b, err := redis.New(worst(t, s.Addr), nil)
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, err := redis.New(defaultClient(t, s.Addr), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,7 +255,7 @@ func TestCloseWaitsForWhatIsOnItsWay(t *testing.T) {
 // A release that Close waits for leaves a tombstone where one is needed.
 func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b := newBackend(t, worst(t, p.Addr))
+		b := newBackend(t, defaultClient(t, p.Addr))
 		warm(t, b)
 		twice := p.LoseReply(1, "eval")
 		held := mustAcquire(t, b, lease("k", 20*time.Second))

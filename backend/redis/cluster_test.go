@@ -60,7 +60,7 @@ func conformOf(t *testing.T, turn int, f redistest.Flavour, client func(testing.
 }
 
 func conformAs(t *testing.T, f redistest.Flavour, unfenced bool, client func(testing.TB) backend.Backend) {
-	conformance.Run(t, exempt(conformance.Harness{
+	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:      client,
 		Peer:     func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) },
 		Unfenced: unfenced,
@@ -81,7 +81,7 @@ func TestClusterAsOneNode(t *testing.T) {
 		t.Run("Pipelines", func(t *testing.T) { sharesPipelinesByShard(t, c) })
 		t.Run("WrappedInAQuorum", func(t *testing.T) {
 			runsUnguarded(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), "several servers")
-			runsUnguarded(t, worst(t, c.Owner("unguarded").Addr), "")
+			runsUnguarded(t, defaultClient(t, c.Owner("unguarded").Addr), "")
 		})
 		t.Run("OpenSlot", func(t *testing.T) { holdsOutlastAnOpenSlot(t, c) })
 		t.Run("MovesASlot", func(t *testing.T) { movesASlot(t, c) })

@@ -100,14 +100,14 @@ func durableUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testin
 		args = redistest.Durable()
 	}
 	servers := redistest.StartClocked(t, f, 1, args...)
-	return exempt(underFaults(t, servers, func(t testing.TB, addrs []string) backend.Backend {
+	return relaxForMiniredis(underFaults(t, servers, func(t testing.TB, addrs []string) backend.Backend {
 		return connect(t, addrs[0])
 	}), f)
 }
 
 func conform(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 	servers := redistest.StartClocked(t, f, 1)
-	conformance.Run(t, exempt(withClocks(t, servers, func(t testing.TB) backend.Backend {
+	conformance.Run(t, relaxForMiniredis(withClocks(t, servers, func(t testing.TB) backend.Backend {
 		o := patientOptions(servers[0].Addr)
 		edit(o)
 		return over(t, goredis.NewClient(o))
@@ -125,12 +125,12 @@ func TestQuorumConformance(t *testing.T) {
 		servers := redistest.StartClocked(t, f, members)
 		connect := func(t testing.TB, addrs []string) backend.Backend { return quorumOf(t, addrs) }
 		if effort.IsLong() && f == redistest.Flavours()[0] {
-			h := exempt(underFaults(t, servers, connect), f)
+			h := relaxForMiniredis(underFaults(t, servers, connect), f)
 			h.Dir = storereport.Dir(t, "redis-quorum")
 			conformance.Run(t, h)
 			return
 		}
-		conformance.Run(t, exempt(withClocks(t, servers, func(t testing.TB) backend.Backend {
+		conformance.Run(t, relaxForMiniredis(withClocks(t, servers, func(t testing.TB) backend.Backend {
 			return connect(t, redistest.Addrs(servers))
 		}), f))
 	})

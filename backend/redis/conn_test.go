@@ -22,7 +22,7 @@ func hangUp(t *testing.T, c goredis.UniversalClient) {
 // A server, a sentinel that ends a failover, or a proxy that reloads closes connections
 // between two calls of a busy client.
 func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := byURL(t, s.Addr)
 		warm(t, b)
 		for _, callers := range []int{1, 20} {

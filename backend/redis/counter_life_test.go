@@ -31,7 +31,7 @@ func wantCounterLife(t *testing.T, c goredis.Cmdable, key string, want time.Dura
 }
 
 func TestCounterLifeIsValidated(t *testing.T) {
-	c := worst(t, "127.0.0.1:0")
+	c := defaultClient(t, "127.0.0.1:0")
 	for life, valid := range map[time.Duration]bool{
 		0: true, time.Minute: true, keptLong: true, -1: false, time.Minute - 1: false, keptLong + 1: false,
 	} {
@@ -53,7 +53,7 @@ func TestReleaseShortensTheCounter(t *testing.T) {
 			t.Run(protocol, func(t *testing.T) {
 				o := shortLived()
 				o.Unordered = protocol != "handoff"
-				b := silent(t, worst(t, s.Addr), o)
+				b := silent(t, defaultClient(t, s.Addr), o)
 				if protocol == "tickets" {
 					b.UseTicketQueue()
 				}
@@ -141,7 +141,7 @@ func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 // Inspect and Revoke need the counter's full life to recognize the next holder's token.
 func TestPassedLockKeepsItsCounter(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, c := silent(t, worst(t, s.Addr), shortLived()), s.Client()
+		b, c := silent(t, defaultClient(t, s.Addr), shortLived()), s.Client()
 		held, passed := mustAcquire(t, b, lease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
 			got, _ := b.Wait(t.Context(), lease("k", time.Hour)) // a late waiter asks again, and sets the same life
@@ -161,7 +161,7 @@ func TestPassedLockKeepsItsCounter(t *testing.T) {
 func TestReleaseLeavesTheCounterByDefault(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		for _, life := range []time.Duration{0, keptLong} {
-			b := silent(t, worst(t, s.Addr), redis.Options{CounterLife: life})
+			b := silent(t, defaultClient(t, s.Addr), redis.Options{CounterLife: life})
 			held := mustAcquire(t, b, lease("k", time.Second*30))
 			mustPark(t, b, held, time.Hour)
 			mustRelease(t, b, held)

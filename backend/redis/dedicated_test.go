@@ -98,7 +98,7 @@ func TestCallThatTravelsAloneTriesToConnectAgain(t *testing.T) {
 
 // A call that was on its way when Close gave up waiting leads to no new connection.
 func TestCloseLeavesNoConnectionToCallsThatGoOn(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		b, err := open(t, nil, "redis://"+p.Addr+"?max_retries=1&min_retry_backoff=400ms&max_retry_backoff=400ms")
 		if err != nil {

@@ -12,9 +12,9 @@ import (
 // Servers repeat the arguments of a command that they do not know. The owner is among
 // those of each script.
 func TestErrorOfAServerWithoutEvalshaHasNoOwner(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, unordered := range []bool{false, true} {
-			b := silent(t, worst(t, s.Addr), redis.Options{Unordered: unordered})
+			b := silent(t, defaultClient(t, s.Addr), redis.Options{Unordered: unordered})
 			l := lease("k", time.Second)
 			for op, call := range verbs(b, l) {
 				_ = call(t.Context()) // the first call sends the script's text

@@ -53,8 +53,8 @@ func TestWrongTypeAtTheKey(t *testing.T) {
 }
 
 func TestServerThatWantsAPassword(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		c := worst(t, s.Addr)
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c := defaultClient(t, s.Addr)
 		if err := s.Client().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func TestServerThatWantsAPassword(t *testing.T) {
 			}
 			wantCause(t, op, call(t.Context()), want)
 		}
-		wrong := worst(t, s.Addr, func(o *goredis.Options) { o.Password = "loud"; o.Protocol = 2 })
+		wrong := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "loud"; o.Protocol = 2 })
 		for op, call := range verbs(newBackend(t, wrong), lease("k", time.Second)) {
 			err := call(t.Context())
 			wantCause(t, op, err, "WRONGPASS")
@@ -81,7 +81,7 @@ func TestServerThatWantsAPassword(t *testing.T) {
 }
 
 func TestUserWithoutPermission(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
 		user := func(name string, rules ...string) *redis.Backend {
 			args := []any{"acl", "setuser", name, "on", "nopass", "resetkeys"}
@@ -91,7 +91,7 @@ func TestUserWithoutPermission(t *testing.T) {
 			if err := admin.Do(ctx, args...).Err(); err != nil {
 				t.Fatal(err)
 			}
-			return newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = name, "any" }))
+			return newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = name, "any" }))
 		}
 		noScripts := user("noscripts", "~*", "&*", "+@all", "-evalsha", "-eval", "-set")
 		noKeys := user("nokeys", "~other", "&*", "+@all")
@@ -127,9 +127,9 @@ func TestUserWithoutPermission(t *testing.T) {
 }
 
 func TestServerThatTakesNoWrites(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		plain := silent(t, s.Client(), redis.Options{Plain: true})
 		tokens, err := redis.NewTokens(c)
 		if err != nil {
@@ -220,7 +220,7 @@ func failSave(t *testing.T, c *goredis.Client) {
 }
 
 func TestServerThatIsBusyWithAScript(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		warm(t, b)
@@ -246,7 +246,7 @@ func TestServerThatIsBusyWithAScript(t *testing.T) {
 }
 
 func TestServerThatIsLoadingItsData(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		// Each key takes the server a millisecond to load.

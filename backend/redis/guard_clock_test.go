@@ -66,7 +66,7 @@ func stepAhead(t *testing.T, s []*redistest.Server, set func(time.Duration), fre
 	}
 	held := acquireShort(t, holder, "k", o.MaxTTL)
 	set(time.Hour)
-	next.lines[0].to("")
+	next.routes[0].to("")
 	return &ambush{held: held, next: next}
 }
 

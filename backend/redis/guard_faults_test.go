@@ -170,9 +170,9 @@ func (a amnesia) play(t *testing.T, f redistest.Flavour, o redis.Options) (s sce
 	}
 	third := inject()
 	for _, p := range []*party{s.next, s.fresh} {
-		p.lines[2].to(third.Addr)
+		p.routes[2].to(third.Addr)
 		if !a.all {
-			p.lines[0].to("")
+			p.routes[0].to("")
 		}
 	}
 	return s

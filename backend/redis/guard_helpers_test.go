@@ -31,34 +31,34 @@ type route struct {
 
 var errOutOfReach = errors.New("out of reach")
 
-func (l *route) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.addr == "" {
+func (r *route) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.addr == "" {
 		return nil, errOutOfReach
 	}
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", l.addr)
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", r.addr)
 	if err == nil {
-		l.conns = append(l.conns, c)
+		r.conns = append(r.conns, c)
 	}
 	return c, err
 }
 
 // to moves the end of the route.
-func (l *route) to(addr string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.addr = addr
-	for _, c := range l.conns {
+func (r *route) to(addr string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addr = addr
+	for _, c := range r.conns {
 		c.Close()
 	}
-	l.conns = nil
+	r.conns = nil
 }
 
 // party is one process's view of the nodes.
 type party struct {
 	*redis.Quorum
-	lines   []*route
+	routes  []*route
 	reached []*redistest.Server // when it joined
 }
 
@@ -68,15 +68,15 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 	p := new(party)
 	var clients []goredis.UniversalClient
 	for i, s := range servers {
-		l := new(route)
+		r := new(route)
 		if s != nil {
-			l.addr = s.Addr
+			r.addr = s.Addr
 			p.reached = append(p.reached, s)
 		}
-		p.lines = append(p.lines, l)
+		p.routes = append(p.routes, r)
 		name := "node" + string(rune('1'+i))
 		clients = append(clients, goredis.NewClient(&goredis.Options{
-			Addr: name, Dialer: l.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout,
+			Addr: name, Dialer: r.dial, DialerRetries: 1, MaxRetries: 1, ReadTimeout: longTimeout,
 			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // or go-redis looks the name up
 		}))
 	}

@@ -81,13 +81,13 @@ func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 		for _, x := range s {
 			renewUntilOn(t, p, held, x)
 		}
-		p.lines[0].to(s[1].Addr) // the first node stays usable, and the second is the duplicate
-		for range 20 {           // each of these tries to repair the first node
+		p.routes[0].to(s[1].Addr) // the first node stays usable, and the second is the duplicate
+		for range 20 {            // each of these tries to repair the first node
 			held.Start = time.Now()
 			_ = p.Renew(t.Context(), held)
 			time.Sleep(10 * time.Millisecond)
 		}
-		p.lines[2].to("")
+		p.routes[2].to("")
 		if err := p.Renew(t.Context(), held); err == nil {
 			t.Error("one server of three has renewed the lease")
 		}

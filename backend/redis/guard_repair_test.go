@@ -20,7 +20,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 		patient.Quorum.NodeTimeout = 4 * time.Minute
 		slow := redistest.NewProxy(t, s[0].Addr)
 		b := join(t, patient, s...)
-		b.lines[0].to(slow.Addr)
+		b.routes[0].to(slow.Addr)
 		declare(t, b.Quorum)
 		other := mustAcquire(t, b, lease("another", time.Minute))
 		for _, x := range s {
@@ -38,10 +38,10 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 		eventually(t, "node 1 grants B", func() bool { return s[1].Look().Exists(ctx, "k").Val() == 1 })
 		s[1].Look().Ping(ctx) // by now the server has sent its reply to B
 		s[1].Restart()
-		a.lines[1].to(s[1].Addr)
+		a.routes[1].to(s[1].Addr)
 		renewUntilOn(t, a, held, s[1])
 
-		a.lines[0].to("")
+		a.routes[0].to("")
 		held.Start = time.Now()
 		renewal := a.Renew(ctx, held)
 		s[0].Look().PExpire(ctx, "k", 0) // the term before that renewal ends

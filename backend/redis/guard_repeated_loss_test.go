@@ -153,7 +153,7 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 				return nil
 			}
 		}
-		holder.lines[1].to("")
+		holder.routes[1].to("")
 		told := time.Now()
 		for time.Until(recovered) > o.MaxTTL/3 || !without("k")(s[1]) {
 			if time.Since(told) > o.MaxTTL+time.Second && !without("k")(s[1]) {

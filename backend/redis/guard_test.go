@@ -53,7 +53,7 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 		next.cycle(t)
 		mustAcquire(t, holder, lease("k", o.MaxTTL))
 		s[2].Restart()
-		next.lines[0].to("")
+		next.routes[0].to("")
 		var e *quorum.UncountedError
 		if _, err := next.Acquire(t.Context(), lease("k", o.MaxTTL)); errors.As(err, &e) && e.Left > 0 {
 			t.Errorf("got %v from a server that forgets nothing", err)
@@ -65,7 +65,7 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 			return err == nil
 		})
 		s[2].Restart()
-		wary.lines[0].to("")
+		wary.routes[0].to("")
 		_, _, told := wary.persist(t, "third", time.Second, time.Second)
 		if told.quarantined[quorum.Recovering] == 0 {
 			t.Errorf("without the operator's word: told %+v", told)
@@ -82,7 +82,7 @@ func TestLargestMaxTTLOfAllClientsCounts(t *testing.T) {
 		long := redis.Options{MaxTTL: 20 * time.Second}
 		join(t, long, s...).cycle(t)
 		short.cycle(t) // sees it
-		short.lines[0].to("")
+		short.routes[0].to("")
 		s[2].Restart()
 		_, _, told := short.persist(t, "k", time.Second, time.Second)
 		if told.left <= guard.Quarantine(time.Second) || told.left > guard.Quarantine(long.MaxTTL) {
@@ -150,8 +150,8 @@ func TestAddressThatMovesToAnotherMember(t *testing.T) {
 		all := join(t, redis.Options{MaxTTL: time.Second}, s...)
 		declare(t, all.Quorum)
 		all.cycle(t)
-		all.lines[0].to("")
-		all.lines[2].to(s[1].Addr)
+		all.routes[0].to("")
+		all.routes[2].to(s[1].Addr)
 		got, at, told := all.persist(t, "k", time.Second, 2*guard.Quarantine(time.Second))
 		if !at.IsZero() {
 			t.Errorf("one server gave two votes of three: token %d, told %+v", got.Token, told)
@@ -162,7 +162,7 @@ func TestAddressThatMovesToAnotherMember(t *testing.T) {
 			t.Errorf("got %v, want to be told of two addresses of one server", err)
 		}
 		all.Release(t.Context(), want)
-		all.lines[2].to(s[2].Addr)
+		all.routes[2].to(s[2].Addr)
 		if _, at, told := all.persist(t, "k", time.Second, 30*time.Second); at.IsZero() {
 			t.Errorf("the server does not count again: %+v", told)
 		}

@@ -117,7 +117,7 @@ func (b *bubble) storm(t *testing.T) {
 // leftNothing looks for what should have gone with those who waited.
 func (b *bubble) leftNothing(t *testing.T) {
 	time.Sleep(time.Second) // the last one's term may have to end
-	c := worst(t, "127.0.0.1:0", func(o *goredis.Options) {
+	c := defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer = func(context.Context, string, string) (net.Conn, error) { return b.dial() }
 	})
 	for _, key := range []string{"k", redis.HandoffKey("k")} {

@@ -25,7 +25,7 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 		old, next := servers[0], servers[1]
 		var addr atomic.Value
 		addr.Store(old.Addr)
-		moved := newBackend(t, worst(t, old.Addr, leadingTo(&addr)))
+		moved := newBackend(t, defaultClient(t, old.Addr, leadingTo(&addr)))
 		held := mustAcquire(t, moved, lease("k", 30*time.Second))
 		want := lease("k", 20*time.Second)
 		got := queueWaiter(t, moved, old.Client(), want)

@@ -99,7 +99,7 @@ func TestClosedBackendIsForgotten(t *testing.T) {
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
 	p := redistest.NewProxy(t, s.Addr)
 	mustAcquire(t, newBackend(t, s.Client()), lease("k", 20*time.Second))
-	client := worst(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
+	client := defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
 	closed := func() weak.Pointer[redis.Backend] {
 		b, err := redis.New(client, nil)
 		if err != nil {

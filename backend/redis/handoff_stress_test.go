@@ -50,7 +50,7 @@ func TestStormOverTheHandoffQueue(t *testing.T) {
 		defer cancel()
 		for range 3 {
 			p := redistest.NewProxy(t, s.Addr)
-			b := newBackend(t, worst(t, p.Addr, func(o *goredis.Options) {
+			b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
 				o.MaxRetries, o.ReadTimeout, o.DialTimeout = 1, 300*time.Millisecond, 300*time.Millisecond
 			}))
 			all.Go(func() { injectFaults(ctx, p) })

@@ -10,7 +10,7 @@ import (
 // Who asks while it can't hear of a grant, as when the subscription is made anew, keeps
 // the place that it had.
 func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
 		b.SetHeartbeat(time.Second) // a silent subscription lasts for two: in that time it asks

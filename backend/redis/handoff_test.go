@@ -50,7 +50,7 @@ func (g grant) of(t *testing.T, want backend.Lease) backend.Lease {
 func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		clients := []*redis.Backend{newBackend(t, s.Client()), newBackend(t, worst(t, s.Addr))}
+		clients := []*redis.Backend{newBackend(t, s.Client()), newBackend(t, defaultClient(t, s.Addr))}
 		holder, last := clients[0], mustAcquire(t, clients[0], lease("k", 20*time.Second))
 		var wants []backend.Lease
 		var all []<-chan grant
@@ -78,7 +78,7 @@ func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 
 // A process that has gone is passed over in the same step.
 func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b, gone := newBackend(t, s.Client()), newBackend(t, s.Client())
 		held := mustAcquire(t, b, lease("k", 20*time.Second))
@@ -123,9 +123,9 @@ func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
 // Who missed the news, as its connection broke, has the lock all the same, or its
 // old place.
 func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
-		b, other := newBackend(t, worst(t, s.Addr)), newBackend(t, s.Client())
+		b, other := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, s.Client())
 		held := mustAcquire(t, other, lease("k", 20*time.Second))
 		want, behind := lease("k", 20*time.Second), lease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, want)

@@ -41,8 +41,8 @@ func inTurn(f redistest.Flavour, n int) bool {
 	return all[n%len(all)] == f
 }
 
-// real runs a test on real servers that it may kill and freeze.
-func real(t *testing.T, test func(t *testing.T, s *redistest.Server), args ...string) {
+// onRealServer runs a test on real servers that it may kill and freeze.
+func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), args ...string) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -98,9 +98,9 @@ func patientCluster(addrs ...string) *goredis.ClusterOptions {
 	return &goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
-// worst is a patient client with go-redis's other defaults: it sends again what got no
+// defaultClient is a patient client with go-redis's other defaults: it sends again what got no
 // answer, and ignores the end of a context.
-func worst(t *testing.T, addr string, edits ...func(*goredis.Options)) *goredis.Client {
+func defaultClient(t *testing.T, addr string, edits ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
 	o := patientOptions(addr)
 	for _, edit := range edits {
@@ -144,10 +144,9 @@ func closeWithin(t testing.TB, b redis.Closer) {
 	}
 }
 
-// exempt allows for the simulation, which may end a key early by as much as the
-// test's process is held up: what has to last is not checked on it where real
-// servers are, and with long terms where there is nothing else.
-func exempt(h conformance.Harness, f redistest.Flavour) conformance.Harness {
+// relaxForMiniredis allows for miniredis, which may end a key early by as long as the test's process
+// stalls. It gets long terms, and its expiries are checked only if there is no real server.
+func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.Harness {
 	if f == redistest.Miniredis {
 		h.NoExpiry = !slices.Contains(redistest.Flavours(), redistest.Miniredis)
 		h.Term = 2 * time.Second

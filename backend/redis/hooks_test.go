@@ -47,10 +47,10 @@ func (leaver) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 // A call whose context ended before it had a connection is not sent when it gets one,
 // whatever hooks a client of New has.
 func TestHookMayDeriveItsContext(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var hold atomic.Bool
 		open := make(chan struct{})
-		c := worst(t, s.Addr, func(o *goredis.Options) {
+		c := defaultClient(t, s.Addr, func(o *goredis.Options) {
 			o.DialTimeout = 10 * time.Second
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if hold.Load() {
@@ -80,8 +80,8 @@ func TestHookMayDeriveItsContext(t *testing.T) {
 
 // Hooks may ask the context from several goroutines. Under -race.
 func TestHookMayWatchTheContext(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		c := worst(t, s.Addr)
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c := defaultClient(t, s.Addr)
 		b := newBackend(t, c)
 		c.AddHook(leaver{})
 		for range 20 {

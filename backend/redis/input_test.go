@@ -17,7 +17,7 @@ import (
 )
 
 func TestServerThatIsAway(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		warm(t, b)
 		s.Kill()
@@ -34,12 +34,12 @@ func TestServerThatIsAway(t *testing.T) {
 
 // A time-out of the client's own is not the caller's deadline.
 func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		haste := new(haste)
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		timeouts := new(timeoutSwitch)
 		clients := map[string]func(*goredis.Options){
 			"read": func(o *goredis.Options) {
 				o.ReadTimeout = 20 * time.Millisecond
-				haste.control(o)
+				timeouts.control(o)
 			},
 			"pool": func(o *goredis.Options) {
 				o.ReadTimeout, o.PoolSize, o.PoolTimeout = 2*time.Second, 1, 100*time.Millisecond
@@ -53,14 +53,14 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		}
 		backends := map[string]*redis.Backend{}
 		for name, edit := range clients {
-			backends[name] = newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }, edit))
+			backends[name] = newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }, edit))
 			if !strings.HasPrefix(name, "dial") {
 				warm(t, backends[name])
 			}
 		}
 		s.Freeze()
 		defer s.Thaw()
-		haste.on.Store(true)
+		timeouts.on.Store(true)
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, _ = backends["pool"].Acquire(short, lease("first", time.Second)) // has the only connection

@@ -23,7 +23,7 @@ func inspect(t *testing.T, b backend.Inspector, key string) backend.Inspection {
 
 func TestInspectTellsHolderAndWaiters(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, client := newBackend(t, worst(t, s.Addr)), s.Client()
+		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
 		if seen := inspect(t, b, "job"); seen != (backend.Inspection{}) {
 			t.Errorf("a free lock: %+v", seen)
 		}
@@ -68,7 +68,7 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 // A client that takes no tokens is not shown with that of the last one who did.
 func TestInspectOfOtherClients(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, client := newBackend(t, worst(t, s.Addr)), s.Client()
+		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
 		held := mustAcquire(t, b, lease("job", 10*time.Second))
 		if err := b.Describe(t.Context(), held, backend.Holder{}); err != nil {
 			t.Fatal(err)
@@ -100,11 +100,11 @@ func TestInspectOfOtherClients(t *testing.T) {
 
 func TestInspectWithoutAQueue(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		held := mustAcquire(t, newBackend(t, worst(t, s.Addr)), lease("job", 10*time.Second))
-		if seen := inspect(t, unordered(t, worst(t, s.Addr)), "job"); seen.Token != held.Token || seen.Waiting != -1 {
+		held := mustAcquire(t, newBackend(t, defaultClient(t, s.Addr)), lease("job", 10*time.Second))
+		if seen := inspect(t, unordered(t, defaultClient(t, s.Addr)), "job"); seen.Token != held.Token || seen.Waiting != -1 {
 			t.Errorf("Unordered: %+v, want token %d and nothing of waiters", seen, held.Token)
 		}
-		plain := silent(t, worst(t, s.Addr), redis.Options{Plain: true})
+		plain := silent(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
 		seen := inspect(t, plain, "job")
 		if !seen.Held || seen.Token != 0 || seen.Left <= 0 || seen.Left > held.TTL || seen.Waiting != -1 {
 			t.Errorf("Plain: %+v, want it held for up to %v", seen, held.TTL)

@@ -66,7 +66,7 @@ func listsLocks(t *testing.T, c goredis.UniversalClient) {
 }
 
 func TestListOnAServer(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		listsLocks(t, goredis.NewClient(patientOptions(s.Addr)))
 		wantStats(t, s.Client(), map[string]int{"keys": 0})
 		if _, err := silent(t, s.Client(), redis.Options{Plain: true}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
@@ -97,14 +97,14 @@ func TestListOnARing(t *testing.T) {
 }
 
 func TestListSaysWhichRightIsMissing(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin := newBackend(t, s.Client())
 		for _, key := range []string{"app:job", "other:job"} {
 			mustPark(t, admin, mustAcquire(t, admin, lease(key, 20*time.Second)), week)
 		}
 		with := func(more ...string) *redis.Backend {
 			as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, more, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-			return newBackend(t, worst(t, s.Addr, as))
+			return newBackend(t, defaultClient(t, s.Addr, as))
 		}
 		if _, err := with().List(t.Context(), "app:"); !refusal(err) || !strings.Contains(err.Error(), "+scan") {
 			t.Errorf("without +scan: %v", err)

@@ -41,7 +41,7 @@ func warm(t *testing.T, b backend.Backend) {
 // asked, and the client asks again by itself.
 func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b, ctx := newBackend(t, worst(t, p.Addr)), t.Context()
+		b, ctx := newBackend(t, defaultClient(t, p.Addr)), t.Context()
 		warm(t, b)
 		before := mustAcquire(t, b, lease("k", 20*time.Second))
 		mustRelease(t, b, before)
@@ -77,7 +77,7 @@ func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 // its way when the client asks again.
 func TestClientThatSendsAgainAfterATimeoutChangesNoAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b := newBackend(t, worst(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
+		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
 		warm(t, b)
 		kept := p.KeepReply(1, "eval")
 		held := mustInsist(t, b, lease("k", 20*time.Second))
@@ -172,7 +172,7 @@ func TestLateReleaseLeavesTheNextHoldAlone(t *testing.T) {
 // nobody releases an attempt that was refused.
 func TestRefusalIsCleanedUpByItself(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b := newBackend(t, worst(t, p.Addr))
+		b := newBackend(t, defaultClient(t, p.Addr))
 		warm(t, b)
 		direct.Set(t.Context(), "k", "another", 10*time.Second)
 		want := lease("k", 10*time.Second)
@@ -197,7 +197,7 @@ func TestRefusalIsCleanedUpByItself(t *testing.T) {
 func TestOwnerIsSpentWhileItsCleanUpMayComeLate(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		var down atomic.Pointer[<-chan struct{}] // once it is closed, the backend can't repeat the clean-up
-		b := newBackend(t, worst(t, p.Addr, func(o *goredis.Options) {
+		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
 			o.MaxRetries, o.DialerRetries = -1, 1
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if from := down.Load(); from != nil {
@@ -259,7 +259,7 @@ func TestOwnerStateIsDroppedInTime(t *testing.T) {
 // another holder, which is no loss.
 func TestReleaseThatTheClientRepeatsSaysSo(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b, other, ctx := newBackend(t, worst(t, p.Addr)), newBackend(t, direct), t.Context()
+		b, other, ctx := newBackend(t, defaultClient(t, p.Addr)), newBackend(t, direct), t.Context()
 		warm(t, b)
 		held, granted := mustAcquire(t, b, lease("k", queueTerm)), make(chan error, 1)
 		held.Start = time.Now() // as after a renewal, so the script is the only request

@@ -52,8 +52,8 @@ func (reason) RedisError()     {}
 // A service that lacks a command says so in its own words, and is not asked again while its
 // connection lives.
 func TestCommandsThatAServiceLacksAreTriedOnce(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		c, tried := worst(t, s.Addr), 0
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c, tried := defaultClient(t, s.Addr), 0
 		c.AddHook(foreign(func(cmd goredis.Cmder) {
 			if name := cmd.Name(); name == "delex" || name == "delifeq" {
 				tried++
@@ -85,7 +85,7 @@ func informed(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func
 		}
 	}
 	allow("+info")
-	c = worst(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" })
+	c = defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" })
 	c.AddHook(foreign(func(cmd goredis.Cmder) {
 		if info, ok := cmd.(*goredis.StringCmd); ok && cmd.Name() == "info" {
 			info.SetErr(nil)
@@ -98,7 +98,7 @@ func informed(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func
 // Managed services answer INFO, but not to scripts. Their servers can't be guarded, and a
 // quorum of them grants locks all the same.
 func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logs
 		var clients []goredis.UniversalClient
 		for _, s := range append(redistest.Start(t, s.Flavour, 2), s) {
@@ -121,7 +121,7 @@ func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
 // A server that was guarded is not used unguarded when its scripts lose the right to call INFO:
 // it may have been replaced by one without the locks.
 func TestGuardedServerStaysGuarded(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, forbid := informed(t, s)
 		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
@@ -143,7 +143,7 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 // The name of a primary leads to the replica that was promoted, while the old primary lives
 // on as a replica, with all its connections.
 func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
-	real(t, func(t *testing.T, old *redistest.Server) {
+	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
 		follow := func(s, of *redistest.Server) {
 			host, port, _ := strings.Cut(of.Addr, ":")
@@ -154,7 +154,7 @@ func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
 		}
 		follow(next, old)
 		name := redistest.NewProxy(t, old.Addr)
-		for what, b := range map[string]redis.Closer{"opened": byURL(t, name.Addr), "a client of the program": newBackend(t, worst(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))} {
+		for what, b := range map[string]redis.Closer{"opened": byURL(t, name.Addr), "a client of the program": newBackend(t, defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))} {
 			name.Lead(old.Addr)
 			for range 10 { // so that there are some connections
 				go func() { _, _ = b.Acquire(ctx, lease(fmt.Sprint(what, time.Now()), time.Second)) }()
@@ -174,9 +174,9 @@ func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
 
 // An old connection leads to a replica that lags. It lacks a held lock, or has one that is free.
 func TestReplicaThatLagsDecidesNothing(t *testing.T) {
-	real(t, func(t *testing.T, old *redistest.Server) {
+	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
-		direct := newBackend(t, worst(t, next.Addr))
+		direct := newBackend(t, defaultClient(t, next.Addr))
 		held := func(key string, reader bool) backend.Lease {
 			want := lease(key, 20*time.Second)
 			want.Reader = reader
@@ -242,7 +242,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 		name := redistest.NewProxy(t, old.Addr)
 		connected := make(map[string]*redis.Backend)
 		for verb := range calls {
-			c := worst(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
+			c := defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
 			c.Ping(ctx) // the pool of transactions gets an old connection too
 			warm(t, newBackend(t, c))
 			connected[verb] = silent(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
@@ -264,11 +264,11 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 
 // Valkey answers a write with MISCONF, and not with READONLY, if both apply.
 func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
-	real(t, func(t *testing.T, old *redistest.Server) {
+	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next := redistest.Start(t, old.Flavour, 1)[0]
-		held := mustAcquire(t, newBackend(t, worst(t, next.Addr)), lease("k", 30*time.Second))
+		held := mustAcquire(t, newBackend(t, defaultClient(t, next.Addr)), lease("k", 30*time.Second))
 		name := redistest.NewProxy(t, old.Addr)
-		b := newBackend(t, worst(t, name.Addr))
+		b := newBackend(t, defaultClient(t, name.Addr))
 		warm(t, b)
 		failSave(t, old.Client())
 		demote(t, old.Client())
@@ -281,10 +281,10 @@ func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
 
 // A program may wait for jobs on all connections of the client that it shares with its locks.
 func TestLocksOfAClientWhosePoolIsBusy(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		c := worst(t, s.Addr, func(o *goredis.Options) { o.PoolSize, o.PoolTimeout = 3, time.Minute })
+		c := defaultClient(t, s.Addr, func(o *goredis.Options) { o.PoolSize, o.PoolTimeout = 3, time.Minute })
 		b, inPlain := newBackend(t, c), silent(t, c, redis.Options{Plain: true})
 		held, plain := mustAcquire(t, b, lease("k", 20*time.Second)), lease("plain", 20*time.Second)
 		if _, err := inPlain.Acquire(ctx, plain); err != nil {

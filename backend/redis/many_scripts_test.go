@@ -19,7 +19,7 @@ import (
 // Whatever a server stores, a script for many locks does for each lock what the script for one
 // does, or leaves it unchanged. It needs neither MGET nor EXISTS for that.
 func TestScriptsForManyDoWhatThoseForOneDo(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, rights := range []string{"+@all", "-mget", "-exists"} {
 			if !effort.IsLong() && rights == "-exists" {
 				continue
@@ -103,7 +103,7 @@ const (
 
 // newComparison takes the texts of the scripts for many locks from lua.
 func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(...string) string) *comparison {
-	c := worst(t, s.Addr, user(t, []*redistest.Server{s}, "+@all", "~*", "&*", rights))
+	c := defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, "+@all", "~*", "&*", rights))
 	load := func(text string) string {
 		text = strings.NewReplacer("redis.call('TIME')", "{1800000000, 0}", "= call('TIME')", "= {1800000000, 0}").Replace(text)
 		hash, err := c.ScriptLoad(t.Context(), text).Result()

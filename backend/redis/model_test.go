@@ -19,7 +19,7 @@ import (
 // The simulation and the tests of package quorum run on the model, so what they show is true of
 // Redis only if the scripts do the same.
 func TestScriptsDoWhatTheModelDoes(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		for seed := range uint64(effort.Rounds(100)) {
 			m := &modelled{t: t, c: c, dice: rand.New(rand.NewPCG(seed, 0))}
@@ -155,7 +155,7 @@ func (m *modelled) onServer() string {
 }
 
 func TestReleaseShortensTheCounterAsInTheModel(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		const life, keep = 24 * time.Hour, 2 * time.Hour
 		m := &modelled{t: t, c: s.Client()}
 		script := redis.Lua("lib/holder", "lib/counter", "lib/tombstone", "release")

@@ -38,8 +38,8 @@ func stats(t *testing.T, c *goredis.Client) map[string]int {
 	return calls
 }
 
-// onReal runs a test on every real server: a simulation keeps no statistics.
-func onReal(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
+// onEveryRealServer runs a test on every real server: a simulation keeps no statistics.
+func onEveryRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
 	t.Parallel()
 	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
@@ -64,8 +64,8 @@ func deleter(f redistest.Flavour) string {
 }
 
 func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		b, admin := unordered(t, worst(t, s.Addr)), s.Client()
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, admin := unordered(t, defaultClient(t, s.Addr)), s.Client()
 		warm(t, b)
 		admin.ConfigResetStat(t.Context())
 		const n = 10
@@ -86,7 +86,7 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 
 // A script has to say what a native command can't.
 func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
 		warm(t, b)
 		admin.ConfigResetStat(ctx)
@@ -146,7 +146,7 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 	}
 	var at atomic.Pointer[redistest.Server]
 	seen := new(errorLog)
-	c := worst(t, "127.0.0.1:0", func(o *goredis.Options) {
+	c := defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", at.Load().Addr)
 		}
@@ -187,7 +187,7 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 
 // The user may lose and get back the right to a command at any time.
 func TestCommandThatIsForbiddenMeanwhile(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
 		rule := func(rules ...any) {
 			t.Helper()
@@ -196,7 +196,7 @@ func TestCommandThatIsForbiddenMeanwhile(t *testing.T) {
 			}
 		}
 		rule("on", "nopass", "~*", "&*", "+@all")
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
 		held := mustAcquire(t, b, lease("k", 10*time.Second))
 		for _, name := range []string{"set", deleter(s.Flavour), "publish"} {
 			if name == "" {

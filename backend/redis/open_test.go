@@ -66,8 +66,8 @@ func TestOpen(t *testing.T) {
 }
 
 func TestOpenOfASocketAndWithAPassword(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		admin := worst(t, s.Addr, func(o *goredis.Options) { o.Password = "p@ss" })
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		admin := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "p@ss" })
 		dir := admin.ConfigGet(t.Context(), "dir").Val()["dir"]
 		socket := "unix://:p%40ss@" + filepath.Join(dir, "s")
 		for _, u := range []string{"redis://:p%40ss@" + s.Addr, "redis://default:p%40ss@" + s.Addr + "?max_retries=2", socket} {
@@ -153,7 +153,7 @@ func FuzzURLErrorsHaveNoPassword(f *testing.F) {
 
 // An outage at the start is none of Open's business; a server that says no is.
 func TestOpenWhileTheServerIsAway(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logs
 		o := &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		s.Kill()
@@ -182,7 +182,7 @@ func TestOpenWhileTheServerIsAway(t *testing.T) {
 
 // Nobody else can close what a failed Open has made.
 func TestFailedOpenClosesItsClients(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var nodes []*redis.Backend
 		o := &redis.Options{Node: func(b backend.Backend) backend.Backend {
 			nodes = append(nodes, b.(*redis.Backend))
@@ -201,7 +201,7 @@ func TestFailedOpenClosesItsClients(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		first, err := b.Identity(ctx)
@@ -243,7 +243,7 @@ func TestIdentityOfASimulationIsEmpty(t *testing.T) {
 }
 
 func TestServerThatEvictsIsWarnedOfOnce(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logs
 		b, err := redis.New(s.Client(), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {

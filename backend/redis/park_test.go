@@ -109,9 +109,9 @@ func TestParkOnACluster(t *testing.T) {
 }
 
 func TestParkNeedsNoFurtherRights(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-		b := unordered(t, worst(t, s.Addr, as))
+		b := unordered(t, defaultClient(t, s.Addr, as))
 		parkSurvivesItsOwnersCalls(t, b, s.Client(), "app:job")
 		held := mustAcquire(t, b, lease("app:job", 20*time.Second))
 		mustPark(t, b, held, week)
@@ -123,7 +123,7 @@ func TestParkNeedsNoFurtherRights(t *testing.T) {
 
 // Revoke leaves the term of the holder's last call, whichever verb that was.
 func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, ctx := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
 		for name, then := range map[string]func(l backend.Lease) (term time.Duration, err error){
 			"nothing": func(backend.Lease) (time.Duration, error) { return 10 * time.Minute, nil },
@@ -163,7 +163,7 @@ func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 
 // A term that outlasts the park is not written to the record, and still counts in full.
 func TestRevokeOfAParkThatARenewalOutlasts(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour})
 		for key, parkAgain := range map[string]bool{"renewed": false, "renewed and parked again": true} {
 			held := mustAcquire(t, b, lease(key, 10*time.Minute))
@@ -183,7 +183,7 @@ func TestRevokeOfAParkThatARenewalOutlasts(t *testing.T) {
 }
 
 func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		var held backend.Lease
 		eventually(t, "a lease is parked within its short term", func() bool {
@@ -199,7 +199,7 @@ func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
 
 // The record of a park says nothing about a lock that its owner got again after it was deleted.
 func TestParkEndsWithItsKey(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, ctx := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
 		for _, park := range []time.Duration{30 * time.Minute, week} {
 			held := mustAcquire(t, b, lease(park.String(), 10*time.Minute))
@@ -234,7 +234,7 @@ func TestTransferEndsAPark(t *testing.T) {
 }
 
 func TestWaiterGetsAParkedLock(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		for how, park := range map[string]time.Duration{"ends": 2500 * time.Millisecond, "is revoked": week, "is released": week} {
 			t.Run("when it "+how, func(t *testing.T) {

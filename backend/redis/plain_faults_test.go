@@ -19,7 +19,7 @@ import (
 func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*testing.T, string) *goredis.Client{
-		"client asks again": func(t *testing.T, addr string) *goredis.Client { return worst(t, addr) },
+		"client asks again": func(t *testing.T, addr string) *goredis.Client { return defaultClient(t, addr) },
 		"caller asks again": func(t *testing.T, addr string) *goredis.Client { return redistest.NewClient(t, addr) },
 	}
 	for name, client := range clients {
@@ -124,7 +124,7 @@ func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
 			"touched all the time": {func() { direct.PExpire(ctx, "k", 20*time.Second) }, false, false},
 		} {
 			for _, op := range []string{"renew", "release"} {
-				c := worst(t, p.Addr)
+				c := defaultClient(t, p.Addr)
 				hook := new(meddling)
 				c.AddHook(hook)
 				b := newPlain(t, c)
@@ -152,9 +152,9 @@ func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
 // A server that says nothing ends no call late, and carries out in order what it was
 // asked, so no release is overtaken by its acquire.
 func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		for _, client := range []*goredis.Client{worst(t, s.Addr), old(worst(t, s.Addr))} {
+		for _, client := range []*goredis.Client{defaultClient(t, s.Addr), old(defaultClient(t, s.Addr))} {
 			b := newPlain(t, client)
 			mustRelease(t, b, mustAcquirePlainly(t, b, lease("warm", 20*time.Second)))
 			s.Freeze()

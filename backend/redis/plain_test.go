@@ -64,7 +64,7 @@ func TestConformanceOfPlain(t *testing.T) {
 		client := func(t testing.TB) backend.Backend {
 			return newPlain(t, goredis.NewClient(patientOptions(s.Addr)))
 		}
-		conformance.Run(t, exempt(conformance.Harness{
+		conformance.Run(t, relaxForMiniredis(conformance.Harness{
 			New:      client,
 			Peer:     func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) },
 			Unfenced: true,
@@ -81,7 +81,7 @@ func TestConformanceOfPlainWithTokensFromElsewhere(t *testing.T) {
 	client := func(t testing.TB) backend.Backend {
 		return backend.Wrap(newPlain(t, redistest.NewClient(t, addr)), fencing.Middleware(tokens))
 	}
-	conformance.Run(t, exempt(conformance.Harness{
+	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:  client,
 		Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) },
 	}, f))
@@ -107,7 +107,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 			t.Cleanup(func() { closeWithin(t, q) })
 			return q
 		}
-		conformance.Run(t, exempt(conformance.Harness{
+		conformance.Run(t, relaxForMiniredis(conformance.Harness{
 			New:      client,
 			Peer:     func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) },
 			Unfenced: true,
@@ -117,7 +117,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 
 // The least that doc/dev/wire.md asks for is enough, and no script is sent.
 func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
 		rules := strings.Fields("acl setuser app on nopass resetkeys ~k resetchannels &distmutex:* -@all +set +get +pttl +pexpire +del " +
 			"+watch +unwatch +multi +exec +publish +subscribe +unsubscribe +ping +hello +client +info")
@@ -131,7 +131,7 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 		if err := admin.Do(ctx, args...).Err(); err != nil {
 			t.Fatal(err)
 		}
-		b := newPlain(t, worst(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
+		b := newPlain(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
 		admin.ConfigResetStat(ctx)
 		want := lease("k", 10*time.Second)
 		held := mustAcquirePlainly(t, b, want)
@@ -176,7 +176,7 @@ func mustAcquirePlainly(t *testing.T, b backend.Backend, want backend.Lease) bac
 
 func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 	t.Parallel()
-	b := newPlain(t, worst(t, redistest.Unused(t)))
+	b := newPlain(t, defaultClient(t, redistest.Unused(t)))
 	l := lease("k", time.Second)
 	l.Token = 1
 	var e *backend.InvalidError
@@ -184,7 +184,7 @@ func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 		t.Errorf("got %v, want an InvalidError of Token", err)
 	}
 	e = nil
-	clients := []goredis.UniversalClient{worst(t, redistest.Unused(t)), worst(t, redistest.Unused(t)), worst(t, redistest.Unused(t))}
+	clients := []goredis.UniversalClient{defaultClient(t, redistest.Unused(t)), defaultClient(t, redistest.Unused(t)), defaultClient(t, redistest.Unused(t))}
 	if _, err := redis.NewQuorum(clients, &redis.Options{Plain: true}); !errors.As(err, &e) || e.Field != "Plain" {
 		t.Errorf("a guarded quorum: got %v, want an InvalidError of Plain", err)
 	}

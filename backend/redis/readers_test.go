@@ -475,10 +475,10 @@ func plainWriterStopsReaders(l *library) {
 
 // Readers need the rights of a waiter in the queue. Without them they get an error and leave nothing.
 func TestRightsOfReaders(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := func(rights ...[]string) func() *goredis.Client {
 			login := user(t, []*redistest.Server{s}, append(slices.Concat(rights...), "~*", "&*")...)
-			return func() *goredis.Client { return worst(t, s.Addr, login) }
+			return func() *goredis.Client { return defaultClient(t, s.Addr, login) }
 		}
 		for _, name := range []string{"share", "writer", "order"} {
 			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, queueRights, wakeRights)) })
@@ -535,7 +535,7 @@ func TestPlainGrantsReadersExclusively(t *testing.T) {
 
 // Readers and writers of several processes contend, and some give up.
 func TestReadersAndWritersInAStorm(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, kind := range waitingKinds {
 			t.Run(kind, func(t *testing.T) { stormOfReaders(newLibrary(t, s, kind, s.Client)) })
 		}
@@ -644,7 +644,7 @@ func TestGapsWithoutTheRightToCountSubscribers(t *testing.T) {
 		s := redistest.StartClocked(t, f, 1)[0]
 		with := func(rights ...string) *library {
 			login := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, rights, []string{"~*", "&*"})...)
-			return newLibrary(t, s, "unordered", func() *goredis.Client { return worst(t, s.Addr, login) })
+			return newLibrary(t, s, "unordered", func() *goredis.Client { return defaultClient(t, s.Addr, login) })
 		}
 		readersAloneAreNeverRefused(with())
 		readersAloneAreNeverRefused(with(wakeRights...))

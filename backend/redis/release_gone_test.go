@@ -30,7 +30,7 @@ func foundGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile fu
 func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for key, o := range map[string]redis.Options{"default": {}, "reader": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
-			b := silent(t, worst(t, p.Addr), o)
+			b := silent(t, defaultClient(t, p.Addr), o)
 			fresh := func() backend.Lease {
 				want := lease(key, 30*time.Second)
 				want.Reader = key == "reader"

@@ -16,7 +16,7 @@ import (
 
 // Where nobody waits, a release is one native command, and nobody is told.
 func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin := newBackend(t, s.Client()), s.Client()
 		warm(t, b)
 		admin.ConfigResetStat(t.Context())
@@ -73,7 +73,7 @@ func TestWaiterTakesTheMarkOff(t *testing.T) {
 // No notification is sent when the term of a passed lock ends. Newcomers may then take the lock any
 // number of times, but only until the next waiter polls.
 func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, newcomer := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
 		polling, sent := s.Client(), new(scriptWatch)
 		polling.AddHook(sent)
@@ -128,7 +128,7 @@ func (w *scriptWatch) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 
 // A release that the server refuses leaves the lock its owner's, who goes on to hold it.
 func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, other := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
 		warm(t, b)
 		held, want := mustAcquire(t, b, lease("k", 20*time.Second)), lease("k", 20*time.Second)

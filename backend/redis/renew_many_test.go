@@ -47,12 +47,12 @@ func (m *comparison) renewals() error {
 }
 
 // renewTogether renews leases concurrently, and holds their pipelines back until all have arrived.
-func renewTogether(t *testing.T, b *redis.Backend, gate *stall, held []backend.Lease) []error {
+func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, held []backend.Lease) []error {
 	t.Helper()
 	eventually(t, "earlier requests have ended", func() bool { return b.Requests() == 0 })
 	errs := make([]error, len(held))
 	var calls sync.WaitGroup
-	release := gate.hold()
+	release := blocker.hold()
 	defer release() // if the test fails, Close waits for the calls
 	for i := range held {
 		calls.Go(func() { errs[i] = b.Renew(t.Context(), held[i]) })
@@ -64,10 +64,10 @@ func renewTogether(t *testing.T, b *redis.Backend, gate *stall, held []backend.L
 }
 
 // stalled returns a backend whose pipelines can be held back.
-func stalled(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *stall) {
-	c, gate := worst(t, addr, edits...), new(stall)
-	c.AddHook(gate)
-	return silent(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), gate
+func withBlocker(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *pipelineBlocker) {
+	c, blocker := defaultClient(t, addr, edits...), new(pipelineBlocker)
+	c.AddHook(blocker)
+	return silent(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), blocker
 }
 
 // loadScripts keeps NOSCRIPT out of a count of scripts. Pipelines that were held back arrive in any
@@ -101,13 +101,13 @@ func wantRenewed(t *testing.T, admin *goredis.Client, l backend.Lease, err error
 }
 
 func TestRenewalsShareScripts(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		b, gate := stalled(t, s.Addr)
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, blocker := withBlocker(t, s.Addr)
 		admin := s.Client()
 		held := agedLeases(t, b, admin, "k", 200)
 		loadScripts(t, admin)
 		admin.ConfigResetStat(t.Context())
-		for i, err := range renewTogether(t, b, gate, held) {
+		for i, err := range renewTogether(t, b, blocker, held) {
 			wantRenewed(t, admin, held[i], err)
 		}
 		if got := scriptsRun(t, admin); got > len(held)/4 {
@@ -117,8 +117,8 @@ func TestRenewalsShareScripts(t *testing.T) {
 }
 
 func TestRareCasesAmongSharedRenewals(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
-		b, gate := stalled(t, s.Addr)
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, blocker := withBlocker(t, s.Addr)
 		b.AlwaysShare()
 		admin, ctx := s.Client(), t.Context()
 		held := agedLeases(t, b, admin, "k", 8)
@@ -132,7 +132,7 @@ func TestRareCasesAmongSharedRenewals(t *testing.T) {
 		record := admin.Get(ctx, redis.ParkKey(parked.Key)).Val()
 		admin.ScriptFlush(ctx)
 
-		errs := renewTogether(t, b, gate, held)
+		errs := renewTogether(t, b, blocker, held)
 		for _, i := range []int{0, 1, 5, 7} {
 			wantRenewed(t, admin, held[i], errs[i])
 		}
@@ -156,15 +156,15 @@ func TestRareCasesAmongSharedRenewals(t *testing.T) {
 }
 
 func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-		b, gate := stalled(t, s.Addr, as)
+		b, blocker := withBlocker(t, s.Addr, as)
 		b.AlwaysShare()
 		admin := s.Client()
 		held := agedLeases(t, b, admin, "app:", 6)
 		loadScripts(t, admin)
 		admin.ConfigResetStat(t.Context())
-		for i, err := range renewTogether(t, b, gate, held[:3]) {
+		for i, err := range renewTogether(t, b, blocker, held[:3]) {
 			wantRenewed(t, admin, held[i], err)
 		}
 		if got := scriptsRun(t, admin); got > 3 {
@@ -172,7 +172,7 @@ func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
 		}
 
 		held[5].Key = "forbidden"
-		errs := renewTogether(t, b, gate, held[3:])
+		errs := renewTogether(t, b, blocker, held[3:])
 		wantRenewed(t, admin, held[3], errs[0])
 		wantRenewed(t, admin, held[4], errs[1])
 		if !refusal(errs[2]) {
@@ -185,12 +185,12 @@ func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
 func TestSharedRenewalsWhoseReplyIsLost(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, retries := range []int{-1, 1} {
-			b, gate := stalled(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries })
+			b, blocker := withBlocker(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries })
 			b.AlwaysShare()
 			warm(t, b)
 			held := agedLeases(t, b, direct, fmt.Sprint(retries, "-"), 3)
 			lost := p.LoseReply(1, held[2].Owner)
-			errs := renewTogether(t, b, gate, held)
+			errs := renewTogether(t, b, blocker, held)
 			select {
 			case <-lost: // the proxy says so before the client can notice
 			default:

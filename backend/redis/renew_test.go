@@ -50,10 +50,10 @@ func (c *stallingConn) Close() error {
 // An unanswered renewal does not keep the holder from a longer term, and does not shorten that term
 // when it arrives at last.
 func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for key, plain := range map[string]bool{"scripted": false, "plain": true} {
 			late := make(chan func(), 1)
-			c := worst(t, s.Addr, func(o *goredis.Options) {
+			c := defaultClient(t, s.Addr, func(o *goredis.Options) {
 				o.MaxRetries = -1
 				o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 					c, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -88,7 +88,7 @@ func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 // On a far server, a renewal has no time for more than its own round trip. So the first one must
 // need neither a connection nor a second request for the script, even beside another call.
 func TestFirstRenewalTakesOneRequest(t *testing.T) {
-	onReal(t, func(t *testing.T, s *redistest.Server) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, admin := redistest.NewProxy(t, s.Addr), s.Client()
 		b, err := open(t, nil, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m")
 		if err != nil {

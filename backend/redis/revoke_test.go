@@ -16,7 +16,7 @@ import (
 func TestRevokeOnAServer(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		const term = 6 * time.Second // the checks below must end within it, on a busy machine too
-		b, client := newBackend(t, worst(t, s.Addr)), s.Client()
+		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
 		held := mustAcquire(t, b, lease("job", term))
 		next, waits := make(chan time.Time, 1), lease("job", 20*time.Second)
 		go func() {
@@ -60,7 +60,7 @@ func TestRevokeOnAServer(t *testing.T) {
 // What no token names is left as it is: another client's lock, and one without an expiry.
 func TestRevokeSparesOtherLocks(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, client := newBackend(t, worst(t, s.Addr)), s.Client()
+		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
 		held := mustAcquire(t, b, lease("job", 10*time.Second))
 		if err := b.Describe(t.Context(), held, backend.Holder{}); err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func TestRevokeSparesOtherLocks(t *testing.T) {
 		if got := client.Get(t.Context(), "job").Val(); got != "somebody" {
 			t.Errorf("the lock has the value %q", got)
 		}
-		plain := silent(t, worst(t, s.Addr), redis.Options{Plain: true})
+		plain := silent(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
 		if _, err := plain.Revoke(t.Context(), "job", held.Token); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported", err)
 		}

@@ -31,7 +31,7 @@ func TestRingAsOneNode(t *testing.T) {
 }
 
 func TestRingThatIsDown(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ring := ringOf([]*redistest.Server{s}, 10*time.Millisecond)
 		b := over(t, ring)
 		held := mustAcquire(t, b, lease("k", time.Second))

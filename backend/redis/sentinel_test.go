@@ -106,7 +106,7 @@ func isDemoted(t *testing.T, s *redistest.Sentinels) {
 		role, ok := old.Do(ctx, "role").Val().([]any) // the failover ends connections
 		return ok && role[0] == "slave"
 	}
-	eventually(t, "the old primary is a replica, and its successor is used", func() bool {
+	eventually(t, "the old primary is a replica, and the new primary is used", func() bool {
 		was := demoted()
 		l := lease("free", 500*time.Millisecond)
 		if err := insist(t, func() error { _, err := b.Acquire(ctx, l); return err }); errors.Is(err, backend.ErrHeld) {

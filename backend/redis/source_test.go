@@ -120,7 +120,7 @@ func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
 
 func TestTokensOfManyProcessesAreUnique(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		unique(t, func() goredis.UniversalClient { return worst(t, s.Addr) })
+		unique(t, func() goredis.UniversalClient { return defaultClient(t, s.Addr) })
 	})
 }
 
@@ -154,7 +154,7 @@ func scriptless(t *testing.T, s *redistest.Server, edits ...func(*goredis.Option
 	if err := s.Client().Do(t.Context(), rights...).Err(); err != nil {
 		t.Fatal(err)
 	}
-	return worst(t, s.Addr, append(edits, func(o *goredis.Options) { o.Username, o.Password = "plain", "secret" })...)
+	return defaultClient(t, s.Addr, append(edits, func(o *goredis.Options) { o.Username, o.Password = "plain", "secret" })...)
 }
 
 func TestTokensWithoutScripts(t *testing.T) {
@@ -214,7 +214,7 @@ func TestTokensWithoutScriptsAreUnique(t *testing.T) {
 func TestTokensOverALinkThatLosesReplies(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
-		tokens := newTokens(t, worst(t, p.Addr))
+		tokens := newTokens(t, defaultClient(t, p.Addr))
 		ahead := backend.Token(time.Now().Add(time.Hour).UnixMicro())
 		if got := draw(t, tokens, "k", ahead); got != ahead {
 			t.Fatalf("token %d, want %d", got, ahead)
@@ -271,7 +271,7 @@ func TestConformanceFencedByAnotherServer(t *testing.T) {
 	open := func(t testing.TB) backend.Backend {
 		return fence(over(t, goredis.NewClient(patientOptions(servers[0].Addr))))
 	}
-	conformance.Run(t, exempt(conformance.Harness{
+	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:  open,
 		Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return open(t) },
 	}, f))

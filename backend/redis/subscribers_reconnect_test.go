@@ -14,7 +14,7 @@ import (
 // from then on: so the subscription is made anew. Meanwhile the old one hears, or the
 // next release would pass over who waits.
 func TestSubscriptionLastsUntilTheNext(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := byURL(t, p.Addr), newBackend(t, s.Client())
 		b.SetHeartbeat(200 * time.Millisecond)

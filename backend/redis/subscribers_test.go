@@ -47,7 +47,7 @@ func TestCloseEndsWaits(t *testing.T) {
 
 // A program that closes its client when all is done is not told of a fault.
 func TestClientClosedAfterUseIsNoNews(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logs
 		c, holder := goredis.NewClient(patientOptions(s.Addr)), unordered(t, s.Client())
 		b, err := redis.New(c, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -71,11 +71,11 @@ func TestClientClosedAfterUseIsNoNews(t *testing.T) {
 }
 
 func TestCloseIsBounded(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Freeze()
 		defer s.Thaw()
 		for _, verb := range []string{"acquire", "wait"} {
-			b := newBackend(t, worst(t, s.Addr))
+			b := newBackend(t, defaultClient(t, s.Addr))
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			_ = verbs(b, lease("k", time.Second))[verb](ctx)
@@ -88,7 +88,7 @@ func TestCloseIsBounded(t *testing.T) {
 
 // One connection serves all keys and all waiters, and none has a goroutine.
 func TestThousandWaitersShareOneConnection(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		goroutines := countGoroutines(t)
 		c := s.Client()
 		b := unordered(t, c)
@@ -165,9 +165,9 @@ func subscribers(t *testing.T, c *goredis.Client) (n int) {
 
 // Without any message, waiting goes on by polls, and sooner.
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, c := unordered(t, s.Client()), s.Client()
-		client, sent := worst(t, s.Addr), new(scriptWatch)
+		client, sent := defaultClient(t, s.Addr), new(scriptWatch)
 		client.AddHook(sent)
 		b := unordered(t, client)
 		for round := range 3 {
@@ -198,10 +198,10 @@ func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 
 // A connection that says nothing, not even that it is dead, is replaced.
 func TestSilentSubscriptionIsReplaced(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		c := s.Client()
-		b := unordered(t, worst(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+		b := unordered(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		b.SetHeartbeat(100 * time.Millisecond)
 		c.Set(t.Context(), "k", "another", 0)
 		wait := func() {
@@ -238,7 +238,7 @@ func listener(t *testing.T, c *goredis.Client) string {
 
 // Nobody waits: no connection, no goroutine.
 func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		wait := func(b *redis.Backend) {
 			c.Set(t.Context(), "k", "another", 200*time.Millisecond)
@@ -268,9 +268,9 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 // subscription would hear nothing and be skipped, so the old one stays until the new connection is
 // established.
 func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var dials, deaf atomic.Int64
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) {
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) {
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				dials.Add(1)
 				if subscribers(t, s.Client()) == 0 {

@@ -19,7 +19,7 @@ func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		other := unordered(t, direct)
 		once := func(o *goredis.Options) { o.MaxRetries = -1 }
-		b := newBackend(t, worst(t, p.Addr, once))
+		b := newBackend(t, defaultClient(t, p.Addr, once))
 		b.UseTicketQueue()
 		warm(t, b)
 		mustAcquire(t, other, lease("k", 20*time.Second))

@@ -45,7 +45,7 @@ func TestQuarantineWhateverTheClient(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 1)
-		auto, err := worst(t, s.Primary.Addr).AutoPipeline()
+		auto, err := defaultClient(t, s.Primary.Addr).AutoPipeline()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func TestQuarantineWhateverTheClient(t *testing.T) {
 		defer closeWithin(t, opened)
 		all := map[string]*redis.Quorum{"a sentinel URL": opened}
 		all["AutoPipeline"], _ = quorumOver(t, auto)
-		all["a wrapper"], _ = quorumOver(t, wrapped{worst(t, s.Primary.Addr)})
+		all["a wrapper"], _ = quorumOver(t, wrapped{defaultClient(t, s.Primary.Addr)})
 		declare(t, opened)
 		for name, q := range all {
 			mustAcquire(t, q, lease(name, 30*time.Second))
@@ -87,12 +87,12 @@ func runsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
 }
 
 func TestWrappedClientRunsWhereNoGuardIsAllowed(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		servers := []*redistest.Server{s}
 		runsUnguarded(t, ringOf(servers, time.Minute), "several servers")
 		for _, rights := range [][]string{{"~*"}, {"~*", "+info"}, {"~*unguarded*", "+info", "+script"}} {
 			as := user(t, servers, slices.Concat(scriptRights, rights)...)
-			runsUnguarded(t, worst(t, s.Addr, as), "NOPERM")
+			runsUnguarded(t, defaultClient(t, s.Addr, as), "NOPERM")
 		}
 	})
 }
@@ -106,17 +106,17 @@ type withoutWatch struct {
 func (c withoutWatch) Watch(context.Context, func(*goredis.Tx) error, ...string) error { return c.err }
 
 func TestWrappedClientRunsWithoutWatch(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, err := range []error{errors.ErrUnsupported, nil} {
-			runsUnguarded(t, withoutWatch{worst(t, s.Addr), err}, "Watch")
+			runsUnguarded(t, withoutWatch{defaultClient(t, s.Addr), err}, "Watch")
 		}
 	})
 }
 
 func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Look().Set(t.Context(), "used", "before", 0)
-		q, log := quorumOver(t, wrapped{worst(t, s.Addr)})
+		q, log := quorumOver(t, wrapped{defaultClient(t, s.Addr)})
 		if err := q.DeclareNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -131,11 +131,11 @@ func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
 }
 
 func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Look().Set(t.Context(), "k", "owner", time.Hour)
 		as := user(t, []*redistest.Server{s}, "~*", "+@read", "+eval", "+evalsha", "+time")
 		for _, plain := range []bool{false, true} {
-			b := overWith(t, worst(t, s.Addr, as), &redis.Options{Plain: plain})
+			b := overWith(t, defaultClient(t, s.Addr, as), &redis.Options{Plain: plain})
 			if seen, err := b.Inspect(t.Context(), "k"); err != nil || !seen.Held {
 				t.Errorf("Plain %v: got %+v and %v, want a held lock", plain, seen, err)
 			}
@@ -149,7 +149,7 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 // A client with one address releases a lock whose waiters are subscribed at another node.
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
-	b := newBackend(t, worst(t, primary.Addr))
+	b := newBackend(t, defaultClient(t, primary.Addr))
 	held := mustAcquire(t, b, lease("{"+keyOn(t, c, primary)+"}handoff", 30*time.Second))
 	elsewhere := c.Masters[1].Client().Subscribe(ctx, "inbox")
 	defer elsewhere.Close()

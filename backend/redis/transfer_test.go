@@ -14,7 +14,7 @@ import (
 // A late copy of the giver's acquire reaches the server when the new holder has released.
 func TestTransferBuriesTheOwnerBefore(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		giver, importer := newBackend(t, worst(t, s.Addr)), newBackend(t, worst(t, s.Addr))
+		giver, importer := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, defaultClient(t, s.Addr))
 		want := lease("job", 10*time.Second)
 		held := mustAcquire(t, giver, want)
 		got, err := importer.Transfer(t.Context(), held, lease("job", 20*time.Second))
@@ -25,7 +25,7 @@ func TestTransferBuriesTheOwnerBefore(t *testing.T) {
 			t.Errorf("the term is %v, want the new holder's", left)
 		}
 		mustRelease(t, importer, got)
-		if _, err := newBackend(t, worst(t, s.Addr)).Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+		if _, err := newBackend(t, defaultClient(t, s.Addr)).Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("the late copy: %v, want ErrHeld", err)
 		}
 	})
@@ -34,7 +34,7 @@ func TestTransferBuriesTheOwnerBefore(t *testing.T) {
 // Those who wait are told when the new holder unlocks, whoever they waited for.
 func TestTransferKeepsTheQueue(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, worst(t, s.Addr))
+		b := newBackend(t, defaultClient(t, s.Addr))
 		held, waits := mustAcquire(t, b, lease("job", 20*time.Second)), lease("job", 20*time.Second)
 		next := make(chan backend.Lease, 1)
 		go func() {
@@ -64,7 +64,7 @@ func TestAHoldMovesBetweenSessionsOnServers(t *testing.T) {
 			addrs := redistest.Addrs(redistest.Start(t, f, nodes))
 			open := func() *mutex.Session {
 				t.Helper()
-				var b backend.Backend = newBackend(t, worst(t, addrs[0]))
+				var b backend.Backend = newBackend(t, defaultClient(t, addrs[0]))
 				if nodes > 1 {
 					q := strangers(t, addrs, &redis.Options{Unguarded: true})
 					b = q

@@ -17,8 +17,8 @@ import (
 
 // What is likely to pass is marked, and says whether anything was sent.
 func TestServerThatIsAwayIsUnavailable(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		held := mustAcquire(t, b, lease("k", 20*time.Second))
 		s.Kill()
 		_, first := b.Acquire(t.Context(), lease("k", time.Second)) // perhaps on a connection that was open
@@ -88,8 +88,8 @@ func TestKeyThatIsNoLock(t *testing.T) {
 
 // A node of a quorum that can't be reached is unavailable when it is asked who it is, too.
 func TestIdentityOfAServerThatIsAwayIsUnavailable(t *testing.T) {
-	real(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, worst(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		s.Kill()
 		if _, err := b.Identity(t.Context()); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("got %v", err)

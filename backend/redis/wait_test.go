@@ -48,7 +48,7 @@ func TestWaitForAFreeKeyReturnsAtOnce(t *testing.T) {
 // is the release alone.
 func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		holder, b := unordered(t, s.Client()), unordered(t, worst(t, s.Addr))
+		holder, b := unordered(t, s.Client()), unordered(t, defaultClient(t, s.Addr))
 		for _, key := range []string{"k", "{k}", "k{x}"} {
 			held := mustAcquire(t, holder, lease(key, 20*time.Second))
 			var all []<-chan error

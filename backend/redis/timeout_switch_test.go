@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// haste makes a client's read time-out count only while a test keeps answers back. A short
+// timeoutSwitch makes a client's read time-out count only while a test keeps answers back. A short
 // time-out that always counted would let no call through on a busy machine.
-type haste struct{ on atomic.Bool }
+type timeoutSwitch struct{ on atomic.Bool }
 
-// control is an edit for worst, which puts the client's connections under h.
-func (h *haste) control(o *goredis.Options) {
+// control is an edit for defaultClient, which puts the client's connections under s.
+func (s *timeoutSwitch) control(o *goredis.Options) {
 	o.WriteTimeout = redistest.Patience
 	dial := goredis.NewDialer(o)
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -24,17 +24,17 @@ func (h *haste) control(o *goredis.Options) {
 		if err != nil {
 			return nil, err
 		}
-		return hastyConn{conn.(*net.TCPConn), h}, nil
+		return switchedConn{conn.(*net.TCPConn), s}, nil
 	}
 }
 
-type hastyConn struct {
+type switchedConn struct {
 	*net.TCPConn // go-redis checks idle connections by its SyscallConn
-	haste        *haste
+	timeouts     *timeoutSwitch
 }
 
-func (c hastyConn) SetReadDeadline(deadline time.Time) error {
-	if !deadline.IsZero() && !c.haste.on.Load() {
+func (c switchedConn) SetReadDeadline(deadline time.Time) error {
+	if !deadline.IsZero() && !c.timeouts.on.Load() {
 		deadline = deadline.Add(redistest.Patience)
 	}
 	return c.TCPConn.SetReadDeadline(deadline)
