@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // server is a simulation, so that the examples run anywhere.
@@ -33,6 +34,36 @@ func dial() (client *goredis.Client, stop func()) {
 		client.Close()
 		s.Close()
 	}
+}
+
+// Open a backend, make one session for the process, and run a function under a lock.
+func Example() {
+	s := server() // stands in for your Redis server
+	defer s.Close()
+
+	ctx := context.Background()
+	b, err := redis.Open(ctx, nil, "redis://"+s.Addr())
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer b.Close(ctx)
+
+	locks, err := mutex.NewSession(b, nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer locks.Close(ctx)
+
+	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // ctx ends if the lock is lost
+		fmt.Println("one process at a time")
+		return nil
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
+	// Output: one process at a time
 }
 
 // Any go-redis client will do. Programs pass the Backend to package mutex; the

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// Closer is a backend that owns its connections. Close closes them.
+// Closer is the result of [Open]: a backend that owns its connections. Close closes them.
 type Closer interface {
 	backend.Backend
 	Close(ctx context.Context) error

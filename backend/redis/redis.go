@@ -1,14 +1,37 @@
 // Package redis keeps leases on a Redis or Valkey server (Redis 6.2 or newer).
 //
+// [Open] connects to a server, a cluster or sentinels by URL. [New] uses a go-redis client that the
+// program has already. Pass either backend to package mutex:
+//
+//	b, err := redis.Open(ctx, nil, "redis://localhost:6379") // or redis.New(client, nil)
+//	if err != nil {
+//		return err
+//	}
+//	defer b.Close(ctx)
+//
+//	locks, err := mutex.NewSession(b, nil) // one for the whole process
+//	if err != nil {
+//		return err
+//	}
+//	defer locks.Close(ctx)
+//
+//	return locks.Mutex("report").Do(ctx, writeReport)
+//
+// For several independent servers, use [OpenQuorum] or [NewQuorum]. All four take [Options].
+//
+// # What is stored
+//
 // A lock is an ordinary string with an expiry, stored at the key itself. Its value is the owner,
 // prefixed with a mark while there are no waiters. It therefore excludes, and is excluded by, every
 // client that follows the Redis documentation's "Distributed locks with Redis", in any language.
 // doc/dev/wire.md lists what else is stored on the server.
 //
+// # Restarts and failovers
+//
 // A lock on one server is only as reliable as that server. A restart without its data, a failover
 // to a replica or an evicted key ends a hold without the holder noticing, and only a resource that
 // checks tokens is safe then. Options.Quarantine guards against restarts and failovers, and
-// [NewQuorum] stores each lease on a majority of several servers.
+// a [Quorum] stores each lease on a majority of several servers.
 package redis
 
 // To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
