@@ -152,7 +152,7 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 	cancel()
 	<-waited
 	if err := q.Release(ctx, gone); err != nil || queued() != 0 {
-		errs = append(errs, fmt.Errorf("%w: the place is kept (%v)", errCost, err))
+		errs = append(errs, fmt.Errorf("%w: the entry is kept (%v)", errCost, err))
 	}
 	waited = wait(ctx, lease("k", 10*time.Second))
 	mustRelease(t, q, holder)

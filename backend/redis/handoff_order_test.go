@@ -25,7 +25,7 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		s.SetClock(-time.Hour)
-		eventually(t, "its place is by the new clock", func() bool {
+		eventually(t, "its entry has the time of the new clock", func() bool {
 			entries := c.ZRangeWithScores(t.Context(), redis.HandoffKey("k"), 0, 0).Val()
 			return len(entries) == 1 && entries[0].Score < float64(time.Now().Add(-time.Minute).UnixMicro())
 		})

@@ -93,7 +93,7 @@ func TestHandoffQueueThatIsPutBackEnds(t *testing.T) {
 	})
 }
 
-// A place that could not be given up does not keep a Backend in memory.
+// An entry that could not be removed does not keep a Backend in memory.
 func TestClosedBackendIsForgotten(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]

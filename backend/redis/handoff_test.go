@@ -208,10 +208,10 @@ func honoursFloors(t *testing.T, b, other backend.Backend) {
 	}
 }
 
-// givesEntriesUp waits for a while.
+// givesEntriesUp checks that the Release of a waiter that gave up removes its entry.
 func givesEntriesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
-	held := mustAcquire(t, b, lease("place", 10*time.Second))
-	want := lease("place", 10*time.Second)
+	held := mustAcquire(t, b, lease("entry", 10*time.Second))
+	want := lease("entry", 10*time.Second)
 	ctx, cancel := context.WithCancel(t.Context())
 	w, _ := backend.As[backend.Waiter](b)
 	ended := make(chan error, 1)
@@ -219,13 +219,13 @@ func givesEntriesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
 		_, err := w.Wait(ctx, want)
 		ended <- err
 	}()
-	eventually(t, "it is in the queue", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("place")).Val() == 1 })
+	eventually(t, "it is in the queue", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("entry")).Val() == 1 })
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("wait: %v", err)
 	}
 	mustRelease(t, b, want)
-	if n := c.ZCard(t.Context(), redis.HandoffKey("place")).Val(); n != 0 {
+	if n := c.ZCard(t.Context(), redis.HandoffKey("entry")).Val(); n != 0 {
 		t.Errorf("noticed: %d are in the queue", n)
 	}
 	mustRelease(t, b, held)

@@ -77,7 +77,7 @@ var mutants = map[string]mutant{
 	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', KEYS[3], ARGV[1])", "", "moved"},
 
 	"a queue by the text of tickets":  {"enqueue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
-	"an entry that nobody takes":      {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
+	"an entry that is not added":      {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
 	"whoever looks is the first":      {"enqueue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
 	"one who was told stays in front": {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
 	"a turn that is not kept":         {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},

@@ -63,7 +63,7 @@ func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, hel
 	return errs
 }
 
-// stalled returns a backend whose pipelines can be held back.
+// withBlocker returns a backend whose pipelines can be held back.
 func withBlocker(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *pipelineBlocker) {
 	c, blocker := defaultClient(t, addr, edits...), new(pipelineBlocker)
 	c.AddHook(blocker)

@@ -178,7 +178,7 @@ func (c *crowd) allExist(key string, want int64) {
 // leftNothing looks for what is left, which may still be on its way to a minority.
 func (c *crowd) leftNothing() {
 	c.t.Helper()
-	eventually(c.t, "no place and no turn is left", func() bool { return c.inQueue("k") == 0 && c.kept("k") == 0 })
+	eventually(c.t, "no entry and no turn is left", func() bool { return c.inQueue("k") == 0 && c.kept("k") == 0 })
 }
 
 // await is the next who is served. It counts ticks, so a stall of this process costs only one.

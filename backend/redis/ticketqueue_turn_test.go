@@ -16,7 +16,7 @@ import (
 )
 
 // Who gives up when it is its turn leaves it to the next at once; and a Wait that
-// arrives after the Release of its owner takes no place.
+// arrives after the Release of its owner adds no entry.
 func TestTurnIsGivenUp(t *testing.T) {
 	crowds(t, func(c *crowd) {
 		holder := c.holdEverywhere()
@@ -39,7 +39,7 @@ func TestTurnIsGivenUp(t *testing.T) {
 			c.t.Errorf("a Wait after its owner's Release: %v", err)
 		}
 		if n := c.inQueue("k"); n != 0 {
-			c.t.Errorf("it took %d places", n)
+			c.t.Errorf("it added %d entries", n)
 		}
 		if _, err := c.clients[2].Acquire(c.t.Context(), gone); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("an Acquire after its owner's Release: %v", err)
@@ -111,14 +111,14 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
-				c.each("zadd", redis.TicketQueueKey("k"), score, shown) // it is there
+				c.each("zadd", redis.TicketQueueKey("k"), score, shown) // it is queued
 			}
 			got, err := c.clients[0].Acquire(c.t.Context(), l)
 			if !errors.Is(err, x.want) {
 				c.t.Errorf("kept %v, ticket %q: %v, want %v", x.kept, x.ticket, err, x.want)
 			}
 			if err == nil {
-				eventually(c.t, "turn and place are over", func() bool {
+				eventually(c.t, "the turn and the entry are gone", func() bool {
 					kept, waiting := c.entriesOf("1000-b", shown)
 					return kept+waiting == 0
 				})

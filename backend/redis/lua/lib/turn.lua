@@ -1,8 +1,8 @@
 -- Shared by the scripts of the ticket queue. A primary, or each node of a quorum, keeps the
--- waiters in a sorted set of tickets, each with the channel on which its process is notified. A
--- ticket begins with the time at which its waiter came, in microseconds, and is unique,
--- so all nodes agree on the order. The queue grants nothing: the first waiter is
--- notified, and the lock is reserved for it.
+-- waiters in a sorted set of tickets, each with the channel on which its process is notified.
+-- A ticket begins with the time at which its waiter came, in microseconds, and is unique, so all
+-- nodes agree on the order. The queue grants nothing: the first waiter is notified, and the lock
+-- is reserved for it.
 
 -- before returns whether ticket a is ahead of b, which may be empty.
 local function before(a, b)
