@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-func TestBadInputIsRefusedAtTheDoor(t *testing.T) {
+func TestBadInputIsRefusedAtOnce(t *testing.T) {
 	m := memory.New(nil)
 	for name, tc := range map[string]struct {
 		nodes []backend.Backend
