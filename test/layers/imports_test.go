@@ -27,6 +27,10 @@ func violations(p listed) (all []string) {
 		if !mayImport(name, imported) {
 			all = append(all, fmt.Sprintf("%s (%s) may not import %s (%s)", name, from, imported, layerOf(imported)))
 		}
+		isSeparate := from.isLibrary() && p.Module.Path != root
+		if isSeparate && layerOf(imported) == helper && !slices.Contains(frozen, imported) {
+			all = append(all, name+" would freeze "+imported)
+		}
 	}
 	for _, imported := range oursAmong(p.TestImports, p.XTestImports) {
 		if from != test && layerOf(imported) == test {
@@ -49,9 +53,6 @@ func unwantedLibraries(name string, p listed) (paths []string) {
 	if links(clientset) {
 		paths = append(paths, clientset)
 	}
-	if p.Module.Path != root {
-		return paths // it is a module so that it can have libraries of its own
-	}
 	if slices.Contains(withoutHTTP, name) && links("net/http") {
 		paths = append(paths, "net/http")
 	}
@@ -61,7 +62,13 @@ func unwantedLibraries(name string, p listed) (paths []string) {
 			paths = append(paths, library)
 		}
 	}
-	known := slices.Concat([]string{root}, commonLibraries, confined)
+	if p.Module.Path != root {
+		return paths // it is a module so that it can have libraries of its own
+	}
+	known := []string{root}
+	if !slices.Contains(withoutLibraries, name) {
+		known = slices.Concat(known, commonLibraries, confined)
+	}
 	for _, path := range p.Imports {
 		if !isStandard(path) && !within(path, known...) {
 			paths = append(paths, path)
@@ -107,6 +114,8 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"mutex", "test/sim"},
 		{"backend/sqldb", "backend/redis"},
 		{"backend/cas", "mutex"},
+		{"backend/cas", "backend/quorum"},
+		{"adapters/redsync/redis", "mutex"},
 		{"backend/memory", "internal/sleep"},
 		{"backend/redis/internal/guard", "backend/redis/internal/client"},
 		{"adapters/cronlock", "backend/memory"},
@@ -131,10 +140,15 @@ func TestOtherViolationsAreFound(t *testing.T) {
 		"mutex may not link " + clientset:  func(p *listed) { p.Deps = []string{clientset + "/scheme"} },
 		"mutex may not link example.com/x": func(p *listed) { p.Imports = []string{"context", "example.com/x"} },
 
+		"mutex would freeze internal/lazy": func(p *listed) { p.Module.Path = root + "/mutex" },
+		"backend may not link golang.org/x/sync": func(p *listed) {
+			p.ImportPath = root + "/backend"
+			p.Imports = []string{"golang.org/x/sync"}
+		},
 		"a test of mutex imports test/sim, which is never released":          func(p *listed) { p.XTestImports = []string{root + "/test/sim"} },
 		"helpers belongs to no layer: move it, or add its folder to layerOf": func(p *listed) { p.ImportPath = root + "/helpers" },
 	} {
-		p := madeUp("mutex", "backend", "retry", "internal/sleep", "mutex/internal/lease")
+		p := madeUp("mutex", "backend", "retry", "internal/sleep", "internal/lazy", "mutex/internal/lease")
 		plant(&p)
 		if got := strings.Join(violations(p), "; "); got != want {
 			t.Errorf("got %q, want %q", got, want)

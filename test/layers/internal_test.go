@@ -6,9 +6,6 @@ import (
 	"testing"
 )
 
-// frozen are the helpers that released modules import, so they can't move.
-var frozen = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
-
 // A helper with one user belongs beside that user, and a rig that only test/ uses belongs there.
 func TestInternalHasOnlyWhatIsShared(t *testing.T) {
 	for _, v := range misplaced(list(t, ".")) {

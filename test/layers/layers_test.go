@@ -83,6 +83,16 @@ func componentOf(name string) string {
 	return strings.Join(folders[:min(depth, len(folders))], "/")
 }
 
+// storeBases are the stores from which others are built.
+var storeBases = []string{"backend/cas", "backend/quorum"}
+
+// redsyncPools declares the interface of a pool, and has a folder for each client.
+const redsyncPools = "adapters/redsync/redis"
+
+// frozen are the helpers that released modules import. A user may upgrade the root module alone, so
+// these can't move, and our other library modules may import no further helper.
+var frozen = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
+
 // mayImport applies to the code of a package, and not to its tests.
 func mayImport(name, imported string) bool {
 	from := layerOf(name)
@@ -92,17 +102,22 @@ func mayImport(name, imported string) bool {
 		return true
 	case name == "backend/memory": // a copy of it has to compile outside the module
 		return to == contract
+	case within(name, redsyncPools): // a program links only the client of its pool
+		return imported == redsyncPools
 	case within(name, "backend/redis/internal") && within(imported, "backend/redis"): // independent parts
 		return false
-	case from == store && within(imported, "backend/cas", "backend/quorum"): // stores are built from these
-		return true
+	case from == store && within(imported, storeBases...):
+		return !within(name, storeBases...)
 	case from == to && componentOf(name) == componentOf(imported):
 		return true
 	}
 	return slices.Contains(layersBelow[from], to)
 }
 
-// commonLibraries are so small that every package may import them.
+// withoutLibraries are the packages that need only the standard library.
+var withoutLibraries = []string{"backend", "backend/memory", redsyncPools}
+
+// commonLibraries are so small that every other package may import them.
 var commonLibraries = []string{"golang.org/x/sync", "github.com/cenkalti/backoff/v4"}
 
 // confinedLibraries has the only folders that may link each other library of the root module. So a
