@@ -149,6 +149,15 @@ func testReleasedCas(t *testing.T, checkout string) {
 	for _, source := range sources {
 		files[root+"/internal/releasedcas/"+filepath.Base(source)] = source
 	}
+	// The released package may import helpers that have moved since.
+	helpers, err := filepath.Glob(filepath.Join(checkout, "internal/*/*.go"))
+	must(t, err)
+	for _, source := range helpers {
+		path := root + strings.TrimPrefix(source, checkout)
+		if _, err := os.Stat(filepath.Dir(path)); err != nil {
+			files[path] = source
+		}
+	}
 	dir := t.TempDir()
 	overlay, err := json.Marshal(map[string]map[string]string{"Replace": files})
 	must(t, err)
