@@ -48,6 +48,6 @@
 //
 // [QuorumError] and [NodeState] describe the nodes of package
 // [github.com/distmutex/distmutex/backend/quorum]. A node may also have the methods Identity,
-// Clock, Queues and Shares. They are plumbing between a quorum and its nodes: programs do not call
-// them, and other backends do not need them.
+// Clock, Quarantined, Queues and Shares. They are plumbing between a quorum and its nodes: programs
+// do not call them, and other backends do not need them.
 package backend

@@ -19,7 +19,7 @@ type ownerState struct {
 	owner    string
 	refs     int    // calls, their requests and pending releases that are not done
 	released bool   // Release was called, so nothing else is sent
-	ticket   string // the place in the queue that Wait took
+	ticket   string // of the queue entry that Wait made
 
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
@@ -361,7 +361,7 @@ func (c *call) undoSend(node int) {
 }
 
 // noteSend is trySend for a Wait or a Transfer, which are sent in any case. The node may give the
-// owner a place in its queue, or the lease, which a Release has to undo.
+// owner an entry in its queue, or the lease, which a Release has to undo.
 func (c *call) noteSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -407,7 +407,7 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	return untouched
 }
 
-// noteTicket records the owner's ticket, if it has one. Release gives up that place in the queue
+// noteTicket records the owner's ticket, if it has one. Release gives up that queue entry
 // even if the caller does not pass the ticket.
 func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
