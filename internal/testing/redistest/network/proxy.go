@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -108,6 +109,9 @@ func (p *Proxy) BlackHole(on bool) { p.Hold(on, on) }
 
 // Cut resets every connection that is open now. What was on its way is lost.
 func (p *Proxy) Cut() {
+	// Until a new child process runs its program, it has a copy of each socket, which delays the reset.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for l := range p.links {
