@@ -51,7 +51,7 @@ func (b *Backend) admit(h *hold) {
 // leave ends the lease of a reader, and with the last one the hold.
 func (b *Backend) leave(s *shard, h *hold, held backend.Lease, now time.Duration) {
 	r := h.readers[held.Owner]
-	if r.repeated {
+	if r.repeated || gaveUp(held) {
 		b.rememberRelease(s, held, now)
 	}
 	delete(h.readers, held.Owner)

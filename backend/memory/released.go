@@ -25,6 +25,10 @@ func isRepeat(want backend.Lease) bool {
 	return !want.Start.IsZero() && time.Since(want.Start) >= prompt
 }
 
+// gaveUp reports whether a Release ends an attempt whose last request may still be on its way: the
+// caller knows of no grant.
+func gaveUp(held backend.Lease) bool { return held.Token == 0 && isRepeat(held) }
+
 // rememberRelease refuses from now on every Acquire that began before the Release of l.
 func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) {
 	until := now + l.TTL

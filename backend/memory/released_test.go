@@ -41,6 +41,27 @@ func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	}
 }
 
+// The first request is granted at once. The caller gives up during a second one, such as a quorum's raise.
+func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
+	for name, reader := range map[string]bool{"writer": false, "reader": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := memory.New(nil)
+				w := want("k", "late")
+				w.Reader = reader
+				acquire(t, b, w)
+				time.Sleep(100 * time.Millisecond) // in which the second request had no answer
+				if err := b.Release(t.Context(), w); err != nil {
+					t.Fatalf("Release: %v", err)
+				}
+				if _, err := b.Acquire(t.Context(), w); !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("the late Acquire: %v, want ErrHeld", err)
+				}
+			})
+		})
+	}
+}
+
 // What is remembered of those who were released ends with their terms.
 func TestReleasedOwnersAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
