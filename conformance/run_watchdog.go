@@ -22,6 +22,16 @@ type watchdog struct {
 	trial     atomic.Pointer[trial] // the one that runs
 	ticks     atomic.Int64          // since that trial began; a stall of the machine counts as one
 	abandoned atomic.Bool           // the test is over, so the case must not use it any more
+
+	// A case hangs if its oldest call does not return, or if it makes none. One that is only slow goes on.
+	progress   trialProgress // at the last tick
+	stuckTicks int64         // since that has changed
+}
+
+// trialProgress is how far a case has got.
+type trialProgress struct {
+	trial   *trial
+	settled int
 }
 
 const (
@@ -29,7 +39,7 @@ const (
 	caseLabel    = "conformance case"
 )
 
-// follow gives a new trial the whole limit.
+// follow makes t the trial that runs.
 func (w *watchdog) follow(t *trial) {
 	w.trial.Store(t)
 	w.ticks.Store(0)
@@ -60,7 +70,7 @@ func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 		case <-ended:
 			return deadlock
 		case <-tick.C:
-			w.ticks.Add(1)
+			w.tick()
 			why = w.overdue(t, h)
 		}
 	}
@@ -68,10 +78,25 @@ func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 	return why
 }
 
+// tick counts one watchdogTick of real time.
+func (w *watchdog) tick() {
+	w.ticks.Add(1)
+	now := trialProgress{trial: w.trial.Load()}
+	if now.trial != nil {
+		now.settled = now.trial.history.Settled()
+	}
+	if now != w.progress {
+		w.progress = now
+		w.stuckTicks = 0
+	}
+	w.stuckTicks++
+}
+
 // overdue returns the reason for abandoning the case now, or "".
 func (w *watchdog) overdue(t *testing.T, h Harness) string {
-	if limit := cmp.Or(h.hangLimit, h.caseBudget()+3*recovery); w.elapsed() > limit {
-		return fmt.Sprintf("it still runs after %v of real time", limit.Round(time.Second))
+	limit := cmp.Or(h.hangLimit, h.caseBudget()+3*recovery)
+	if time.Duration(w.stuckTicks)*watchdogTick > limit {
+		return fmt.Sprintf("it has been stuck for %v of real time", limit.Round(time.Second))
 	}
 	// Half of the time after the suite's deadline is for the case's clean-up, and half for the report.
 	if end, ok := t.Deadline(); ok && h.pastDeadline() && time.Until(end) < time.Since(h.deadline) {

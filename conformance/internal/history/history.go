@@ -24,6 +24,8 @@ type History struct {
 	mu    sync.Mutex
 	calls []*Call     // as they began
 	at    []time.Time // of each event; they never go back
+
+	settled int // the last result of Settled
 }
 
 // Call is one call of a verb, or with the verb fault something that the harness
@@ -90,6 +92,16 @@ func (h *History) Of(key string) *History {
 		}
 	}
 	return part
+}
+
+// Settled returns the number of calls before the first that has not returned.
+func (h *History) Settled() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for h.settled < len(h.calls) && h.calls[h.settled].ended > 0 {
+		h.settled++
+	}
+	return h.settled
 }
 
 // PendingVerb returns the verb of the latest call that has not returned, or "".
