@@ -15,6 +15,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/kubernetes"
 	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 const election = "operator.example.com" // the key, and the name of the Lease
@@ -237,7 +238,7 @@ func testMixedFleet(t *testing.T, c cluster) {
 				}
 			})
 		})
-		m := session(t, c.backend(t, kubernetes.Options{}), nil).Mutex(election)
+		m := session(t, c.backend(t, kubernetes.Options{}), &mutex.Options{TTL: patience}).Mutex(election)
 		wg.Go(func() {
 			for range turns {
 				ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
