@@ -129,7 +129,7 @@ func (t *trial) checkNextGrant(got backend.Lease, err error) error {
 		return err
 	}
 	if err := t.peer.Release(t.ctx, got); err != nil || t.state().Held {
-		return fmt.Errorf("Release through the layer does not free its grant (error: %v)", err)
+		return fmt.Errorf("a Release through the layer does not free its grant (error: %v)", err)
 	}
 	return nil
 }
