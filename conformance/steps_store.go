@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"bytes"
-	"crypto/rand"
 	crand "crypto/rand"
 	"errors"
 	"fmt"
@@ -172,8 +171,8 @@ func (t *storeTrial) possible(key string) cas.Entry {
 // parts returns a record with these further fields, without its two tokens.
 func (t *storeTrial) parts(fields string) [][]byte {
 	return [][]byte{
-		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text()),
-		fmt.Appendf(nil, `,"owner":%q,"first":`, rand.Text()[:22]),
+		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, crand.Text()),
+		fmt.Appendf(nil, `,"owner":%q,"first":`, crand.Text()[:22]),
 		fmt.Appendf(nil, `,"term":%s%s}`, t.period(), fields),
 	}
 }
