@@ -85,7 +85,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			return got[i], err // this call has not touched the other store
 		}
 		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
-		return got[i], other.undo(ctx, want, err)
+		return got[i], other.undo(ctx, want, got[1-i].Token, err)
 	}
 	return b.agree(ctx, want, got)
 }
@@ -103,12 +103,17 @@ func (b *Backend) validate(l backend.Lease) error {
 
 // undo returns the error of a call that has failed with err in the other store. If that is definite,
 // the caller won't release l, so undo does. If it can't, the lease ends with its term.
-func (s side) undo(ctx context.Context, l backend.Lease, err error) error {
+//
+// granted is the token of this store's grant, or zero if none is known. After a Release without a
+// token, a store may refuse the caller's repeat as a late request.
+func (s side) undo(ctx context.Context, l backend.Lease, granted backend.Token, err error) error {
 	if !backend.IsDefinite(err) {
 		return sent{err}
 	}
-	l.Token = 0
-	if failed := s.Release(ctx, s.own(l)); failed != nil && ctx.Err() != nil {
+	l.Token = granted
+	failed := s.Release(ctx, s.own(l))
+	unanswered := failed != nil && !backend.IsDefinite(failed)
+	if unanswered && ctx.Err() != nil {
 		return sent{failed}
 	}
 	return err
@@ -140,7 +145,7 @@ func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.
 		raise.Token = got[1-low].Token
 		var err error
 		if got[low], err = b.sides[low].Acquire(ctx, raise); err != nil {
-			return got[low], b.sides[1-low].undo(ctx, want, err)
+			return got[low], b.sides[1-low].undo(ctx, want, got[1-low].Token, err)
 		}
 	}
 	want.TTL = min(got[0].TTL, got[1].TTL)

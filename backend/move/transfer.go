@@ -47,7 +47,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		case i == 0:
 			return backend.Lease{}, err
 		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
-			return backend.Lease{}, b.sides[0].undo(ctx, to, err)
+			return backend.Lease{}, b.sides[0].undo(ctx, to, got[0].Token, err)
 		default:
 			return backend.Lease{}, sent{err}
 		}
