@@ -69,8 +69,8 @@ var layersBelow = map[layer][]layer{
 	rig:        {helper, contract, rig},
 }
 
-// componentOf returns the folder whose packages belong together: that of a store, of a helper or of a
-// rig, and else the topmost.
+// componentOf returns the folder that groups a package with its parts. Each store, helper and rig has
+// its own. For other packages it is the top-level folder.
 func componentOf(name string) string {
 	depth := 1
 	switch {
