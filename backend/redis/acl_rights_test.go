@@ -250,11 +250,12 @@ func wakesUp(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) err
 		}
 		return blind() || b.Listening("k") && b.Listening("other")
 	})
+	admin := s[0].Client()
+	untilAwaited(t, admin, "k")
 	mustRelease(t, b, held)
 	if err := <-woken; err != nil {
 		t.Errorf("wait: %v", err)
 	}
-	admin := s[0].Client()
 	err := errors.New("there are no wake-ups")
 	if stats(t, admin)["publish"] > 0 {
 		eventually(t, "the connection is looked after, or can't be", func() bool {

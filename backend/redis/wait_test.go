@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
@@ -24,6 +27,16 @@ func waiting(t *testing.T, b *redis.Backend, ctx context.Context, key string) <-
 		done <- err
 	}()
 	return done
+}
+
+// untilAwaited waits until a waiter has removed the mark from a held lock. A waiter subscribes before
+// that, and a release in between publishes nothing: the waiter finds the key free by itself.
+func untilAwaited(t *testing.T, c *goredis.Client, key string) {
+	t.Helper()
+	eventually(t, "the server knows of a waiter", func() bool {
+		value, err := c.Get(t.Context(), key).Result()
+		return err == nil && !strings.HasPrefix(value, redis.Unawaited)
+	})
 }
 
 // hint waits for the end of a Wait, for less than its polls would take.
@@ -56,7 +69,7 @@ func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 				all = append(all, waiting(t, b, t.Context(), key))
 			}
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening(key) })
-			time.Sleep(20 * time.Millisecond) // until they sleep; if not, the look at the key finds it free
+			untilAwaited(t, s.Look(), key)
 			mustRelease(t, holder, held)
 			for _, done := range all {
 				hint(t, s, key, done)
