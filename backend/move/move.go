@@ -30,6 +30,7 @@ import (
 type Backend struct {
 	sides   [2]side
 	wasDown [2]atomic.Bool // in the last survey
+	spent   spentOwners
 }
 
 // side is one of the stores.
@@ -71,6 +72,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	want = want.Started()
+	if f, ok := b.spent.find(want); ok {
+		return b.undo(ctx, want, f)
+	}
 	var got [2]backend.Lease
 	first := b.survey(ctx, want.Key).obstacle()
 	for _, i := range [2]int{first, 1 - first} {
@@ -85,7 +89,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			return got[i], err // this call has not touched the other store
 		}
 		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
-		return got[i], other.undo(ctx, want, got[1-i].Token, err)
+		return b.undo(ctx, want, failure{seen: got[i], err: err, other: other})
 	}
 	return b.agree(ctx, want, got)
 }
@@ -99,24 +103,6 @@ func (b *Backend) validate(l backend.Lease) error {
 		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than the %v that both stores allow", l.TTL, most)}
 	}
 	return nil
-}
-
-// undo returns the error of a call that has failed with err in the other store. If that is definite,
-// the caller won't release l, so undo does. If it can't, the lease ends with its term.
-//
-// granted is the token of this store's grant, or zero if none is known. After a Release without a
-// token, a store may refuse the caller's repeat as a late request.
-func (s side) undo(ctx context.Context, l backend.Lease, granted backend.Token, err error) error {
-	if !backend.IsDefinite(err) {
-		return sent{err}
-	}
-	l.Token = granted
-	failed := s.Release(ctx, s.own(l))
-	unanswered := failed != nil && !backend.IsDefinite(failed)
-	if unanswered && ctx.Err() != nil {
-		return sent{failed}
-	}
-	return err
 }
 
 // sent is an error after which a store may have acted on the call, even if the error is Unsent.
@@ -145,7 +131,7 @@ func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.
 		raise.Token = got[1-low].Token
 		var err error
 		if got[low], err = b.sides[low].Acquire(ctx, raise); err != nil {
-			return got[low], b.sides[1-low].undo(ctx, want, got[1-low].Token, err)
+			return b.undo(ctx, want, failure{seen: got[low], err: err, other: b.sides[1-low]})
 		}
 	}
 	want.TTL = min(got[0].TTL, got[1].TTL)
@@ -167,6 +153,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 
 // Release implements [backend.Backend].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
+	b.spent.remove(held) // the caller never acquires with this owner again
 	found := backend.BeginRelease(ctx)
 	errs := b.both(func(_ int, s side) error {
 		ctx, onSide := backend.WithReceipt(ctx)

@@ -27,6 +27,20 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	to = to.Started()
 	from.Ticket = ""
 	to.Ticket = ""
+	got, err := b.transfer(ctx, from, to)
+	if errors.Is(err, backend.ErrHeld) { // one store has lost the new lease, and it was undone in the other
+		err = &backend.Error{Op: "transfer", Key: to.Key, Err: backend.ErrLost}
+	}
+	if err != nil {
+		return backend.Lease{}, err
+	}
+	return got, nil
+}
+
+func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+	if f, ok := b.spent.find(to); ok {
+		return b.undo(ctx, to, f)
+	}
 
 	// A Transfer that fails spends its new owner, so look first for a store that lacks the lease.
 	seen, errs := b.inspect(ctx, to.Key)
@@ -47,7 +61,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		case i == 0:
 			return backend.Lease{}, err
 		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
-			return backend.Lease{}, b.sides[0].undo(ctx, to, got[0].Token, err)
+			return b.undo(ctx, to, failure{err: err, other: b.sides[0]})
 		default:
 			return backend.Lease{}, sent{err}
 		}
@@ -60,11 +74,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, notHeld(ctx, to.Key, err)
 		}
 	}
-	both, err := b.agree(ctx, to, got)
-	if err != nil {
-		return backend.Lease{}, notHeld(ctx, to.Key, err)
-	}
-	return both, nil
+	return b.agree(ctx, to, got)
 }
 
 // lacksLease reports whether only the other store can have the exported lease. A lease of both looks
