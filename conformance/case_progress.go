@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -31,12 +32,16 @@ func measureProgress(t *trial, load progress.Load) {
 	if !t.virtual {
 		t.end(report.NeedsField("Harness.Around"))
 	}
+	counted := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		defer t.loadCalls.Add(1)
+		return c.Next(ctx)
+	}})
 	figures, err := progress.Run(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
 		client := raw(t.b)
 		if t.h.Peer != nil {
 			client = t.h.Peer(t.TB, client)
 		}
-		return backend.Wrap(p.Remote(client), backend.Prefix(t.key)), nil // others may use the store too
+		return backend.Wrap(p.Remote(client), counted, backend.Prefix(t.key)), nil // others may use the store too
 	})
 	if errors.Is(err, progress.ErrOverlap) {
 		t.Fatalf("%v", err)

@@ -30,8 +30,9 @@ type watchdog struct {
 
 // trialProgress is how far a case has got.
 type trialProgress struct {
-	trial   *trial
-	settled int
+	trial     *trial
+	settled   int // in its history
+	loadCalls int64
 }
 
 const (
@@ -84,6 +85,7 @@ func (w *watchdog) tick() {
 	now := trialProgress{trial: w.trial.Load()}
 	if now.trial != nil {
 		now.settled = now.trial.history.Settled()
+		now.loadCalls = now.trial.loadCalls.Load()
 	}
 	if now != w.progress {
 		w.progress = now

@@ -7,11 +7,13 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
@@ -72,5 +74,38 @@ func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
 				t.Errorf("%d cases hung, want the run to stop at the first\n%s", n, out)
 			}
 		})
+	}
+}
+
+// The calls of a load are in no history, but show just as well that the case goes on.
+func TestSlowLoadIsNotAbandoned(t *testing.T) {
+	const limit = 2 * time.Second
+	if os.Getenv(hangEnv) != "" {
+		const pause = limit / 20
+		realTime := time.Tick(pause) // made outside the bubbles
+		var calls atomic.Int64
+		slow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if time.Duration(calls.Add(1))*pause < 2*limit {
+				<-realTime
+			}
+			return c.Next(ctx)
+		}})
+		h := conformance.Harness{Around: synctest.Test, Progress: true, New: func(tb testing.TB) backend.Backend {
+			if strings.Contains(tb.Name(), "progress/") {
+				return slow(memory.New(nil))
+			}
+			return memory.New(nil)
+		}}
+		conformance.Run(t, conformance.WithHangLimit(h, limit))
+		return
+	}
+	effort.Full(t, "a load that takes real time")
+	t.Parallel()
+	name := t.Name() + "/progress/no-deadlines"
+	cmd := exec.Command(os.Args[0], "-test.v", "-test.run="+name, "-test.timeout=5m")
+	cmd.Env = append(os.Environ(), hangEnv+"=slow")
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "--- PASS: "+name) {
+		t.Errorf("got the error %v, want the load to pass\n%s", err, out)
 	}
 }

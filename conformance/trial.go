@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -37,6 +38,8 @@ type trial struct {
 	long        time.Duration // the constant, or the backend's largest term if that is less
 	short, late time.Duration
 	slack       time.Duration // added to late in the scenario that runs
+
+	loadCalls atomic.Int64 // the calls of a load that have returned; the history has none of them
 
 	instead    sync.Map // maps an owner that met a split vote to the owner that replaced it
 	history    history.History
