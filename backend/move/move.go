@@ -72,8 +72,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	if f, ok := b.spent.find(want); ok {
-		return b.undo(ctx, want, f)
+	if f := b.spent.find(want); f != nil {
+		return b.undo(ctx, want, *f)
 	}
 	var got [2]backend.Lease
 	first := b.survey(ctx, want.Key).obstacle()
@@ -89,7 +89,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 			return got[i], err // this call has not touched the other store
 		}
 		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
-		return b.undo(ctx, want, failure{seen: got[i], err: err, other: other})
+		otherGranted := i != first || b.lastGranter(want.Ticket) == 1-i
+		return b.undo(ctx, want, failure{seen: got[i], err: err, other: other, granted: otherGranted})
 	}
 	return b.agree(ctx, want, got)
 }
@@ -131,7 +132,7 @@ func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.
 		raise.Token = got[1-low].Token
 		var err error
 		if got[low], err = b.sides[low].Acquire(ctx, raise); err != nil {
-			return b.undo(ctx, want, failure{seen: got[low], err: err, other: b.sides[1-low]})
+			return b.undo(ctx, want, failure{seen: got[low], err: err, other: b.sides[1-low], granted: true})
 		}
 	}
 	want.TTL = min(got[0].TTL, got[1].TTL)
@@ -153,7 +154,6 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 
 // Release implements [backend.Backend].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
-	b.spent.remove(held) // the caller never acquires with this owner again
 	found := backend.BeginRelease(ctx)
 	errs := b.both(func(_ int, s side) error {
 		ctx, onSide := backend.WithReceipt(ctx)

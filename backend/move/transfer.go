@@ -38,8 +38,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 }
 
 func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if f, ok := b.spent.find(to); ok {
-		return b.undo(ctx, to, f)
+	if f := b.spent.find(to); f != nil {
+		return b.undo(ctx, to, *f)
 	}
 
 	// A Transfer that fails spends its new owner, so look first for a store that lacks the lease.
@@ -61,7 +61,7 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 		case i == 0:
 			return backend.Lease{}, err
 		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
-			return b.undo(ctx, to, failure{err: err, other: b.sides[0]})
+			return b.undo(ctx, to, failure{err: err, other: b.sides[0], granted: !lacks(0)})
 		default:
 			return backend.Lease{}, sent{err}
 		}

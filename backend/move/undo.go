@@ -10,30 +10,30 @@ import (
 
 // failure is the result of a call that one store has failed, while the other may have granted the key.
 type failure struct {
-	seen  backend.Lease // what the store has said of the holder
-	err   error
-	other side
+	seen    backend.Lease // what the store has said of the holder
+	err     error
+	other   side
+	granted bool // the other store is known to have granted the key
 }
 
 // undo returns the result of a call for l that has failed. If the error is definite, the caller won't
 // release l, so undo releases it in the other store.
 //
-// If that Release gets no answer, the outcome of the call is unknown, and the caller repeats it or
-// releases. The Release may still arrive and would free a new grant, so the owner is spent: a repeated
-// call has to come straight back here.
+// A Release without an answer may still arrive, and would free a new grant. So it spends the owner: a
+// repeated call has to come straight back here. If it was for a known grant, the outcome is unknown, so
+// that the caller repeats the call or releases. Any other grant ends with its term.
 func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend.Lease, error) {
 	if !backend.IsDefinite(f.err) {
 		return f.seen, sent{f.err}
 	}
 	l.Token = 0 // so that the store also refuses a late copy of the request
 	err := f.other.Release(ctx, f.other.own(l))
-	if err != nil && !backend.IsDefinite(err) {
-		b.spent.add(l, f)
-		return f.seen, sent{err}
+	if err == nil || backend.IsDefinite(err) {
+		return f.seen, f.err
 	}
-	if _, repeated := b.spent.find(l); repeated {
-		// This answer may get lost too. After a term, no grant of the same call is valid.
-		time.AfterFunc(l.TTL, func() { b.spent.remove(l) })
+	b.spent.add(l, f)
+	if f.granted || ctx.Err() != nil {
+		return f.seen, sent{err}
 	}
 	return f.seen, f.err
 }
@@ -41,29 +41,32 @@ func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend
 // spentOwners are the attempts that had an undo without an answer. The zero value is empty.
 type spentOwners struct {
 	mu       sync.Mutex
-	failures map[attempt]failure
+	failures map[attempt]*failure
 }
 
 type attempt struct{ key, owner string }
 
+// add remembers f for a term. A repeated call keeps its Start, so a later grant has no validity.
 func (s *spentOwners) add(l backend.Lease, f failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failures == nil {
-		s.failures = make(map[attempt]failure)
+		s.failures = make(map[attempt]*failure)
 	}
-	s.failures[attempt{l.Key, l.Owner}] = f
+	a := attempt{l.Key, l.Owner}
+	s.failures[a] = &f
+	time.AfterFunc(l.TTL, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.failures[a] == &f { // or else it was added again
+			delete(s.failures, a)
+		}
+	})
 }
 
-func (s *spentOwners) find(l backend.Lease) (failure, bool) {
+// find returns the failure that has spent l's owner, or nil.
+func (s *spentOwners) find(l backend.Lease) *failure {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok := s.failures[attempt{l.Key, l.Owner}]
-	return f, ok
-}
-
-func (s *spentOwners) remove(l backend.Lease) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.failures, attempt{l.Key, l.Owner})
+	return s.failures[attempt{l.Key, l.Owner}]
 }

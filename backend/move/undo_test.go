@@ -123,29 +123,30 @@ func TestUnansweredUndoNeitherBlocksNorFreesTheLock(t *testing.T) {
 	})
 }
 
-func TestSpentOwnersAreForgotten(t *testing.T) {
-	for name, end := range map[string]func(*testing.T, lostRace, backend.Lease){
-		"at the caller's Release": func(t *testing.T, r lostRace, want backend.Lease) {
-			is(t, r.Release(t.Context(), want), nil)
-		},
-		"a term after the refusal": func(t *testing.T, r lostRace, want backend.Lease) {
-			_, err := r.Acquire(t.Context(), want)
-			is(t, err, backend.ErrHeld)
-			time.Sleep(want.TTL)
-			synctest.Wait()
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := loseRace(t, backend.OpAcquire, 1, backend.ErrHeld)
-				want := attemptOf("caller")
-				_, err := r.Acquire(t.Context(), want)
-				is(t, err, backend.ErrUnavailable)
-				end(t, r, want)
-				if n := r.SpentOwners(); n != 0 {
-					t.Errorf("%d owners are remembered, want none", n)
-				}
-			})
-		})
-	}
+func TestRefusalStandsIfAStoreThatGrantedNothingFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := loseRace(t, backend.OpAcquire, 1, backend.ErrHeld)
+		_, err := r.next.Acquire(t.Context(), attemptOf("rival")) // so the new store is asked first
+		is(t, err, nil)
+		_, err = r.Acquire(t.Context(), attemptOf("caller"))
+		is(t, err, backend.ErrHeld)
+	})
+}
+
+func TestSpentOwnerIsRememberedForATerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := loseRace(t, backend.OpAcquire, 1, backend.ErrHeld)
+		want := attemptOf("caller")
+		_, err := r.Acquire(t.Context(), want)
+		is(t, err, backend.ErrUnavailable)
+
+		time.Sleep(want.TTL - time.Millisecond)
+		_, err = r.Acquire(t.Context(), want)
+		is(t, err, backend.ErrHeld)
+
+		time.Sleep(2 * time.Millisecond)
+		if n := r.SpentOwners(); n != 0 {
+			t.Errorf("%d owners are remembered, want none", n)
+		}
+	})
 }
