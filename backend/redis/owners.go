@@ -95,7 +95,7 @@ func (o *owners) state(l backend.Lease) ownerState {
 	return ownerState{}
 }
 
-// update changes the state of an owner. It is kept until the owner's release, or until no
+// update changes the state of an owner. It is kept until drop, or until no
 // request can arrive any more.
 func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
@@ -120,11 +120,16 @@ func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	change(s)
 }
 
-// drop removes the state of an owner.
+// drop removes the state of an owner, except that a release may still arrive: the reply to another
+// copy does not stop it, and it would free a new grant.
 func (o *owners) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if s := o.m[idOf(l)]; s != nil {
+	switch s := o.m[idOf(l)]; {
+	case s == nil:
+	case s.strayRelease:
+		*s = ownerState{strayRelease: true, expiry: s.expiry}
+	default:
 		s.expiry.Stop()
 		delete(o.m, idOf(l))
 	}

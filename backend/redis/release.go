@@ -79,17 +79,18 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	if b.server.SlotMoves(err) && b.server.hasScripts && tombstone == 0 && !held.Reader {
 		r, err = b.server.runScript(ctx, releaseScript, []string{held.Key}, value, 0, wakeChannel(held.Key), 0)
 	}
-	switch {
-	case err == nil:
-		owners.drop(held)
-		r.sentAgain = value.written.Load() > 1
-		if r.shared && held.Token == 0 { // a writer that may have waited for these readers
-			b.readers().reopen(ctx, held.Key)
-		}
-	case value.mayArrive(err):
+	if value.mayArrive(err) {
 		owners.update(held, func(s *ownerState) { s.strayRelease = true })
 	}
-	return r, err
+	if err != nil {
+		return r, err
+	}
+	owners.drop(held)
+	r.sentAgain = value.written.Load() > 1
+	if r.shared && held.Token == 0 { // a writer that may have waited for these readers
+		b.readers().reopen(ctx, held.Key)
+	}
+	return r, nil
 }
 
 // release wakes all waiters. A single server uses handoff.release instead: see protocol.go.
