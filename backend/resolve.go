@@ -180,6 +180,8 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 	case lost != granted:
 		return answer
 	case lost && r.arrival != nil:
+		// The caller may go on with this owner. Without a token, the store expects more of its requests.
+		l.Token = 0
 		_ = r.arrival.Release(ctx, l) // or else the grant ends with its term
 	}
 	s.misled.Store(true)

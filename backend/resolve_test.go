@@ -67,6 +67,22 @@ func TestRefutedGrantOfAnEmbeddedValueIsReleased(t *testing.T) {
 	}
 }
 
+// A copy of the Release may still be on its way when the caller goes on with Acquire.
+func TestRefutedGrantIsReleasedWithoutAToken(t *testing.T) {
+	m := memory.New(nil)
+	want := backend.Lease{Key: "k", Owner: "o", TTL: time.Hour}
+	var released backend.Lease
+	store := backendtest.New(m)
+	store.OnRequest(func(_ context.Context, c backendtest.Call) error {
+		released = c.Lease // the Release is the last request
+		return nil
+	})
+	_, err := backend.Resolve(&neverRenews{Base{store}}).Waiter().Wait(t.Context(), want)
+	if seen, _ := m.Inspect(t.Context(), "k"); seen.Held || released.Token != 0 {
+		t.Errorf("got %v, %+v and a Release with the token %d; want a free key, and no token", err, seen, released.Token)
+	}
+}
+
 func TestNoCallSkipsARefutedLayerBelowAnother(t *testing.T) {
 	for name, layer := range ourLayers(t) {
 		foreign := backendtest.New(memory.New(nil))
