@@ -14,11 +14,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// claim is one value on the servers: the tries of a Lock, and the hold that results from them.
+// claim is the tries of a Lock on the servers, and the hold that results from them.
 //
 // Requests may outlive their calls, and an Option may change the settings then. So they use copies.
 type claim struct {
-	value     string
+	value     string // of the latest try
+	prefix    string // of the values of all tries; empty if the program gave the value
+	tries     int
 	lanes     []lane
 	ambiguous bool // the program chose the value, so a key with it may be another's
 	wonEarly  bool // its release is not announced: see plainlock.Waiter
@@ -35,14 +37,28 @@ func newClaim(nodes []*node, value string) *claim {
 	return c
 }
 
+// prefixLength leaves 96 random bits, and room for eight digits in a value of the original's length.
+const prefixLength = 16
+
+// nextValue returns the value of a new try. Each has its own number, since the undo of a failed try may
+// arrive after a later one has won.
+func (c *claim) nextValue() string {
+	c.tries++
+	if c.prefix != "" {
+		c.value = fmt.Sprintf("%s%08d", c.prefix, c.tries)
+	}
+	return c.value
+}
+
 // try asks for the lock once, and undoes that if it fails.
 func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool) error {
 	key, expiry := s.key, s.expiry
+	value := c.nextValue()
 	start := time.Now()
 	expires := start.Add(expiry)
 	ctx, cancel := context.WithTimeout(ctx, s.ofExpiry(s.timeoutShare))
 	got := c.ask(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
-		a := setIfFree(conn, key, c.value, expiry)
+		a := setIfFree(conn, key, value, expiry)
 		// A refusal may answer the client's own repetition of a request that was granted.
 		l.mayDelete = a.vote == agreed || !c.ambiguous
 		c.disownIfExpired(l, expires)
@@ -51,7 +67,7 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	if got.majority(agreed) && c.startTerm(s, start) {
 		return nil
 	}
-	c.undo(ctx, key, expires, got)
+	c.undo(ctx, key, value, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
 }
 
@@ -71,7 +87,7 @@ func (c *claim) settledWithoutLaggards(got answers) bool {
 
 // undo deletes what a failed try may have set, and waits for the servers that answered the try. It
 // wakes nobody, or waiters would keep waking each other.
-func (c *claim) undo(ctx context.Context, key string, expires time.Time, try answers) {
+func (c *claim) undo(ctx context.Context, key, value string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {
 			if (a.vote == agreed || a.vote == refused) && undone[i].vote == pending {
@@ -87,7 +103,7 @@ func (c *claim) undo(ctx context.Context, key string, expires time.Time, try ans
 			return answer{vote: skipped}
 		}
 		l.mayDelete = false
-		return run(conn, releaseScript, key, c.value, "")
+		return run(conn, releaseScript, key, value, "", c.prefix)
 	}})
 }
 
@@ -102,7 +118,7 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 		if !c.wonEarly && plainlock.Announces(l.node.client, key) {
 			channel = plainlock.ChannelPrefix + key
 		}
-		return run(conn, releaseScript, key, c.value, channel)
+		return run(conn, releaseScript, key, c.value, channel, c.prefix)
 	}})
 	if !got.majority(agreed) {
 		return false, got.err()

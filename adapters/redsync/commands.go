@@ -10,11 +10,21 @@ import (
 
 // The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to release.
 var (
-	// ARGV: the value, and a channel or nothing. The user may lack the right to publish.
+	// ARGV: the value, a channel or nothing, and the claim's prefix or nothing. The script also deletes
+	// what an earlier try of the same Lock has left. The user may lack the right to publish.
 	releaseScript = newScript(`
 local holder = redis.call('GET', KEYS[1])
-if holder ~= ARGV[1] then
-  return holder and 0 or -1
+if not holder then
+  return -1
+end
+local prefix = ARGV[3]
+local function try(value)
+  return tonumber(string.sub(value, #prefix + 1), 10)
+end
+local sameLock = prefix ~= '' and string.sub(holder, 1, #prefix) == prefix
+local ours = holder == ARGV[1] or sameLock and try(holder) < try(ARGV[1])
+if not ours then
+  return 0
 end
 redis.call('DEL', KEYS[1])
 if ARGV[2] ~= '' then

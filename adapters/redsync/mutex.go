@@ -98,7 +98,7 @@ func (m *Mutex) lock(ctx context.Context, tries int) error {
 	if tries < 1 {
 		return ErrFailed
 	}
-	h, err := m.storeOrZero().lock(orBackground(ctx), &m.settings, value, tries)
+	h, value, err := m.storeOrZero().lock(orBackground(ctx), &m.settings, value, tries)
 	if err != nil {
 		return err
 	}

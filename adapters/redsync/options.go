@@ -80,8 +80,9 @@ func WithTimeoutFactor(share float64) Option {
 // WithGenValueFunc makes each Lock take its value from f.
 //
 // Mutexes with equal values exclude each other. So a try whose reply was lost or late is not undone,
-// since the key might be another's, and it blocks that server until the expiry. Prefer unique values:
-// a release that reaches the server after the expiry frees any later lock with the same value.
+// since the key might be another's, and it blocks that server until the expiry. Prefer the default:
+// a release or an undo that the network delays frees any later key with the same value, even that of a
+// later try of the same Lock.
 func WithGenValueFunc(f func() (string, error)) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.ownValue = f })
 }

@@ -29,8 +29,9 @@ type Redsync struct{ store store }
 
 // store is the place where locks are kept.
 type store interface {
-	// lock makes up to tries tries, of which there is at least one.
-	lock(ctx context.Context, s *settings, value string, tries int) (hold, error)
+	// lock makes up to tries tries, of which there is at least one. It returns the hold and its
+	// value, which differs from a random one that it was given if each try needs its own.
+	lock(ctx context.Context, s *settings, value string, tries int) (hold, string, error)
 
 	// adopt returns the hold of a mutex that has not locked. Only WithValue gives it a value.
 	adopt(value string) hold

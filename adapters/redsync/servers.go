@@ -40,9 +40,12 @@ func newServers(pools []redis.Pool) *servers {
 
 func (s *servers) adopt(value string) hold { return newClaim(s.nodes, value) }
 
-func (s *servers) lock(ctx context.Context, set *settings, value string, tries int) (hold, error) {
+func (s *servers) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
 	c := newClaim(s.nodes, value)
 	c.ambiguous = set.ownValue != nil
+	if !c.ambiguous {
+		c.prefix = value[:prefixLength]
+	}
 	waiter := plainlock.Waiter{Keys: []string{set.key}, Servers: s.clients}
 	defer waiter.Close()
 	early := func() bool { return c.try(ctx, set, c.settledWithoutLaggards) == nil }
@@ -51,16 +54,16 @@ func (s *servers) lock(ctx context.Context, set *settings, value string, tries i
 		err := c.try(ctx, set, answers.settled)
 		switch {
 		case err == nil:
-			return c, nil
+			return c, c.value, nil
 		case made == tries:
-			return nil, err
+			return nil, "", err
 		}
 		if waiter.Pause(ctx, set.pause(made), early) {
 			c.wonEarly = true
-			return c, nil
+			return c, c.value, nil
 		}
 		if ctx.Err() != nil {
-			return nil, ErrFailed
+			return nil, "", ErrFailed
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 // session is the store of On and Renewing. Its errors are those of a single server.
 type session struct{ source expiring.Source }
 
-func (s *session) lock(ctx context.Context, set *settings, _ string, tries int) (hold, error) {
+func (s *session) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
 	made := 0
 	l, err := s.source.Lock(ctx, []string{set.key}, set.expiry, func() (time.Duration, bool) {
 		made++
@@ -26,13 +26,13 @@ func (s *session) lock(ctx context.Context, set *settings, _ string, tries int) 
 	})
 	switch {
 	case err != nil && ctx.Err() != nil && tries > 1:
-		return nil, ErrFailed
+		return nil, "", ErrFailed
 	case err != nil:
-		return nil, translate(err)
+		return nil, "", translate(err)
 	}
 	h := &sessionHold{source: &s.source}
 	h.lock.Store(l)
-	return h, nil
+	return h, value, nil
 }
 
 func (s *session) adopt(value string) hold { return noHold{hasValue: value != ""} }

@@ -5,8 +5,11 @@ import "context"
 // zeroStore is the store of a zero Mutex, which programs' mocks return in place of a held lock.
 type zeroStore struct{}
 
-func (zeroStore) lock(context.Context, *settings, string, int) (hold, error) { return nil, &ErrTaken{} }
-func (zeroStore) adopt(string) hold                                          { return zeroHold{} }
+func (zeroStore) lock(context.Context, *settings, string, int) (hold, string, error) {
+	return nil, "", &ErrTaken{}
+}
+
+func (zeroStore) adopt(string) hold { return zeroHold{} }
 
 // zeroHold answers as the original's zero Mutex does, for which no servers are a majority, both for and against.
 type zeroHold struct{ noHold }

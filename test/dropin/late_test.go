@@ -1,0 +1,68 @@
+package dropin
+
+import (
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redsync"
+	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// polling is a client of a type that the adapter does not know, so it makes no early tries.
+type polling struct{ *goredis.Client }
+
+// lockBehindProxy keeps back the first request of a Lock that contains match. Another holds the key for the
+// first try. After that try the key is freed, and afterFirstTry gets the function that delivers the request.
+func lockBehindProxy(t *testing.T, s *redistest.Server, match string, afterFirstTry func(deliver func() bool)) *redsync.Mutex {
+	t.Helper()
+	holder := newRedsync([]*redistest.Server{s}).NewMutex("k", redsync.WithExpiry(time.Hour))
+	if err := holder.Lock(); err != nil {
+		t.Fatal(err)
+	}
+	p := redistest.NewProxy(t, s.Addr)
+	deliver := p.KeepBack(match)
+	pause := redsync.WithRetryDelayFunc(func(tries int) time.Duration {
+		if tries == 1 {
+			must(holder.Unlock())
+			afterFirstTry(deliver)
+		}
+		return time.Millisecond
+	})
+	rs := redsync.New(pool.NewPool(polling{redistest.NewClient(t, p.Addr)}))
+	m := rs.NewMutex("k", redsync.WithExpiry(time.Hour), pause)
+	if err := m.Lock(); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func TestLateUndoSparesALaterTry(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		var deliverUndo func() bool
+		m := lockBehindProxy(t, redistest.Start(t, f, 1)[0], "evalsha", func(deliver func() bool) { deliverUndo = deliver })
+		if !deliverUndo() {
+			t.Fatal("no undo was kept back")
+		}
+		if ok, err := m.Unlock(); !ok {
+			t.Errorf("the undo of the first try has freed the lock: %v", err)
+		}
+	})
+}
+
+// Otherwise the Lock would be refused by its own key until the expiry.
+func TestUndoRemovesTheLateGrantOfAnEarlierTry(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.Start(t, f, 1)[0]
+		m := lockBehindProxy(t, s, "\r\nnx\r\n", func(deliver func() bool) {
+			if !deliver() {
+				t.Error("no try was kept back")
+			}
+		})
+		if stored := s.Look().Get(t.Context(), "k").Val(); stored != m.Value() {
+			t.Errorf("the server has %q, want the mutex's value %q", stored, m.Value())
+		}
+	})
+}
