@@ -135,7 +135,7 @@ func (c *claim) extend(ctx context.Context, s *settings) (bool, error) {
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
-		a := run(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree)
+		a := run(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree, c.prefix)
 		l.mayDelete = l.mayDelete || a.vote == agreed
 		return a
 	}})

@@ -8,23 +8,23 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
+// readHolder begins each script. The key is ours if it has the claim's value, which is the first of
+// ARGV, or that of an earlier try. The last of ARGV is the claim's prefix, or nothing.
+const readHolder = `
+local holder = redis.call('GET', KEYS[1])
+local prefix = ARGV[#ARGV]
+local function tryNumber(value)
+  local sameLock = value and prefix ~= '' and string.sub(value, 1, #prefix) == prefix
+  return sameLock and tonumber(string.sub(value, #prefix + 1), 10)
+end
+local ofEarlierTry = tryNumber(holder) and tryNumber(holder) < tryNumber(ARGV[1])`
+
 // The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to release.
 var (
-	// ARGV: the value, a channel or nothing, and the claim's prefix or nothing. The script also deletes
-	// what an earlier try of the same Lock has left. The user may lack the right to publish.
-	releaseScript = newScript(`
-local holder = redis.call('GET', KEYS[1])
-if not holder then
-  return -1
-end
-local prefix = ARGV[3]
-local function try(value)
-  return tonumber(string.sub(value, #prefix + 1), 10)
-end
-local sameLock = prefix ~= '' and string.sub(holder, 1, #prefix) == prefix
-local ours = holder == ARGV[1] or sameLock and try(holder) < try(ARGV[1])
-if not ours then
-  return 0
+	// ARGV: the value, a channel or nothing, and the prefix. The user may lack the right to publish.
+	releaseScript = newScript(readHolder + `
+if holder ~= ARGV[1] and not ofEarlierTry then
+  return holder and 0 or -1
 end
 redis.call('DEL', KEYS[1])
 if ARGV[2] ~= '' then
@@ -32,10 +32,10 @@ if ARGV[2] ~= '' then
 end
 return 1`)
 
-	// ARGV: the value, the expiry in milliseconds, and what to do with a free key.
-	extendScript = newScript(`
-local holder = redis.call('GET', KEYS[1])
-if not holder and ARGV[3] == 'take' then
+	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the prefix. The value
+	// of an earlier try is replaced, since its undo may still arrive.
+	extendScript = newScript(readHolder + `
+if ofEarlierTry or not holder and ARGV[3] == 'take' then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
   return 1
 end

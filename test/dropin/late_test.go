@@ -1,6 +1,7 @@
 package dropin
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -63,6 +64,37 @@ func TestUndoRemovesTheLateGrantOfAnEarlierTry(t *testing.T) {
 		})
 		if stored := s.Look().Get(t.Context(), "k").Val(); stored != m.Value() {
 			t.Errorf("the server has %q, want the mutex's value %q", stored, m.Value())
+		}
+	})
+}
+
+// On a quorum, a minority may have granted an earlier try. One server stands for it here.
+func TestExtendReplacesTheValueOfAnEarlierTry(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.Start(t, f, 1)[0]
+		var deliverTry func() bool
+		m := lockBehindProxy(t, s, "\r\nnx\r\n", func(deliver func() bool) { deliverTry = deliver })
+		s.Look().Del(t.Context(), "k")
+		if !deliverTry() {
+			t.Fatal("no try was kept back")
+		}
+		_, err := m.Extend()
+		if stored := s.Look().Get(t.Context(), "k").Val(); err != nil || stored != m.Value() {
+			t.Errorf("got %v and the stored value %q, want %q", err, stored, m.Value())
+		}
+	})
+}
+
+func TestValueThatOnlyBeginsLikeOursIsAnothers(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		servers := redistest.Start(t, f, 1)
+		m := newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Hour))
+		if err := m.Lock(); err != nil {
+			t.Fatal(err)
+		}
+		servers[0].Look().Append(t.Context(), "k", "-other")
+		if _, err := m.Unlock(); !errors.As(err, new(*redsync.ErrTaken)) {
+			t.Errorf("got %v, want an ErrTaken", err)
 		}
 	})
 }
