@@ -21,6 +21,7 @@ type claim struct {
 	value     string // of the latest try
 	prefix    string // of the values of all tries; empty if the program gave the value
 	tries     int
+	undone    bool // the latest try has failed, and may have had a grant to undo
 	lanes     []lane
 	ambiguous bool // the program chose the value, so a key with it may be another's
 	wonEarly  bool // its release is not announced: see plainlock.Waiter
@@ -40,20 +41,27 @@ func newClaim(nodes []*node, value string) *claim {
 // prefixLength leaves 96 random bits, and room for eight digits in a value of the original's length.
 const prefixLength = 16
 
-// nextValue returns the value of a new try. Each has its own number, since the undo of a failed try may
-// arrive after a later one has won.
-func (c *claim) nextValue() string {
+// nextValue returns the value of a new try. It must differ from any that was undone, since that undo may
+// arrive after this try has won. The program is asked again only then, as the original asks it once.
+func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
-	if c.prefix != "" {
-		c.value = fmt.Sprintf("%s%08d", c.prefix, c.tries)
+	switch {
+	case !c.ambiguous:
+		return fmt.Sprintf("%s%08d", c.prefix, c.tries), nil
+	case c.undone:
+		return s.newValue()
 	}
-	return c.value
+	return c.value, nil
 }
 
 // try asks for the lock once, and undoes that if it fails.
 func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool) error {
 	key, expiry := s.key, s.expiry
-	value := c.nextValue()
+	value, err := c.nextValue(s)
+	if err != nil {
+		return err
+	}
+	c.value = value
 	start := time.Now()
 	expires := start.Add(expiry)
 	ctx, cancel := context.WithTimeout(ctx, s.ofExpiry(s.timeoutShare))
@@ -67,6 +75,7 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	if got.majority(agreed) && c.startTerm(s, start) {
 		return nil
 	}
+	c.undone = got.count(agreed)+got.count(pending) > 0
 	c.undo(ctx, key, value, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
 }

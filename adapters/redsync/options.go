@@ -77,10 +77,11 @@ func WithTimeoutFactor(share float64) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.timeoutShare = share })
 }
 
-// WithGenValueFunc makes each Lock take its value from f.
+// WithGenValueFunc makes each Lock take its value from f. It takes another after a failed try that
+// some servers may have granted.
 //
 // Mutexes with equal values exclude each other. So a try whose reply was lost or late is not undone,
-// since the key might be another's, and it blocks that server until the expiry. Prefer the default:
+// since the key might be another's, and it blocks that server until the expiry. Prefer unique values:
 // a release or an undo that the network delays frees any later key with the same value, even that of a
 // later try of the same Lock.
 func WithGenValueFunc(f func() (string, error)) Option {

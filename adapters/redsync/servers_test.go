@@ -3,6 +3,7 @@ package redsync_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -196,4 +197,26 @@ func TestLateGrantIsNoRightToDeleteAnEqualValue(t *testing.T) {
 			t.Error("the first holder has deleted a key of the second")
 		}
 	})
+}
+
+func TestProgramGivesANewValueOnlyAfterAnUndo(t *testing.T) {
+	for holderOfThird, want := range map[string]string{"another": "1", "": "2"} {
+		synctest.Test(t, func(t *testing.T) {
+			all := []*server{{value: "another"}, {value: "another"}, {value: holderOfThird}}
+			time.AfterFunc(time.Millisecond, func() { // between the first two tries
+				for _, s := range all {
+					s.swap("another", "")
+				}
+			})
+			calls := 0
+			counting := redsync.WithGenValueFunc(func() (string, error) {
+				calls++
+				return strconv.Itoa(calls), nil
+			})
+			m := mustLock(t, redsync.New(pool{all[0]}, pool{all[1]}, pool{all[2]}).NewMutex("k", counting))
+			if m.Value() != want || all[2].holder() != want {
+				t.Errorf("got the value %q and the stored value %q, want %q", m.Value(), all[2].holder(), want)
+			}
+		})
+	}
 }
