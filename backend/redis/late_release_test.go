@@ -8,6 +8,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
@@ -33,5 +34,18 @@ func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
 				t.Error("the release was not kept back")
 			}
 		}
+	})
+}
+
+func TestOwnerWhoseReleaseHadNoReplyIsForgotten(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
+		b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Second})
+		want := lease("k", 100*time.Millisecond)
+		p.LoseReply(1, want.Owner)
+		if err := b.Release(t.Context(), want); err == nil {
+			t.Fatal("the reply was not lost")
+		}
+		mustRelease(t, b, want)
+		eventually(t, "the owner is forgotten", func() bool { return b.OwnerStates() == 0 })
 	})
 }

@@ -142,8 +142,8 @@ func TestLostReplyIsAnUnknownOutcome(t *testing.T) {
 		if got := locks(t, direct); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
-		if got := b.OwnerStates(); got != 0 {
-			t.Errorf("%d owners stay", got)
+		if got := b.OwnerStates(); got != 1 {
+			t.Errorf("%d owners stay, want only the one whose release had no reply", got)
 		}
 	})
 }
