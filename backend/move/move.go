@@ -30,7 +30,7 @@ import (
 type Backend struct {
 	sides   [2]side
 	wasDown [2]atomic.Bool // in the last survey
-	spent   spentOwners
+	spent   *spentOwners
 }
 
 // side is one of the stores.
@@ -62,7 +62,8 @@ func New(from, to backend.Backend) (*Backend, error) {
 	case nilcheck.IsNil(to):
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
-	return &Backend{sides: [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}}, nil
+	sides := [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
+	return &Backend{sides: sides, spent: new(spentOwners)}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or
