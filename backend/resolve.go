@@ -180,7 +180,8 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 	case lost != granted:
 		return answer
 	case lost && r.arrival != nil:
-		// The caller may go on with this owner. Without a token, the store expects more of its requests.
+		// The caller may ask again with this owner while a copy of the Release is on its way. After a
+		// Release without a token, a store such as Redis refuses that owner.
 		l.Token = 0
 		_ = r.arrival.Release(ctx, l) // or else the grant ends with its term
 	}

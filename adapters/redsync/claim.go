@@ -42,7 +42,8 @@ func newClaim(nodes []*node, value string) *claim {
 const prefixLength = 16
 
 // nextValue returns the value of a new try. It must differ from any that was undone, since that undo may
-// arrive after this try has won. The program is asked again only then, as the original asks it once.
+// arrive after this try has won. The original calls the program's function once for a Lock, so we call
+// it again only after an undo.
 func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
 	switch {

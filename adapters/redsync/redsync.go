@@ -29,8 +29,8 @@ type Redsync struct{ store store }
 
 // store is the place where locks are kept.
 type store interface {
-	// lock makes up to tries tries, of which there is at least one. It returns the hold and its
-	// value, which differs from a random one that it was given if each try needs its own.
+	// lock makes up to tries tries, of which there is at least one. It returns the hold, and the
+	// value of the try that won, which may differ from the given one.
 	lock(ctx context.Context, s *settings, value string, tries int) (hold, string, error)
 
 	// adopt returns the hold of a mutex that has not locked. Only WithValue gives it a value.

@@ -19,9 +19,10 @@ type failure struct {
 // undo returns the result of a call for l that has failed. If the error is definite, the caller won't
 // release l, so undo releases it in the other store.
 //
-// A Release without an answer may still arrive, and would free a new grant. So it spends the owner: a
-// repeated call has to come straight back here. If it was for a known grant, the outcome is unknown, so
-// that the caller repeats the call or releases. Any other grant ends with its term.
+// A Release without an answer may still arrive, and would free a new grant. So undo marks the owner as
+// spent, and a repeated call only repeats the Release. If a grant is known or ctx has ended, undo returns
+// the Release's error, which makes the caller repeat the call or release. Otherwise it returns the
+// refusal, and a grant that it does not know of ends with its term.
 func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend.Lease, error) {
 	if !backend.IsDefinite(f.err) {
 		return f.seen, sent{f.err}

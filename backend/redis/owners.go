@@ -120,8 +120,8 @@ func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	change(s)
 }
 
-// drop removes the state of an owner, except that a release may still arrive: the reply to another
-// copy does not stop it, and it would free a new grant.
+// drop removes the state of an owner, but keeps strayRelease. That release may still arrive after
+// another copy was answered, and would free a new grant.
 func (o *owners) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
