@@ -44,10 +44,13 @@ func Benchmark(b *testing.B, h Harness) {
 	b.Run("hand-over", func(b *testing.B) { benchHandOver(b, h) })
 }
 
+// benchTerm outlasts a benchmark.
+const benchTerm = 20 * time.Second
+
 func benchKey() string { return "conformance:benchmark:" + rand.Text() }
 
 func benchLease(c backend.Backend, key string) backend.Lease {
-	return backend.Lease{Key: key, Owner: rand.Text(), TTL: min(long, backend.MaxTTLOf(c)), Start: time.Now()}
+	return backend.Lease{Key: key, Owner: rand.Text(), TTL: min(benchTerm, backend.MaxTTLOf(c)), Start: time.Now()}
 }
 
 func benchCycle(b *testing.B, c backend.Backend, key string) {

@@ -21,26 +21,14 @@
 // A run ends with a report of the laws that are kept and of those that were not checked. If the machine
 // stalls so that a case can't be judged, the case says so and does not blame the backend.
 //
-// # Finding a case
-//
-// The id leads to the source: renew/after-expiry is listed at the top of case_renew.go, and its
-// function is renewAfterExpiry. A large group continues in files such as case_store_scan.go.
-//
-//	run*.go              schedules the cases, and repeats or abandons them
-//	cases.go             the order of the groups
-//	case_*.go            the cases; case_store*.go check a cas.Store
-//	steps_*.go           the steps that cases share
-//	trial*.go            one run of a case: its clients, basic calls and failures
-//	internal/layercheck  the checks of CheckLayer
-//	internal/history     records calls, judges their order, and draws them
-//	internal/report      the laws, their verdicts, and the report
-//	internal/stall       detects stalls of the machine
-//	internal/oddkeys     keys that are easy to confuse
-//
-// The suite's own tests plant faults (planted*_test.go) in fake backends (fake_*_test.go).
+// The cases are in the folder internal/suite: renew/after-expiry is in case_renew.go.
 package conformance
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+)
 
 // Run checks every case as a subtest that is named by its id, and returns when all have ended. To
 // run one case, pass its id: -run 'TestConformance/term/ends'.
@@ -59,16 +47,4 @@ import "testing"
 // keeps failing while the process stalls for a second or more, it is not checked. A case that hangs
 // or spins fails after about three minutes, or later on a slow store. It shows its goroutines, and
 // ends the run. The harness's own cleanups have no such limit.
-func Run(t *testing.T, h Harness) {
-	if h.New == nil {
-		t.Fatal("Harness.New is nil, want a function that makes a client of the backend")
-	}
-	h = h.withDefaults()
-	h.deadline = deadlineOf(t)
-	if h.Dir != "" {
-		writeUnfinished(t, h)
-	}
-	r := &runner{h: h, report: newReport(t, h)}
-	r.runAll(t)
-	r.end(t)
-}
+func Run(t *testing.T, h Harness) { suite.Run(t, h.forSuite()) }

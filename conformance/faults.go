@@ -1,12 +1,10 @@
 package conformance
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 // Faults are what a harness can do to the store, and to the network between a client and the
@@ -97,53 +95,4 @@ type Faults struct {
 	// until allow is called. It may hit the other clients too. b may mark that error as
 	// backend.ErrUnavailable for 40 s at most.
 	Deny func(t testing.TB, b backend.Backend) (allow func())
-}
-
-// offer is a fault by its name, and whether the harness has it.
-type offer struct {
-	needs
-	name    string
-	offered bool
-	peer    bool   // it requires a Peer
-	with    string // the fault that includes it in NotApplicable
-}
-
-func (f *Faults) offers() []offer {
-	return []offer{
-		{losing, "LoseReply", f.LoseReply != nil, false, ""},
-		{losingAny, "LoseReplyAfter", f.LoseReplyAfter != nil, false, "LoseReply"},
-		{holding, "Hold", f.Hold != nil, true, ""},
-		{delaying, "Delay", f.Delay != nil, true, ""},
-		{delayingAny, "DelayAfter", f.DelayAfter != nil, true, "Delay"},
-		{slowing, "Slow", f.Slow != nil, true, "Hold"},
-		{disconnecting, "Disconnect", f.Disconnect != nil, false, "LoseReply"},
-		{denying, "Deny", f.Deny != nil, false, ""},
-		{cutting, "CutOff", f.CutOff != nil, true, ""},
-		{pausing, "Pause", f.Pause != nil, false, ""},
-		{sickness, "Minority", f.Minority != nil, false, ""},
-		{crashing, "Crash", f.Crash != nil, false, ""},
-		{forgetting, "Forget", f.Forget != nil, false, ""},
-		{clock, "MoveClock", f.MoveClock != nil, false, ""},
-	}
-}
-
-// impossible reports whether the harness says that a fault can't happen to the backend.
-func (f *Faults) impossible(o offer) bool {
-	return slices.Contains(f.NotApplicable, o.name) || !o.offered && o.with != "" && slices.Contains(f.NotApplicable, o.with)
-}
-
-// missing returns the reason why the harness can't cause the faults of a case, or the zero finding.
-func (f *Faults) missing(n needs, peer bool) report.Finding {
-	for _, k := range f.offers() {
-		switch {
-		case n&k.needs == 0:
-		case f.impossible(k):
-			return report.Finding{Result: report.NotApplicable, Why: "Faults." + k.name + " can't happen to the backend"}
-		case !k.offered:
-			return report.NeedsField("Faults." + k.name)
-		case k.peer && !peer:
-			return report.NeedsField("Harness.Peer")
-		}
-	}
-	return report.Finding{}
 }

@@ -1,14 +1,11 @@
 package conformance
 
 import (
-	"cmp"
-	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
 // Harness says how to make the backend under test, and what it does not promise.
@@ -68,36 +65,23 @@ type Harness struct {
 	// then says how long the lock was idle while callers waited, and whether one of them starved. It
 	// requires virtual time (see Around), and takes a few seconds.
 	Progress bool
-
-	endless  bool                 // an earlier group has seen leases that do not end with their terms
-	deadline time.Time            // no case is judged after it; zero: none
-	stall    func() time.Duration // replaces the measurement of stalls, in tests
-
-	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
-	pace      pace          // zero if it was not measured
-	watchdog  *watchdog     // of the case that runs
 }
 
-// withDefaults returns the harness with its defaults filled in.
-func (h Harness) withDefaults() Harness {
-	h.Dir = cmp.Or(h.Dir, os.Getenv("DISTMUTEX_CONFORMANCE_DIR"))
-	if h.Seed == 0 {
-		h.Seed, _ = strconv.ParseUint(os.Getenv("DISTMUTEX_CONFORMANCE_SEED"), 10, 64)
+func (h Harness) forSuite() suite.Harness {
+	return suite.Harness{
+		New:            h.New,
+		Peer:           h.Peer,
+		Around:         h.Around,
+		Unfenced:       h.Unfenced,
+		NoExpiry:       h.NoExpiry,
+		Wakes:          h.Wakes,
+		Server:         h.Server,
+		Faults:         suite.Faults(h.Faults),
+		Term:           h.Term,
+		Late:           h.Late,
+		Dir:            h.Dir,
+		Seed:           h.Seed,
+		ObservedExpiry: h.ObservedExpiry,
+		Progress:       h.Progress,
 	}
-	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
-	h.Term = cmp.Or(h.Term, short)
-	h.watchdog = new(watchdog)
-	return h
 }
-
-// pace is what the time of a run depends on, besides the harness.
-type pace struct {
-	call    time.Duration // the usual time of a call
-	clients time.Duration // to make the clients of a case, and for their first use
-	lacks   needs         // the cases that need one of these end at once
-}
-
-func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
-
-// caseBudget returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
-func (h Harness) caseBudget() time.Duration { return budget + 100*h.Term + 1000*h.pace.call }

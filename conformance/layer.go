@@ -2,11 +2,10 @@ package conformance
 
 import (
 	"testing"
-	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance/internal/layercheck"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
 // LayerFault is something that works on the memory backend, and not through a layer over it.
@@ -61,33 +60,6 @@ func RunLayer(t *testing.T, layer backend.Middleware, refused ...string) {
 		wrong = true
 	}
 	if !wrong {
-		Run(t, layerHarness(layer))
-	}
-}
-
-// layerHarness has one store at a time, since its cases run one after the other. Its faults hit both
-// clients: a layer need not be comparable, so it can't tell them apart.
-func layerHarness(layer backend.Middleware) Harness {
-	link := new(layercheck.Link)
-	store := link.To(memory.New(nil))
-	return Harness{
-		Server: "memory",
-		Around: func(t *testing.T, run func(*testing.T)) {
-			synctest.Test(t, func(t *testing.T) {
-				link = new(layercheck.Link)
-				store = link.To(memory.New(nil))
-				run(t)
-			})
-		},
-		New:  func(testing.TB) backend.Backend { return layer(store) },
-		Peer: func(testing.TB, backend.Backend) backend.Backend { return layer(store) },
-		Faults: Faults{
-			LoseReply:  func(testing.TB, backend.Backend, backend.Lease) func() bool { return link.LoseReply() },
-			Disconnect: func(testing.TB, backend.Backend) func() { return link.Disconnect() },
-			Deny:       func(testing.TB, backend.Backend) func() { return link.Deny() },
-			Pause:      func(testing.TB, backend.Backend) func() { return link.Pause() },
-			// These hit the requests and the servers of the backend below, which hides them from a layer.
-			NotApplicable: []string{"LoseReplyAfter", "Hold", "Delay", "CutOff", "Minority", "Crash", "Forget", "MoveClock"},
-		},
+		suite.Run(t, suite.LayerHarness(layer))
 	}
 }

@@ -87,7 +87,7 @@ case $level in
   long-core)
     fetch_redis
     packages=$(without ./... "$redis")
-    run_long ./conformance $packages
+    run_long ./conformance/internal/selftest $packages
     ;;
   long-redis)
     fetch_redis

@@ -140,7 +140,7 @@ func rows(t *testing.T) (all []row) {
 func conformanceIDs(t *testing.T) (ids []string) {
 	t.Helper()
 	inTest := regexp.MustCompile(`^[a-z]+/[a-z-]+$`)
-	for _, f := range parsed(t, "conformance", func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
+	for _, f := range parsed(t, "conformance/internal/suite", func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
 		ast.Inspect(f, func(n ast.Node) bool {
 			if lit, ok := n.(*ast.CompositeLit); ok && len(lit.Elts) > 3 {
 				if id, ok := lit.Elts[0].(*ast.BasicLit); ok && id.Kind == token.STRING {

@@ -1,0 +1,21 @@
+package selftest_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+func TestGrantThatRunsOutInAStallIsNoFault(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.release = func(ctx context.Context, held backend.Lease) error {
+			time.Sleep(2 * time.Second)
+			return f.Backend.Release(ctx, held)
+		}
+	})
+	if r := record(t, h, "acquire/grant"); r.failed || r.skipped {
+		t.Errorf("a sound backend did not pass\n%s", r)
+	}
+}

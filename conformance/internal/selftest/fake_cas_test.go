@@ -1,0 +1,465 @@
+package selftest_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// mistake is what the author of a casStore got wrong; empty if nothing.
+type mistake string
+
+// casServer has the records of all clients.
+type casServer struct {
+	mu      sync.Mutex
+	rows    map[string]cas.Entry
+	ahead   time.Duration
+	latency time.Duration // added to each request
+	started time.Time
+	clients []*casStore
+
+	pool  chan struct{} // one connection
+	guard sync.RWMutex
+}
+
+// casStore is a client with all optional interfaces, a millisecond from its server.
+type casStore struct {
+	*casServer
+	mistake mistake
+
+	// casServer.mu guards these.
+	cache  map[string]cas.Entry
+	unread *cas.Entry // the reply to a Get that has ended
+	held   bool
+	down   bool
+	slow   time.Duration
+}
+
+func (s *casStore) with(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f()
+}
+
+// sameRequest marks the context of a batch after its first key.
+type sameRequest struct{}
+
+// send has the server call do.
+func (s *casStore) send(ctx context.Context, method string, do func()) error {
+	if s.mistake == mistake(method+" ignores its context") {
+		ctx = context.Background()
+	}
+	if s.mistake == mistake(method+" watches only its deadline") {
+		var cancel func()
+		ctx, cancel = deadlineOnly(ctx)
+		defer cancel()
+	}
+	var held, down bool
+	var slow time.Duration
+	way := time.Millisecond
+	if ctx.Value(sameRequest{}) == nil {
+		way += s.latency
+	}
+	for held = true; held; {
+		if !sleep.For(ctx, way) {
+			return ctx.Err()
+		}
+		if s.with(func() { held, down, slow = s.held, s.down, s.slow }); held {
+			sleep.For(ctx, 20*time.Millisecond)
+		}
+	}
+	switch {
+	case down && s.mistake == mistake(method+" marks no error"):
+		return errors.New("no server")
+	case down:
+		return backend.Unavailable(errors.New("no server"))
+	}
+	s.with(do)
+	sleep.For(ctx, slow)
+	return ctx.Err()
+}
+
+func (s *casStore) name(key string) string {
+	switch s.mistake {
+	case "ignores the case of keys":
+		return strings.ToLower(key)
+	case "cuts keys":
+		return key[:min(len(key), 255)]
+	case "takes keys for UTF-8":
+		return strings.ToValidUTF8(key, "?")
+	}
+	return key
+}
+
+func (s *casStore) entry(key string) cas.Entry {
+	e := s.rows[s.name(key)]
+	now := time.Now().Add(s.ahead)
+	if s.mistake == "lets records expire" && now.Sub(s.started) > time.Hour {
+		e = cas.Entry{}
+	}
+	e.Earliest, e.Latest = now, now.Add(time.Microsecond)
+	switch s.mistake {
+	case "has a coarse clock":
+		e.Earliest, e.Latest = now.Truncate(time.Second), now.Truncate(time.Second).Add(time.Second)
+	case "has no clock":
+		e.Earliest, e.Latest = time.Time{}, time.Time{}
+	case "forgets the tick of its clock":
+		e.Earliest, e.Latest = now.Truncate(time.Second), now.Truncate(time.Second)
+	case "forgets Latest":
+		e.Latest = time.Time{}
+	case "has a clock only with a record":
+		if e.Version == "" {
+			return cas.Entry{}
+		}
+	case "takes its own holders for foreign":
+		if bytes.Contains(e.Data, []byte(`"owner"`)) {
+			e.Foreign = &cas.Foreign{Holder: "somebody"}
+		}
+	}
+	return e
+}
+
+func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+	before := time.Now()
+	err = s.send(ctx, "Get", func() {
+		e = s.entry(key)
+		if old, ok := s.cache[key]; ok && s.mistake == "has a cache" {
+			e.Data, e.Version = old.Data, old.Version
+		}
+		s.cache[key] = e
+	})
+	switch after := time.Now(); s.mistake {
+	case "reuses a connection":
+		s.with(func() {
+			if err != nil {
+				s.unread = new(s.entry(key))
+			} else if s.unread != nil {
+				e = *s.unread
+				s.unread = nil
+			}
+		})
+	case "fails without a record":
+		if err == nil && e.Version == "" {
+			err = errors.New("no rows")
+		}
+	case "reads the client's clock first":
+		e.Earliest, e.Latest = before, before
+	case "reads the client's clock last":
+		e.Earliest, e.Latest = after, after
+	case "reads the client's clock twice":
+		e.Earliest, e.Latest = before, after
+	}
+	return e, err
+}
+
+func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (next string, _ error) {
+	switch s.mistake {
+	case "cuts records":
+		data = data[:min(len(data), cas.MaxRecord-1)]
+	case "has three bytes for a character":
+		data = bytes.ReplaceAll(data, []byte("\U0001F512"), []byte("?"))
+	case "holds its connection during Scan":
+		s.pool <- struct{}{}
+		<-s.pool
+	case "holds a mutex during Scan":
+		s.guard.Lock()
+		defer s.guard.Unlock()
+	}
+	key = s.name(key)
+	matches := func() bool {
+		present := s.rows[key].Version
+		return present == version || s.mistake == "overwrites on creation" && version == "" ||
+			s.mistake == "replaces any version" && version != "" || s.mistake == "creates on replacement" && present == ""
+	}
+	var matched bool
+	if s.mistake == "compares before it writes" {
+		s.with(func() { matched = matches() })
+	}
+	write := func() {
+		if matched || matches() {
+			next = rand.Text()
+			if n, _ := strconv.Atoi(version); s.mistake == "counts versions from one" {
+				next = strconv.Itoa(n + 1)
+			}
+			s.rows[key] = cas.Entry{Data: data, Version: next}
+		}
+	}
+	if s.mistake == "holds a mutex during Scan" { // a bubble allows no sleep under a mutex
+		s.with(write)
+	} else if err := s.send(ctx, "Swap", write); err != nil {
+		return "", err
+	}
+	switch {
+	case next == "" && version == "" && s.mistake == "returns the database's error for a duplicate":
+		return "", errors.New("duplicate key")
+	case next == "":
+		return "", cas.ErrConflict
+	case s.mistake == "returns the old version" && version != "":
+		return version, nil
+	}
+	return next, nil
+}
+
+func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
+	var written cas.Entry
+	err := s.send(ctx, "SwapEntry", func() {
+		e := s.entry(key)
+		now := min(max(time.Now().UnixMicro(), e.Earliest.UnixMicro()), e.Latest.UnixMicro())
+		for m, differs := range map[mistake]bool{
+			"SwapEntry ignores the version": e.Version != old.Version,
+			"SwapEntry ignores the data":    !bytes.Equal(e.Data, old.Data),
+			"SwapEntry ignores Earliest":    now < old.Earliest.UnixMicro(),
+			"SwapEntry ignores Latest":      e.Latest.After(old.Latest),
+		} {
+			if differs && s.mistake != m || s.mistake == "SwapEntry creates nothing" && old.Version == "" {
+				return
+			}
+		}
+		switch s.mistake {
+		case "SwapEntry writes Earliest":
+			now = old.Earliest.UnixMicro()
+		case "SwapEntry writes Latest":
+			now = old.Latest.UnixMicro()
+		}
+		written = cas.Entry{Data: bytes.Join(parts, strconv.AppendInt(nil, now, 10)), Version: rand.Text()}
+		s.rows[s.name(key)] = written
+	})
+	if err == nil && written.Version == "" {
+		err = cas.ErrConflict
+	}
+	return written, err
+}
+
+// remove returns whether the record had the version, and whether there was one.
+func (s *casStore) remove(ctx context.Context, method, key, version string) (matched, found bool, err error) {
+	if s.mistake == mistake(method+" compares before it removes") {
+		s.with(func() { matched = s.rows[key].Version == version })
+		time.Sleep(time.Millisecond)
+	}
+	err = s.send(ctx, method, func() {
+		var e cas.Entry
+		e, found = s.rows[key]
+		matched = matched || e.Version == version || s.mistake == mistake(method+" ignores the version")
+		if matched && s.mistake != mistake(method+" removes nothing") {
+			delete(s.rows, key)
+		}
+	})
+	return matched, found, err
+}
+
+func (s *casStore) Delete(ctx context.Context, key, version string) error {
+	matched, found, err := s.remove(ctx, "Delete", key, version)
+	switch {
+	case err == nil && !found && s.mistake == "Delete fails without a record":
+		return errors.New("not found")
+	case err == nil && found && !matched && s.mistake != "Delete reports no conflict":
+		return cas.ErrConflict
+	}
+	return err
+}
+
+func (s *casStore) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
+	if len(versions) > 1000 && s.mistake == "takes only 1000 keys" {
+		return 0, errors.New("too many parameters")
+	}
+	rest := context.WithValue(ctx, sameRequest{}, true)
+	for key, version := range versions {
+		matched, found, err := s.remove(ctx, "DeleteBatch", key, version)
+		ctx = rest
+		if err != nil {
+			return deleted, err
+		}
+		if matched && found || !found && s.mistake == "counts missing records" {
+			deleted++
+		}
+	}
+	return deleted, nil
+}
+
+func (s *casStore) read(ctx context.Context, method, prefix string) (found map[string]cas.Entry, err error) {
+	found = make(map[string]cas.Entry)
+	err = s.send(ctx, method, func() {
+		for key := range s.rows {
+			matches, e := strings.HasPrefix(key, prefix), s.entry(key)
+			switch s.mistake {
+			case mistake(method + " takes the prefix for a pattern"):
+				matches = strings.HasPrefix(key, strings.TrimSuffix(prefix, "%"))
+			case mistake(method + " ends the range with 0xff"):
+				matches = key >= prefix && key < prefix+"\xff"
+			case mistake(method + " has no clock"):
+				e.Earliest, e.Latest = time.Time{}, time.Time{}
+			case mistake(method + " has no version"):
+				e.Version = ""
+			}
+			if matches {
+				found[key] = e
+			}
+		}
+	})
+	return found, err
+}
+
+func (s *casStore) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
+	if s.mistake != "Scan has no time limit" {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+	}
+	found, err := s.read(ctx, "Scan", prefix)
+	switch s.mistake {
+	case "holds its connection during Scan":
+		s.pool <- struct{}{}
+		defer func() { <-s.pool }()
+	case "holds a mutex during Scan":
+		s.guard.RLock()
+		defer s.guard.RUnlock()
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for i, key := range slices.Sorted(maps.Keys(found)) {
+		switch {
+		case err != nil && s.mistake == "Scan hides the error of visit":
+			return nil
+		case err != nil && s.mistake != "Scan goes on after an error", i == 1000 && s.mistake == "Scan reads one page":
+			return err
+		case s.mistake == "Scan visits in parallel":
+			wg.Go(func() { _ = visit(key, found[key]) })
+		default:
+			err = visit(key, found[key])
+		}
+	}
+	return err
+}
+
+func (s *casStore) Watch(ctx context.Context, key, version, waiter string) error {
+	switch s.mistake {
+	case "Watch ignores its context":
+		ctx = context.Background()
+	case "Watch always fails":
+		return errors.New("no listener")
+	}
+	for sleep.For(ctx, 5*time.Millisecond) {
+		var e cas.Entry
+		if s.with(func() { e = s.rows[key] }); e.Version != version && cas.Turn(e.Data) == waiter && s.mistake != "Watch wakes nobody" {
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+// casPager is a casStore that is also a Pager.
+type casPager struct{ *casStore }
+
+func (s casPager) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
+	const size = 400
+	found, err := s.read(ctx, "Page", q.Prefix)
+	maps.DeleteFunc(found, func(_ string, e cas.Entry) bool {
+		return q.Owned && (!bytes.Contains(e.Data, []byte(`"owner"`)) || s.mistake == "Page filters too much")
+	})
+	keys := slices.Sorted(maps.Keys(found))
+	cursor := strings.TrimSpace(q.Cursor)
+	from, _ := slices.BinarySearch(keys, cursor)
+	offset, _ := strconv.Atoi(cursor)
+	if s.mistake == "Page counts an offset" {
+		from = min(offset, len(keys))
+	}
+	page := cas.Page{Entries: make(map[string]cas.Entry)}
+	for _, key := range keys[from:] {
+		if len(page.Entries) == size {
+			page.Next = key
+			break
+		}
+		page.Entries[key] = found[key]
+	}
+	s.with(func() {
+		if _, mine := s.cache[cursor]; cursor != "" && !mine && s.mistake == "Page has cursors of one client" {
+			err = errors.New("unknown cursor")
+		}
+		s.cache[page.Next] = cas.Entry{}
+	})
+	switch {
+	case page.Next == "":
+	case s.mistake == "Page counts an offset":
+		page.Next = strconv.Itoa(offset + size)
+	case s.mistake == "Page has long cursors":
+		page.Next += strings.Repeat(" ", cas.MaxCursor)
+	}
+	return page, err
+}
+
+// casHarness makes stores with a mistake, and puts a layer over their backends.
+func casHarness(m mistake) suite.Harness {
+	open := func(t testing.TB, server *casServer) backend.Backend {
+		s := &casStore{casServer: server, mistake: m, cache: make(map[string]cas.Entry)}
+		s.with(func() { server.clients = append(server.clients, s) })
+		var store cas.Store = casPager{s}
+		if strings.Contains(string(m), "Scan") {
+			store = s
+		}
+		o := new(cas.Options)
+		if m == "has a Check that fails" {
+			o.Check = func(context.Context) error { return errors.New("forbidden") }
+		}
+		b, err := cas.New(store, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = b.Close(context.Background()) })
+		return casLayer{b, s}
+	}
+	of := func(b backend.Backend) *casStore { return b.(casLayer).store }
+	during := func(set func(s *casStore, on bool)) func(testing.TB, backend.Backend) func() {
+		return func(_ testing.TB, b backend.Backend) func() {
+			s := of(b)
+			s.with(func() { set(s, true) })
+			return func() { s.with(func() { set(s, false) }) }
+		}
+	}
+	return suite.Harness{
+		Around: synctest.Test, Wakes: true,
+		New: func(t testing.TB) backend.Backend {
+			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
+		},
+		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).casServer) },
+		Faults: suite.Faults{
+			Hold:       during(func(s *casStore, on bool) { s.held = on }),
+			Disconnect: during(func(s *casStore, on bool) { s.down = on }),
+			Pause: during(func(s *casStore, on bool) {
+				for _, c := range s.clients {
+					c.held = on
+				}
+			}),
+			Slow: func(_ testing.TB, b backend.Backend, by time.Duration) func() {
+				s := of(b)
+				s.with(func() { s.slow = by })
+				return func() { s.with(func() { s.slow = 0 }) }
+			},
+			MoveClock: func(_ testing.TB, b backend.Backend, by time.Duration) {
+				s := of(b)
+				s.with(func() { s.ahead += by })
+			},
+		},
+	}
+}
+
+// casLayer hides the methods of the backend below it.
+type casLayer struct {
+	backend.Backend
+	store *casStore
+}
+
+func (l casLayer) Unwrap() backend.Backend { return l.Backend }

@@ -1,0 +1,225 @@
+package selftest_test
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+type (
+	batchFunc func(context.Context, []backend.Lease) ([]backend.Result, error)
+	probeFunc func(context.Context, []string) ([]backend.Stamp, error)
+)
+
+var batchFaults = []planted{
+	{fault: "results in another order", id: "batch/each-key", plant: spoiledResults(func(all []backend.Result) { slices.Reverse(all) })},
+	{fault: "a batch that stops at a refusal", id: "batch/each-key", plant: spoiledResults(func(all []backend.Result) {
+		for i := 1; i < len(all); i++ {
+			all[i].Err = errors.Join(all[i].Err, all[i-1].Err)
+		}
+	})},
+	{fault: "one owner for the whole batch", id: "batch/each-key", plant: spoiledLeases(func(l *backend.Lease, first backend.Lease) { l.Owner = first.Owner })},
+	{fault: "a batch without floors", id: "batch/tokens", plant: spoiledLeases(func(l *backend.Lease, _ backend.Lease) { l.Token = 0 })},
+	{fault: "tokens from the clock alone", id: "batch/tokens", plant: spoiledResults(func(all []backend.Result) {
+		for i := range all {
+			all[i].Lease.Token = backend.Token(time.Now().UnixMicro())
+		}
+	})},
+	{fault: "the first term for all leases", id: "batch/term", plant: spoiledLeases(func(l *backend.Lease, first backend.Lease) { l.TTL = first.TTL })},
+	{fault: "the shortest term for all leases", id: "batch/term", plant: spoiledLeases(func(l *backend.Lease, _ backend.Lease) { l.TTL = 200 * time.Millisecond })},
+	{fault: "a batch that takes its own keys for held", id: "batch/repeat", plant: func(f *faulty) {
+		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			if seen, _ := f.Backend.Inspect(ctx, l.Key); seen.Held {
+				return backend.Lease{}, backend.ErrHeld
+			}
+			return f.Acquire(ctx, l)
+		})
+	}},
+	{fault: "a bad lease that fails the batch", id: "batch/input", plant: failsAsAWhole(isInvalid)},
+	{fault: "a batch of any size", id: "batch/input", plant: func(f *faulty) {
+		batch := f.batch
+		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			return batch(ctx, wants[:min(len(wants), backend.MaxBatch)])
+		}
+	}},
+	{fault: "batches for any outer type", id: "batch/embedded", plant: func(f *faulty) { f.batchesForAll = true }},
+	{fault: "a context's error in place of results", id: "batch/cancel", plant: failsAsAWhole(func(err error) bool { return errors.Is(err, context.Canceled) })},
+	{fault: "a batch that ignores its context", id: "batch/cancel", plant: func(f *faulty) {
+		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			return f.Acquire(context.WithoutCancel(ctx), l)
+		})
+	}},
+	{fault: "the same stamp for every holder", id: "batch/probe", plant: spoiledStamps(func(_ *faulty, _ string, s backend.Stamp) backend.Stamp { return min(s, 1) })},
+	{fault: "a stamp that outlives its hold", id: "batch/probe", plant: spoiledStamps(func(f *faulty, key string, _ backend.Stamp) backend.Stamp {
+		return backend.Stamp(f.latest(key).Token)
+	})},
+	{fault: "a stamp that changes by itself", id: "batch/probe", plant: spoiledStamps(func(f *faulty, _ string, s backend.Stamp) backend.Stamp {
+		f.calls++
+		return min(s, 1) * backend.Stamp(f.calls)
+	})},
+	{fault: "a lost reply that is taken for a refusal", id: "batch/lost", defect: batchClient(func(c *conn) batchFunc {
+		return batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			got, err := c.Acquire(ctx, l)
+			if err != nil {
+				err = backend.ErrHeld
+			}
+			return got, err
+		})
+	})},
+	{fault: "a batch that outlasts its context", id: "batch/late", defect: batchClient(func(c *conn) batchFunc {
+		return batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			return c.Acquire(context.WithoutCancel(ctx), l)
+		})
+	})},
+	{fault: "a batch that meets no tombstone", id: "batch/overtaken", defect: &defect{noTombstones: true}},
+}
+
+// batchOf makes a batch of concurrent single calls.
+func batchOf(acquire func(context.Context, backend.Lease) (backend.Lease, error)) batchFunc {
+	return func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+		if err := backend.ValidateBatch(wants); err != nil {
+			return nil, err
+		}
+		results := make([]backend.Result, len(wants))
+		var all sync.WaitGroup
+		for i, want := range wants {
+			all.Go(func() { results[i].Lease, results[i].Err = acquire(ctx, want) })
+		}
+		all.Wait()
+		return results, nil
+	}
+}
+
+func spoiledResults(spoil func([]backend.Result)) func(*faulty) {
+	return func(f *faulty) {
+		batch := f.batch
+		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			results, err := batch(ctx, wants)
+			spoil(results)
+			return results, err
+		}
+	}
+}
+
+// spoiledLeases spoils what a batch asks for. The answers are put right.
+func spoiledLeases(spoil func(l *backend.Lease, first backend.Lease)) func(*faulty) {
+	return func(f *faulty) {
+		batch := f.batch
+		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			sent := slices.Clone(wants)
+			for i := range sent {
+				spoil(&sent[i], wants[0])
+			}
+			results, err := batch(ctx, sent)
+			for i := range results {
+				results[i].Lease.Owner, results[i].Lease.TTL = wants[i].Owner, wants[i].TTL
+			}
+			return results, err
+		}
+	}
+}
+
+// failsAsAWhole returns some errors of a lease as that of the batch.
+func failsAsAWhole(which func(error) bool) func(*faulty) {
+	return func(f *faulty) {
+		batch := f.batch
+		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			results, err := batch(ctx, wants)
+			if i := slices.IndexFunc(results, func(r backend.Result) bool { return which(r.Err) }); i >= 0 {
+				return nil, results[i].Err
+			}
+			return results, err
+		}
+	}
+}
+
+func spoiledStamps(spoil func(f *faulty, key string, s backend.Stamp) backend.Stamp) func(*faulty) {
+	return func(f *faulty) {
+		f.probe = func(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+			stamps, err := f.Backend.Probe(ctx, keys)
+			for i := range stamps {
+				stamps[i] = spoil(f, keys[i], stamps[i])
+			}
+			return stamps, err
+		}
+	}
+}
+
+func (f *faulty) Batches(self backend.Backend) bool { return self == f || f.batchesForAll }
+
+func (f *faulty) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	return f.batch(ctx, wants)
+}
+
+func (f *faulty) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+	return f.probe(ctx, keys)
+}
+
+func (c *conn) Batches(self backend.Backend) bool { return self == c }
+
+func (c *conn) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	return batchOf(c.Acquire)(ctx, wants)
+}
+
+var stampSeed = maphash.MakeSeed()
+
+// Probe reads the store after a renewal that changes nothing has shown that the link works.
+func (c *conn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+	if err := c.Renew(ctx, backend.Lease{Key: keys[0], Owner: "probe", TTL: time.Second}); !errors.Is(err, backend.ErrLost) {
+		return nil, err
+	}
+	c.store.mu.Lock()
+	defer c.store.mu.Unlock()
+	stamps := make([]backend.Stamp, len(keys))
+	for i, key := range keys {
+		if e := c.store.rows[key]; e.owner != "" && c.store.now().Before(e.ends) {
+			stamps[i] = backend.Stamp(maphash.String(stampSeed, e.owner) | 1)
+		}
+	}
+	return stamps, nil
+}
+
+// badBatcher is a client whose single calls are sound.
+type badBatcher struct {
+	*conn
+	batch batchFunc
+}
+
+func (b *badBatcher) Batches(self backend.Backend) bool { return self == b }
+
+func (b *badBatcher) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	return b.batch(ctx, wants)
+}
+
+func batchClient(batch func(*conn) batchFunc) *defect {
+	return &defect{client: func(c *conn) backend.Backend { return &badBatcher{c, batch(c)} }}
+}
+
+// A Delay that knows no protocol hits the client's next request. That must not be its handshake.
+func TestOvertakenBatchIsNotTheHandshake(t *testing.T) {
+	d := batchClient(func(c *conn) batchFunc {
+		connected := false
+		return func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			if !connected {
+				if err := c.Send(ctx, "hello", wants[0], func() error { return nil }); err != nil {
+					return slices.Repeat([]backend.Result{{Err: err}}, len(wants)), nil
+				}
+				connected = true
+			}
+			return c.AcquireBatch(ctx, wants)
+		}
+	})
+	for _, d.noTombstones = range []bool{false, true} {
+		h := simulated(*d)
+		h.Faults.Delay = func(_ testing.TB, b backend.Backend, _ backend.Lease) func() bool { return connOf(b).DelayAfter(0) }
+		if r := record(t, h, "batch/overtaken"); r.failed != d.noTombstones || r.skipped {
+			t.Errorf("with noTombstones %v, the case failed: %v\n%s", d.noTombstones, r.failed, r)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package selftest_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// elsewhere are mistakes that no backend can make alone, or none that one sees from
+// outside, and the tests that notice them. The others are planted in faults.
+var elsewhere = map[string]string{
+	"a quorum of half":                        "backend/quorum TestMajorityIsOfAllConfiguredNodes",
+	"validity computed before a raise":        "mutex TestAcquisitionThatTookLongerThanItsTermIsNone",
+	"no allowance for drift":                  "backend TestUntilAndEnded",
+	"an owner used for two attempts":          "mutex TestOwnersAreRandomAndForOneAttempt",
+	"the token of one node":                   "backend/quorum TestTokenNeedsAMajorityOfTheConfiguredNodes",
+	"a largest token that no majority has":    "backend/quorum TestTokenIsRaisedOnAMajority",
+	"a raise on any majority":                 "backend/quorum TestRaiseGoesOnlyToNodesThatGranted",
+	"a late grant counted":                    "backend/quorum TestLateGrantAboveTheTokenDoesNotCount",
+	"a loss that is told late, or never":      "mutex TestHoldIsLostInTimeThoughNoServerAnswers",
+	"a cancel after Lock that ends the lease": "mutex TestCancelAfterLockChangesNothing",
+	"waiting without a rest":                  "mutex TestPolicyThatDoesNotRestIsNoBusyLoop",
+	"a restart judged by uptime alone":        "backend/redis/internal/guard TestJudgementOfWhatAServerForgot",
+	"a node that counts since it has data":    "backend/redis TestForgetfulNodeDoesNotCount",
+	"a race on a handle (with -race)":         "mutex TestManyUnlocksOfOneHoldSendOneRelease",
+	"no longest hold":                         "mutex TestMaxHoldBoundsAHoldThatIsRenewed",
+}
+
+func TestMistakesThatNoBackendShowsHaveTheirTests(t *testing.T) {
+	for fault, test := range elsewhere {
+		dir, name, _ := strings.Cut(test, " ")
+		files, err := filepath.Glob(filepath.Join("../../..", filepath.FromSlash(dir), "*_test.go"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		there := false
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			there = there || strings.Contains(string(text), "\nfunc "+name+"(")
+		}
+		if !there {
+			t.Errorf("%s: there is no %s in %s", fault, name, dir)
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package selftest_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+)
+
+// capped stores at most a term of limit, and says that it has granted all.
+func capped(limit time.Duration, grant backendtest.Grant) backendtest.Grant {
+	return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		asked := want.TTL
+		want.TTL = min(asked, limit)
+		got, err := grant(ctx, want)
+		got.TTL = asked
+		return got, err
+	}
+}
+
+var longTermFaults = []planted{
+	{fault: "leases that end after 2 s", id: "term/default", plant: func(f *faulty) { f.acquire = capped(2*time.Second, f.acquire) }},
+	{fault: "a Wait that grants 2 s", id: "term/default", plant: func(f *faulty) { f.wait = capped(2*time.Second, f.wait) }},
+	{fault: "a batch that grants 2 s", id: "term/default", plant: func(f *faulty) { f.batch = batchOf(capped(2*time.Second, f.acquire)) }},
+	{fault: "a Renew that grants 2 s", id: "term/default", plant: func(f *faulty) {
+		f.renew = func(ctx context.Context, held backend.Lease) error {
+			held.TTL = min(held.TTL, 2*time.Second)
+			return f.Backend.Renew(ctx, held)
+		}
+	}},
+	{fault: "a Transfer that grants 2 s", id: "term/default", plant: func(f *faulty) {
+		f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+			return capped(2*time.Second, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
+				return f.Backend.Transfer(ctx, from, to)
+			})(ctx, to)
+		}
+	}},
+	{fault: "readers that end after 2 s", id: "term/default", plant: func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			if want.Reader {
+				return capped(2*time.Second, f.Backend.Acquire)(ctx, want)
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	}},
+	{fault: "leases that end after 23 hours", id: "longest/term", plant: func(f *faulty) { f.acquire = capped(23*time.Hour, f.acquire) }},
+	{fault: "rows that expire after an hour", id: "longest/term", defect: &defect{rowLife: time.Hour}},
+	{fault: "parks that end after 30 days", id: "longest/park", plant: func(f *faulty) {
+		f.park = func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+			return f.Backend.Park(ctx, held, min(d, 30*24*time.Hour), by)
+		}
+	}},
+	{fault: "a counter that expires after a week", id: "longest/idle", defect: &defect{rowLife: 7 * 24 * time.Hour, countsFromOne: true}},
+}
+
+func TestLongTermsPassByTheStoresClock(t *testing.T) {
+	for name, c := range map[string]struct {
+		h    suite.Harness
+		says string
+	}{
+		"sound":          {casHarness(""), ""},
+		"records expire": {casHarness("lets records expire"), "broken rule"},
+		"no clock":       {casHarness("has no clock"), "not checked: Faults.MoveClock ends no term"},
+		"no fault":       {suite.Harness{New: newMemory}, "not checked: set Faults.MoveClock"},
+	} {
+		for _, id := range []string{"longest/term", "longest/park"} {
+			r := recordOf(t, func(t testing.TB) {
+				leaveFirstYear()
+				suite.Check(t, suite.WithStalls(c.h, func() time.Duration { return 0 }), id)
+			})
+			held := !r.failed && !r.skipped
+			if held != (c.says == "") || !strings.Contains(r.String(), c.says) {
+				t.Errorf("%s: case %s should say %q\n%s", name, id, c.says, r)
+			}
+		}
+	}
+}
+
+// leaveFirstYear makes the suite take the time of a bubble for real.
+func leaveFirstYear() { time.Sleep(400 * 24 * time.Hour) }

@@ -1,0 +1,141 @@
+package selftest_test
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+)
+
+// storeMistakes are the mistakes that each case must find.
+var storeMistakes = map[string][]mistake{
+	"store/absent":        {"fails without a record"},
+	"store/newest":        {"has a cache", "returns the old version"},
+	"store/create":        {"overwrites on creation", "returns the database's error for a duplicate"},
+	"store/replace":       {"replaces any version"},
+	"store/self-test":     {"has a Check that fails"},
+	"store/atomic":        {"compares before it writes"},
+	"store/versions":      {"counts versions from one"},
+	"store/keys":          {"ignores the case of keys", "cuts keys", "takes keys for UTF-8"},
+	"store/records":       {"cuts records", "has three bytes for a character"},
+	"store/foreign":       {"takes its own holders for foreign"},
+	"store/clock-bounds":  {"forgets the tick of its clock", "forgets Latest", "has a clock only with a record"},
+	"store/clock-source":  {"reads the client's clock first", "reads the client's clock last", "reads the client's clock twice"},
+	"store/clock-moves":   {"reads the client's clock last"},
+	"store/entry-writes":  {"SwapEntry creates nothing", "SwapEntry writes Earliest", "SwapEntry writes Latest"},
+	"store/entry-refuses": {"SwapEntry ignores the version", "SwapEntry ignores the data", "SwapEntry ignores Earliest", "SwapEntry ignores Latest"},
+	"store/context": {"Get ignores its context", "Swap ignores its context", "Scan ignores its context", "Page ignores its context",
+		"Delete ignores its context", "DeleteBatch ignores its context", "SwapEntry ignores its context"},
+	"store/unavailable": {"Get marks no error", "Swap marks no error", "Scan marks no error", "Page marks no error",
+		"Delete marks no error", "DeleteBatch marks no error", "SwapEntry marks no error"},
+	"store/cancel":         {"Get watches only its deadline", "Swap watches only its deadline", "Page watches only its deadline"},
+	"store/own-reply":      {"reuses a connection"},
+	"store/watch-wakes":    {"Watch wakes nobody", "Watch always fails"},
+	"store/watch-context":  {"Watch ignores its context"},
+	"store/delete":         {"Delete removes nothing", "DeleteBatch removes nothing", "Delete fails without a record", "creates on replacement"},
+	"store/delete-version": {"Delete ignores the version", "DeleteBatch ignores the version", "Delete reports no conflict"},
+	"store/delete-atomic":  {"Delete compares before it removes", "DeleteBatch compares before it removes"},
+	"store/delete-batch":   {"takes only 1000 keys", "counts missing records"},
+	"store/scan-prefix": {"Scan takes the prefix for a pattern", "Page takes the prefix for a pattern",
+		"Scan ends the range with 0xff", "Page ends the range with 0xff"},
+	"store/scan-entries":   {"Scan has no clock", "Page has no clock", "Scan has no version", "Page has no version"},
+	"store/scan-serial":    {"Scan visits in parallel"},
+	"store/scan-stops":     {"Scan goes on after an error", "Scan hides the error of visit"},
+	"store/scan-reentrant": {"holds its connection during Scan", "holds a mutex during Scan"},
+	"store/scan-limit":     {"Scan has no time limit"},
+	"store/page-owned":     {"Page filters too much"},
+	"store/scan-all":       {"Scan reads one page", "Page counts an offset", "Page has cursors of one client", "Page has long cursors"},
+}
+
+// recordOf runs a case in a bubble of its own.
+func recordOf(t *testing.T, run func(testing.TB)) *recorder {
+	r := new(recorder)
+	synctest.Test(t, func(t *testing.T) {
+		r.TB = t
+		ended := make(chan struct{})
+		go func() { // which a Skip ends
+			defer close(ended)
+			run(r)
+		}()
+		<-ended
+		time.Sleep(time.Minute) // the calls that a mistake has left behind end
+	})
+	return r
+}
+
+func TestPlantedMistakesOfStores(t *testing.T) {
+	for id, rule := range suite.StoreRules() {
+		if len(storeMistakes[id]) == 0 {
+			t.Errorf("no mistake is planted that case %s must find", id)
+		}
+		for _, m := range storeMistakes[id] {
+			r := recordOf(t, func(t testing.TB) { suite.CheckStore(t, casHarness(m), id) })
+			if !strings.HasPrefix(r.firstFailure, "broken rule "+id+": "+rule) {
+				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
+			}
+		}
+	}
+}
+
+func TestSoundStoresPass(t *testing.T) {
+	for _, kind := range []mistake{"", "is no Pager, and uses Scan", "has a coarse clock", "has no clock"} {
+		for id := range suite.StoreRules() {
+			r := recordOf(t, func(t testing.TB) { suite.CheckStore(t, casHarness(kind), id) })
+			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not offered")) {
+				t.Errorf("case %s on a store that %q:\n%s", id, kind, r)
+			}
+		}
+	}
+}
+
+const storeGuestEnv = "DISTMUTEX_CONFORMANCE_STORE"
+
+func TestRunOfABrokenStore(t *testing.T) {
+	if m, ok := os.LookupEnv(storeGuestEnv); ok {
+		m, checks := strings.CutSuffix(m, " and New checks")
+		h := casHarness(mistake(m))
+		if open := h.New; checks {
+			h.New = func(t testing.TB) backend.Backend {
+				b := open(t)
+				if err := b.(casLayer).Backend.(*cas.Backend).Check(context.Background()); err != nil {
+					t.Fatal(err)
+				}
+				return b
+			}
+		}
+		suite.Run(t, h)
+		return
+	}
+	for m, once := range map[string][]string{
+		"returns the database's error for a duplicate":                {"duplicate key", "broken rule"},
+		"returns the database's error for a duplicate and New checks": {"duplicate key", "ErrConflict", "nothing was checked"},
+		"has a Check that fails":                                      {"forbidden"},
+		"Delete reports no conflict": {"broken rule", "on selftest_test.casPager: the contract is BROKEN",
+			"store        github.com/distmutex/distmutex/conformance/internal/selftest unreleased"},
+	} {
+		cmd := exec.Command(os.Args[0], "-test.run=^TestRunOfABrokenStore$")
+		cmd.Env = append(os.Environ(), storeGuestEnv+"="+m)
+		out, err := cmd.CombinedOutput()
+		for _, text := range once {
+			if n := strings.Count(string(out), text); n != 1 || err == nil || len(out) > 10_000 {
+				t.Fatalf("%s: %v, %d bytes and %d times %q; want a short failure that says it once\n%.10000s", m, err, len(out), n, text, out)
+			}
+		}
+	}
+}
+
+func TestOutputOfACaseIsBounded(t *testing.T) {
+	r := recordOf(t, func(t testing.TB) {
+		suite.Flood(t, suite.Harness{New: newMemory}, strings.Repeat("x", 20_000))
+	})
+	if out := r.String(); !r.failed || len(out) > 100_000 || !strings.Contains(out, "logged: x") || !strings.Contains(out, "failed: x") {
+		t.Errorf("failed: %v, with %d bytes", r.failed, len(out))
+	}
+}

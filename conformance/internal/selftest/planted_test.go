@@ -1,0 +1,170 @@
+package selftest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+// planted is a fault and the case that must find it.
+type planted struct {
+	fault string
+	id    string
+	plant func(*faulty)
+
+	defect *defect            // in place of plant, of a simulated store
+	flaw   *flaw              // in place of plant, of a backend that reads and then writes
+	layer  backend.Middleware // in place of plant, over a store behind a faulty link
+}
+
+func (p planted) harness() suite.Harness {
+	if p.layer != nil {
+		return suite.LayerHarness(p.layer)
+	}
+	if p.flaw != nil {
+		return twoSteps(*p.flaw)
+	}
+	if p.defect != nil {
+		return simulated(*p.defect)
+	}
+	if p.id == "share/lost" {
+		return losingGrants(p.plant)
+	}
+	return harness(p.plant)
+}
+
+func faults() []planted {
+	return slices.Concat(holdFaults, termFaults, endFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
+		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults,
+		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults)
+}
+
+func harness(fault func(*faulty)) suite.Harness {
+	open := func(t testing.TB) backend.Backend {
+		f := plant(fault)
+		if f.close != nil {
+			t.Cleanup(f.close)
+		}
+		return f
+	}
+	return suite.Harness{Around: synctest.Test, New: open, Wakes: true} // record makes the bubbles
+}
+
+func TestPlantedFaults(t *testing.T) {
+	effort.Full(t, "the suite on backends with planted faults")
+	for _, p := range faults() {
+		t.Run(strings.ReplaceAll(p.id, "/", "-")+" finds "+p.fault, func(t *testing.T) {
+			r := record(t, p.harness(), p.id)
+			if !r.failed || r.skipped {
+				t.Fatalf("case %s did not fail\n%s", p.id, r)
+			}
+			if !strings.HasPrefix(r.firstFailure, "broken rule "+p.id+": "+suite.Rule(p.id)+"\n") {
+				t.Errorf("case %s failed without its rule\n%s", p.id, r)
+			}
+		})
+	}
+}
+
+// sound is a harness with faults on which a case can pass.
+func sound(id string) suite.Harness {
+	if id == "slow/park" { // the simulated store can't park
+		return twoSteps(flaw{})
+	}
+	if id == "share/lost" { // nor share
+		return losingGrants(nil)
+	}
+	if id == "receipt/lost-reply" { // nor give receipts
+		return suite.LayerHarness(backend.NewLayer(backend.Hooks{}))
+	}
+	return simulated(defect{})
+}
+
+// The same backend without a fault passes: so it was the fault that was found.
+func TestNoFaultPlanted(t *testing.T) {
+	for _, id := range suite.IDs() {
+		h := harness(nil)
+		if suite.NeedsFaults(id) {
+			h = sound(id)
+		}
+		if r := record(t, h, id); r.failed || r.skipped {
+			t.Errorf("case %s:\n%s", id, r)
+		}
+	}
+}
+
+// A harness whose faults do nothing shows nothing, and is told so where that can be seen.
+func TestFaultsWithoutEffect(t *testing.T) {
+	h := simulated(defect{})
+	nothing := func(testing.TB, backend.Backend) func() { return func() {} }
+	h.Faults.LoseReply = func(testing.TB, backend.Backend, backend.Lease) func() bool { return func() bool { return false } }
+	h.Faults.LoseReplyAfter = func(testing.TB, backend.Backend, int) func() bool { return func() bool { return false } }
+	h.Faults.DelayAfter = h.Faults.LoseReplyAfter
+	h.Faults.Hold, h.Faults.Pause, h.Faults.Disconnect = nothing, nothing, nothing
+	h.Faults.Deny = nothing
+	others := []string{
+		"late/prompt", "late/every-request", "late/cancel", "late/own-reply",
+		"pause/prompt", "pause/cancel", "pause/own-reply", "disconnect/cancel", "denied/unmarked",
+	}
+	for _, id := range suite.IDs() {
+		if !strings.HasPrefix(id, "lost/") && !slices.Contains(others, id) {
+			continue
+		}
+		if r := record(t, h, id); !r.failed {
+			t.Errorf("case %s passes\n%s", id, r)
+		}
+	}
+}
+
+// A backend that makes keys names of files, say, fails where keys are looked at.
+func TestOddKeysFailTheirOwnCasesAlone(t *testing.T) {
+	for _, id := range suite.IDs() {
+		if suite.NeedsFaults(id) {
+			continue
+		}
+		r := record(t, harness(func(f *faulty) {
+			acquire := f.acquire
+			f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				if strings.Contains(l.Key, "/") {
+					return l, errors.New("no such directory")
+				}
+				return acquire(ctx, l)
+			}
+		}), id)
+		if want := id == "keys/any-bytes" || id == "keys/apart"; r.failed != want {
+			t.Errorf("case %s failed: %v, want %v\n%s", id, r.failed, want, r)
+		}
+	}
+}
+
+func TestEveryCaseFindsAFault(t *testing.T) {
+	for _, id := range suite.IDs() {
+		if !slices.ContainsFunc(faults(), func(p planted) bool { return p.id == id }) {
+			t.Errorf("no fault is planted that case %s must find", id)
+		}
+	}
+}
+
+func TestIDsAndRulesAreWellFormed(t *testing.T) {
+	ids := suite.IDs()
+	for i, id := range ids {
+		if slices.Index(ids, id) != i {
+			t.Errorf("id %s is used twice", id)
+		}
+		if strings.Count(id, "/") != 1 || strings.Trim(id, "abcdefghijklmnopqrstuvwxyz-/") != "" {
+			t.Errorf("id %q, want group/name in kebab-case", id)
+		}
+		if law := suite.Law(id); law < 1 || law > 16 {
+			t.Errorf("law of %s: %d", id, law)
+		}
+		if rule := suite.Rule(id); !strings.HasSuffix(rule, ".") || strings.Count(rule, ".") != 1 {
+			t.Errorf("rule of %s: %q, want one sentence", id, rule)
+		}
+	}
+}

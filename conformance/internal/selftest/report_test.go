@@ -1,0 +1,318 @@
+package selftest_test
+
+import (
+	"context"
+	"encoding/json"
+	"encoding/xml"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
+
+// guests are harnesses of others, some of which fail: TestGuest runs one in a
+// process of its own.
+var guests = map[string]suite.Harness{
+	"sound":          {New: newMemory},
+	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
+	"hides receipts": {New: newHidingReceipts},
+	"modest":         {New: newMemory, Unfenced: true},
+	"broken":         harness(skipUnknown),
+	"busy":           {New: newMemory, Progress: true},
+	"idle":           {New: newSlowToGrant, Progress: true},
+	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
+	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
+	"times 30":       timesTerms(30),
+	"times 1000":     timesTerms(1000),
+	"prolongs":       harness(prolonging),
+	"stalls":         stalling(),
+	"bad cleanup":    {New: failingCleanup},
+	"cut off":        {New: newMemory},
+	"frank":          {New: harness(endless).New, NoExpiry: true},
+	"whole":          whole(),
+	"polls":          {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
+	"no server":      {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
+	"skips some":     {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"panics":         {New: func(testing.TB) backend.Backend { panic("oops") }},
+	"skips all":      {New: skipping(func(string) bool { return true })},
+}
+
+// endless has leases that end by Release alone.
+func endless(f *faulty) {
+	f.all(func(l backend.Lease) backend.Lease {
+		if l.Validate() == nil {
+			l.TTL = backend.MaxTTL
+		}
+		return l
+	})
+	f.answered(func(want, got backend.Lease) backend.Lease {
+		got.TTL = want.TTL
+		return got
+	})
+}
+
+// prolonging starts the holder's term anew with each refusal.
+func prolonging(f *faulty) {
+	var holders sync.Map
+	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		got, err := f.Backend.Acquire(ctx, want)
+		if err == nil {
+			holders.Store(want.Key, got)
+		} else if holder, ok := holders.Load(want.Key); ok {
+			held := holder.(backend.Lease)
+			held.Start = time.Now()
+			_ = f.Backend.Renew(ctx, held)
+		}
+		return got, err
+	}
+}
+
+// stalling is a machine that stalls, on which only the cases about keys get an answer.
+func stalling() suite.Harness {
+	open := func(t testing.TB) backend.Backend {
+		return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if !strings.Contains(t.Name(), "/keys/") {
+				time.Sleep(time.Second)
+				return backend.Reply{}, backend.ErrUnavailable
+			}
+			return c.Next(ctx)
+		})
+	}
+	return suite.WithStalls(suite.Harness{New: open}, func() time.Duration { return time.Minute })
+}
+
+func around(b backend.Backend, f func(context.Context, backend.Call) (backend.Reply, error)) backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: f})(b)
+}
+
+func failingCleanup(t testing.TB) backend.Backend {
+	if strings.HasSuffix(t.Name(), "/release/frees") {
+		t.Cleanup(func() { t.Error("the client can't be closed") })
+	}
+	return memory.New(nil)
+}
+
+// whole is the harness of one server, to which all can happen that can happen to one.
+func whole() suite.Harness {
+	h := simulated(defect{})
+	h.Server = "a simulated store"
+	h.Faults.Minority, h.Faults.NotApplicable = nil, []string{"Minority"}
+	return h
+}
+
+func skipping(which func(id string) bool) func(testing.TB) backend.Backend {
+	return func(t testing.TB) backend.Backend {
+		if which(t.Name()) {
+			t.Skip("no server")
+		}
+		return memory.New(nil)
+	}
+}
+
+func TestGuest(t *testing.T) {
+	name := os.Getenv(guestEnv)
+	if name == "" {
+		t.Skip("not a test of its own: TestReportReadsLikeACertificate runs it")
+	}
+	if layer, ok := guestLayers[name]; ok {
+		conformance.RunLayer(t, layer)
+		return
+	}
+	h, ok := guests[name]
+	if !ok {
+		h = misfitGuest(name)
+	}
+	h.Around = synctest.Test
+	if name == "stopped" {
+		h = refusing(1, stopProcess)
+		h.Around = nil
+	}
+	if name == "cut off" {
+		suite.RunCutOff(t, h, "term/again")
+		return
+	}
+	suite.Run(t, h)
+}
+
+// guest runs a guest as its author would.
+func guest(t *testing.T, name string, env ...string) (output string, passed bool) {
+	t.Helper()
+	return guestCases(t, "", name, env...)
+}
+
+// guestCases runs some of its cases.
+func guestCases(t *testing.T, run, name string, env ...string) (output string, passed bool) {
+	t.Helper()
+	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$"+run, "-test.v")
+	cmd.Env = append(append(os.Environ(), guestEnv+"="+name), env...)
+	out, err := cmd.CombinedOutput()
+	return string(out), err == nil
+}
+
+func TestReportReadsLikeACertificate(t *testing.T) {
+	effort.Full(t, "the suite's report")
+	for name, want := range map[string]struct {
+		passed bool
+		lines  []string
+	}{
+		"sound": {true, []string{
+			"conformance of *memory.Backend: the contract is kept, ",
+			"cases%20checked-green)",
+			"KEPT          1 exclusion        No two holds of one key overlap",
+			"14 of 20 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
+			"NOT CHECKED  11 sick minority",
+			"KEPT         13 waking",
+			"ELSEWHERE     6 loss in time",
+			"package mutex keeps it, over any backend",
+			"with Harness.Progress the report has figures",
+			"longest      terms checked up to 24h, parks checked up to 744h",
+			"lost key     told at its Release",
+			" 0 broken, ",
+		}},
+		"whole": {true, []string{
+			"conformance of *selftest_test.conn: the contract is kept\n",
+			"server       a simulated store",
+			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, Deny, CutOff, Pause, Crash, Forget, MoveClock",
+			"lost key     not offered: Unlock and Do return nil",
+			"NOT OFFERED  16 sharing",
+			"NOT OFFERED  11 sick minority",
+			"Faults.Minority can't happen to the backend",
+			"0 broken, 0 not checked, 58 not offered, 2 not applicable; ",
+			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
+		}},
+		"polls": {true, []string{
+			"KEPT         13 waking",
+			"not offered  wake-ups, ",
+			"a Waiter that only polls: a Release wakes nobody, and the waiter has the key ",
+			"from a Release to a waiter",
+		}},
+		"no server": {false, []string{"connection refused", "nothing was checked", "the harness could not make a client: New or Peer failed"}},
+		"exempt": {true, []string{
+			"the contract is kept, without tokens, without expiry, ",
+			"NOT OFFERED   5 tokens",
+			"NOT OFFERED  10 no orphans",
+			"the backend has no expiry",
+			"not claimed, and seen to work: leases that end by themselves (the harness says NoExpiry)",
+		}},
+		"modest": {true, []string{"not claimed, and seen to work: tokens that rise (the harness says Unfenced)"}},
+		"broken": {false, []string{
+			"broken rule release/never-granted: A lease that was never granted may be released",
+			"part of law 10, no orphans; seed ",
+			"client A   acquire for 20s",
+			"the contract is BROKEN",
+			"BROKEN       10 no orphans",
+			"    release/never-granted: A lease",
+		}},
+		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
+		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
+		"bad cleanup": {false, []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
+		"cut off":     {false, []string{"INCOMPLETE, 4 of ", "cases checked: go test's -timeout left no time", "incomplete, 4 of ", "-orange)", "a longer -timeout"}},
+		"frank":       {true, []string{"kept, without expiry, ", " 0 broken, "}},
+		"skips some":  {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
+		"skips all":   {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			out, passed := guest(t, name)
+			if passed != want.passed {
+				t.Errorf("passed: %v, want %v", passed, want.passed)
+			}
+			for _, line := range want.lines {
+				if !strings.Contains(out, line) {
+					t.Errorf("it does not say %q", line)
+				}
+			}
+			if t.Failed() {
+				t.Log(out)
+			}
+		})
+	}
+}
+
+func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
+	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
+	for _, line := range []string{
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 15 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
+	} {
+		if !passed || !strings.Contains(out, line) {
+			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
+		}
+	}
+}
+
+func TestLawIsNotKeptIfFlagsLeaveACaseOut(t *testing.T) {
+	out, _ := guestCases(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
+	if !strings.Contains(out, "NOT CHECKED  16 sharing") || !strings.Contains(out, "7 of 12 cases checked") {
+		t.Errorf("want law 16 not checked, with 7 of 12 cases\n%s", out)
+	}
+}
+
+func TestPanicLeavesNoEarlierReport(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "TestGuest.txt")
+	if err := os.WriteFile(path, []byte("the contract is kept"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	guest(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
+	if text, err := os.ReadFile(path); !strings.Contains(string(text), "INCOMPLETE, nothing was checked: the run has not ended") {
+		t.Errorf("got the report %q (error: %v), want that of an unfinished run", text, err)
+	}
+}
+
+func TestReportAndPicturesAreKept(t *testing.T) {
+	dir := t.TempDir()
+	guest(t, "broken", "DISTMUTEX_CONFORMANCE_DIR="+dir, "DISTMUTEX_CONFORMANCE_SEED=7")
+	picture, err := os.Open(filepath.Join(dir, "TestGuest-release-never-granted.svg"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer picture.Close()
+	var root struct {
+		XMLName xml.Name
+		Texts   []string `xml:"text"`
+	}
+	if err := xml.NewDecoder(picture).Decode(&root); err != nil || root.XMLName.Local != "svg" ||
+		!strings.HasPrefix(root.Texts[0], "release/never-granted: A lease that was never granted") {
+		t.Errorf("the picture: %v, %+v", err, root)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "TestGuest.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r struct {
+		Backend string
+		Seed    uint64
+		Held    int
+		Broken  int
+		Laws    []struct {
+			Law    int
+			Result string
+			Cases  []struct{ ID, Rule, Result string }
+		}
+	}
+	if err := json.Unmarshal(text, &r); err != nil {
+		t.Fatal(err)
+	}
+	cases := 0
+	for _, l := range r.Laws {
+		cases += len(l.Cases)
+	}
+	if r.Backend != "*selftest_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 19 || cases != len(suite.IDs()) {
+		t.Errorf("got %s", text)
+	}
+	if l := r.Laws[9]; l.Law != 10 || l.Result != "broken" {
+		t.Errorf("law 10: got %+v", l)
+	}
+}

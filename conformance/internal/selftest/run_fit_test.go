@@ -1,0 +1,175 @@
+package selftest_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+// misfits are sound backends whose harnesses lack a field.
+var misfits = map[string]struct {
+	h     suite.Harness
+	says  string
+	fails bool                 // without the field; otherwise less is checked
+	mend  func(*suite.Harness) // nil if the result is a harness that another test runs
+}{
+	"Unfenced": {
+		h: suite.Harness{New: newUnfenced}, says: "set Harness.Unfenced", fails: true,
+		mend: func(h *suite.Harness) { h.Unfenced = true },
+	},
+	"NoExpiry": {
+		h: harness(endless), says: "set Harness.NoExpiry", fails: true,
+		mend: func(h *suite.Harness) { h.NoExpiry = true },
+	},
+	"ObservedExpiry": {
+		h: twoSteps(flaw{clockless: true, poll: 20 * time.Millisecond}), says: "set Harness.ObservedExpiry", fails: true,
+		mend: func(h *suite.Harness) { h.ObservedExpiry = true },
+	},
+	"Late": {
+		h: withTerms(func(ttl time.Duration) time.Duration { return ttl + 4500*time.Millisecond }), says: "set Harness.Late to 5s", fails: true,
+		mend: func(h *suite.Harness) { h.Late = 5 * time.Second },
+	},
+	"Term": {
+		h: withTerms(func(ttl time.Duration) time.Duration { return max(ttl, 5*time.Second) }), says: "set Harness.Term to 5s", fails: true,
+		mend: func(h *suite.Harness) { h.Term = 5 * time.Second },
+	},
+	"Peer": {
+		h: edited(whole(), func(h *suite.Harness) { h.Peer = nil }), says: "Harness.Peer",
+		mend: func(h *suite.Harness) { h.Peer = whole().Peer },
+	},
+	"Wakes": {
+		h: suite.Harness{New: newSlowToWake}, says: "Harness.Wakes",
+		mend: func(h *suite.Harness) { h.Wakes = true },
+	},
+	"NotApplicable": {
+		h: edited(whole(), func(h *suite.Harness) { h.Faults.NotApplicable = nil }), says: "Faults.NotApplicable",
+		mend: func(h *suite.Harness) { h.Faults.NotApplicable = []string{"Minority"} },
+	},
+	"Term without a unit": {
+		h: suite.Harness{New: newMemory, Term: 2}, says: "set Harness.Term to a valid term", fails: true,
+	},
+	"nil Peer": {
+		h:    suite.Harness{New: newMemory, Peer: func(testing.TB, backend.Backend) backend.Backend { return nil }},
+		says: "New or Peer failed", fails: true,
+	},
+	"unreachable backend": {h: suite.Harness{New: newUnreachable}, says: "check that the server runs", fails: true},
+	"unreachable store":   {h: suite.Harness{New: emptyStore{backend.ErrUnavailable}.open}, says: "check that the server runs", fails: true},
+	"Disconnect": {
+		h: edited(whole(), func(h *suite.Harness) {
+			h.Faults.Disconnect = func(testing.TB, backend.Backend) func() { return func() {} }
+		}), says: "Faults.Disconnect does nothing", fails: true,
+	},
+	"Pause": {
+		h: edited(whole(), func(h *suite.Harness) {
+			h.Faults.Pause = func(testing.TB, backend.Backend) func() { return func() {} }
+		}), says: "Faults.Pause does nothing", fails: true,
+		mend: func(h *suite.Harness) { h.Faults.Pause = whole().Faults.Pause },
+	},
+}
+
+func withTerms(of func(time.Duration) time.Duration) suite.Harness {
+	return harness(func(f *faulty) { f.termOf(of) })
+}
+
+func edited(h suite.Harness, edit func(*suite.Harness)) suite.Harness {
+	edit(&h)
+	return h
+}
+
+func newUnreachable(testing.TB) backend.Backend {
+	return around(memory.New(nil), func(context.Context, backend.Call) (backend.Reply, error) {
+		return backend.Reply{}, backend.ErrUnavailable
+	})
+}
+
+// emptyStore shows no record, and returns err from each call.
+type emptyStore struct{ err error }
+
+func (s emptyStore) Get(context.Context, string) (cas.Entry, error) { return cas.Entry{}, s.err }
+
+func (s emptyStore) Swap(context.Context, string, string, []byte) (string, error) { return "1", s.err }
+
+func (s emptyStore) open(t testing.TB) backend.Backend {
+	b, err := cas.New(s, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func (s emptyStore) peer(t testing.TB, _ backend.Backend) backend.Backend { return s.open(t) }
+
+// timesTerms has a store that multiplies each term.
+func timesTerms(factor time.Duration) suite.Harness {
+	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
+}
+
+// newSlowToWake has hand-overs that frequent polls could explain.
+func newSlowToWake(testing.TB) backend.Backend {
+	return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Wait {
+			defer time.Sleep(2 * time.Millisecond)
+		}
+		return c.Next(ctx)
+	})
+}
+
+// misfitGuest returns the harness of the guest "FIELD" or "FIELD mended".
+func misfitGuest(name string) suite.Harness {
+	field, mended := strings.CutSuffix(name, " mended")
+	if mended {
+		return edited(misfits[field].h, misfits[field].mend)
+	}
+	return misfits[field].h
+}
+
+// reportHead returns the first three lines of the report in the output of a guest.
+func reportHead(output string) string {
+	_, report, _ := strings.Cut(output, "conformance of ")
+	lines := strings.Split(report, "\n")
+	return strings.Join(lines[:min(3, len(lines))], "\n")
+}
+
+func TestFirstLinesNameTheFieldToSet(t *testing.T) {
+	effort.Full(t, "the suite with harnesses that lack a field")
+	for field, m := range misfits {
+		t.Run(field, func(t *testing.T) {
+			out, passed := guest(t, field)
+			if passed == m.fails || !strings.Contains(reportHead(out), m.says) || strings.Contains(out, "broken rule") {
+				t.Errorf("passed: %v, want %v, %q in the first lines, and no broken rule\n%s", passed, !m.fails, m.says, out)
+			}
+			if m.mend == nil {
+				return
+			}
+			out, passed = guest(t, field+" mended")
+			if head := reportHead(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
+				t.Errorf("the advice does not help\n%s", out)
+			}
+		})
+	}
+}
+
+func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
+	for _, name := range []string{"stranger", "other store"} {
+		out, _ := guestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
+		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportHead(out), want) {
+			t.Errorf("it does not say %q\n%s", want, out)
+		}
+	}
+}
+
+func TestWrongUnitIsTheBackendsMistake(t *testing.T) {
+	for _, name := range []string{"times 30", "times 1000"} {
+		out, passed := guestCases(t, "/^(harness|term)$/^ends$", name)
+		if head := reportHead(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
+			t.Errorf("%s passed: %v, want a broken contract and advice on the unit\n%s", name, passed, out)
+		}
+	}
+}

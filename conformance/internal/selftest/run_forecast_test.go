@@ -1,0 +1,98 @@
+package selftest_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+func distantStore(latency time.Duration) suite.Harness {
+	h := casHarness("")
+	open := h.New
+	h.New = func(t testing.TB) backend.Backend {
+		b := open(t)
+		b.(casLayer).store.latency = latency
+		return b
+	}
+	return h
+}
+
+func distantBackend(latency time.Duration) suite.Harness {
+	return simulated(defect{client: func(c *conn) backend.Backend {
+		return around(c, func(ctx context.Context, call backend.Call) (backend.Reply, error) {
+			sleep.For(ctx, latency)
+			return call.Next(ctx)
+		})
+	}})
+}
+
+// The cases run in bubbles, but do what they do in real time.
+func TestForecastIsTrue(t *testing.T) {
+	for name, c := range map[string]struct {
+		h     suite.Harness
+		level func(testing.TB, string)
+	}{
+		"slow backend":  {distantBackend(100 * time.Millisecond), effort.Full},
+		"quick backend": {distantBackend(time.Millisecond), effort.Long},
+		"slow store":    {distantStore(100 * time.Millisecond), effort.Long},
+		"quick store":   {distantStore(0), effort.Long},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.level(t, "the time that the suite announces")
+			h := suite.WithStalls(c.h, func() time.Duration { return 0 })
+			h.Around = nil
+			var announced, took time.Duration
+			recordOf(t, func(t testing.TB) {
+				leaveFirstYear()
+				h, announced = suite.Forecast(t, h)
+			})
+			for _, id := range slices.AppendSeq(suite.IDs(), maps.Keys(suite.StoreRules())) {
+				took += timeOfCase(t, h, id)
+			}
+			t.Logf("announced %v, took %v", announced, took)
+			if (took - announced).Abs() > took/4 {
+				t.Error("want them within a quarter")
+			}
+		})
+	}
+}
+
+func timeOfCase(t *testing.T, h suite.Harness, id string) (took time.Duration) {
+	check := suite.Check
+	if strings.HasPrefix(id, "store/") {
+		check = suite.CheckStore
+	}
+	r := recordOf(t, func(t testing.TB) {
+		leaveFirstYear()
+		began := time.Now()
+		defer func() { took = time.Since(began) }()
+		check(t, h, id)
+	})
+	if r.failed {
+		t.Errorf("case %s on a sound backend:\n%s", id, r)
+	}
+	return took
+}
+
+func TestAnnouncedCasesIncludeThoseOfTheStore(t *testing.T) {
+	out, _ := guestCases(t, "/^setup$", "other store")
+	if want := fmt.Sprint(len(suite.IDs())+len(suite.StoreRules()), " cases take "); !strings.Contains(out, want) {
+		t.Errorf("it does not say %q\n%s", want, out)
+	}
+}
+
+func TestVirtualForecastIncludesTheLongestCases(t *testing.T) {
+	out, _ := guestCases(t, "/^setup$", "sound")
+	if want := "plus up to 30s if the backend has a ticker"; !strings.Contains(out, want) {
+		t.Errorf("it does not say %q\n%s", want, out)
+	}
+}

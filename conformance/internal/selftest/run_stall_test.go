@@ -1,0 +1,151 @@
+package selftest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+// refusing has a backend that refuses a free key in its first trials, and calls before then.
+func refusing(trials int, before func()) suite.Harness {
+	made := 0
+	return harness(func(f *faulty) {
+		if made++; made <= trials {
+			f.acquire = func(context.Context, backend.Lease) (backend.Lease, error) {
+				before()
+				return backend.Lease{}, backend.ErrHeld
+			}
+		}
+	})
+}
+
+func TestStallAloneBreaksNoRule(t *testing.T) {
+	const minor, major = 100 * time.Millisecond, 2 * time.Second
+	for name, tc := range map[string]struct {
+		failures int
+		stalls   []time.Duration // one for each trial that is expected
+		want     string
+	}{
+		"no stall":                         {1, []time.Duration{0}, "broken"},
+		"a stall, and no failure":          {0, []time.Duration{major}, "held"},
+		"one failure in a stall":           {1, []time.Duration{minor, 0}, "held"},
+		"two failures in stalls":           {2, []time.Duration{major, minor, major}, "held"},
+		"a failure that outlasts a stall":  {2, []time.Duration{major, 0}, "broken"},
+		"failures on a busy machine":       {3, []time.Duration{minor, minor, minor}, "broken"},
+		"failures on a machine that stops": {3, []time.Duration{major, minor, minor}, "not checked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, trials := refusing(tc.failures, func() {}), 0
+			open := h.New
+			h.New = func(t testing.TB) backend.Backend { trials++; return open(t) }
+			r := record(t, suite.WithStalls(h, func() time.Duration { return tc.stalls[trials-1] }), "release/frees")
+			got := "held"
+			if r.failed {
+				got = "broken"
+			} else if r.skipped {
+				got = "not checked"
+			}
+			if got != tc.want || trials != len(tc.stalls) || strings.Contains(r.String(), "broken rule") != r.failed {
+				t.Errorf("got %s after %d trials, want %s after %d\n%s", got, trials, tc.want, len(tc.stalls), r)
+			}
+		})
+	}
+}
+
+// A backend may give up a lease whose term has passed before the grant. The case then takes a longer term.
+func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			if want.Reader && want.TTL <= 200*time.Millisecond {
+				time.Sleep(want.TTL)
+				return backend.Lease{}, errors.New("too late")
+			}
+			return f.Backend.Acquire(ctx, want)
+		}
+	})
+	for _, id := range []string{"share/dead-reader", "share/live-reader"} {
+		if r := record(t, h, id); r.failed || r.skipped {
+			t.Errorf("%s did not hold\n%s", id, r)
+		}
+	}
+}
+
+// The answer to a repeated Acquire may be the first event after the end of its own term.
+func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
+	slow := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		sleep.For(ctx, 100*time.Millisecond)
+		return c.Next(ctx)
+	})
+	h := suite.Harness{New: func(t testing.TB) backend.Backend { return slow(newMemory(t)) }}
+	for range effort.Rounds(40) {
+		if r := record(t, h, "history/lapses"); r.failed {
+			t.Fatal(r)
+		}
+	}
+}
+
+// No case reports a failure past the mechanism, and only the verdict on a history is final.
+func TestEveryCaseAllowsForStalls(t *testing.T) {
+	effort.Full(t, "the suite on backends with planted faults")
+	final, seen := 0, make(map[string]bool)
+	for _, p := range faults() {
+		if seen[p.id] && !effort.IsLong() {
+			continue
+		}
+		seen[p.id] = true
+		r := record(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), p.id)
+		switch {
+		case r.failed && (strings.Contains(r.String(), "two held the key at once") || strings.Contains(r.String(), "part of law 5")):
+			final++
+		case r.failed:
+			t.Errorf("%s: case %s failed on a machine that stalls\n%s", p.fault, p.id, r)
+		}
+	}
+	if final == 0 {
+		t.Error("a stall excused two holders")
+	}
+}
+
+// stopProcess stalls this process for a fifth of a second.
+func stopProcess() {
+	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run() // the test fails without it
+}
+
+func TestStoppedProcessIsNoticed(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("not checked: Windows has no SIGSTOP")
+	}
+	out, passed := guestCases(t, "/^release$/^frees$", "stopped")
+	for _, line := range []string{" cases take about ", "give go test -timeout ", "not counted (longest stall of the machine: ", "1 cases kept, 0 broken"} {
+		if !passed || !strings.Contains(out, line) {
+			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
+		}
+	}
+}
+
+func TestSuiteEndsBeforeGoTestsTimeOut(t *testing.T) {
+	h := suite.WithDeadline(harness(func(f *faulty) {
+		f.acquire = func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+			<-ctx.Done()
+			return backend.Lease{}, ctx.Err()
+		}
+	}), time.Now().Add(50*time.Millisecond))
+	for _, id := range []string{"release/frees", "release/repeat"} { // the time ends during the first
+		r := &recorder{TB: t}
+		r.check(h, id)
+		if r.failed || !r.skipped || !strings.Contains(r.String(), "not checked: go test's -timeout left no time") {
+			t.Errorf("case %s was not skipped for lack of time\n%s", id, r)
+		}
+	}
+}

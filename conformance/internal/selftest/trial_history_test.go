@@ -1,0 +1,31 @@
+package selftest_test
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The call that did the harm is often that of one who never held the key.
+func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
+	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // or a line about a picture follows the history
+	for id, harm := range map[string]string{
+		"release/foreign": `client B +release +nil +A\n.*client C`,
+		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *$`,
+	} {
+		all := faults()
+		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]
+		r := record(t, p.harness(), id)
+		if !regexp.MustCompile(harm).MatchString(r.log[len(r.log)-1]) {
+			t.Errorf("%s finds %s, but its history does not show %s\n%s", id, p.fault, harm, r)
+		}
+	}
+}
+
+func TestKeysThatCollideAreNamed(t *testing.T) {
+	h := harness(func(f *faulty) { f.keys(strings.ToLower) })
+	if r := record(t, h, "keys/apart"); !regexp.MustCompile(`two keys are one lock: "(.*)a" and "(.*)A"`).MatchString(r.String()) {
+		t.Errorf("keys a and A are one, and it says\n%s", r)
+	}
+}

@@ -1,0 +1,296 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var batchChecks = []check{
+	{"batch/each-key", 1, "A batch grants its free keys and refuses the held ones, and each grant is a hold like any other.", batching, batchEachKey},
+	{"batch/tokens", 5, "Each grant of a batch has a larger token than the holds before it, and reaches its own floor.", batching | fencing, batchTokens},
+	{"batch/term", 2, "Each lease of a batch lasts for its own term.", batching | expiry, batchTerm},
+	{"batch/repeat", 4, "A lease that is asked for again, alone or in a batch, is the same hold.", batching, batchRepeat},
+	{"batch/input", 15, "A bad lease fails alone, a batch of the largest size works, and a bad batch has no effect.", batching, batchInput},
+	{"batch/embedded", 1, "A type that embeds the backend does not offer its batches, which would bypass that type.", batching, batchEmbedded},
+	{"batch/cancel", 8, "If the context has ended, each lease of a batch has its error, and Release undoes it.", batching, batchCancel},
+	{"batch/probe", 3, "Probe tells free keys from held ones, shows when a key has another holder, and changes nothing.", batching, batchProbe},
+	{"batch/lost", 4, "A batch whose reply was lost is repeated or released like single calls.", batching | losing, batchLost},
+	{"batch/late", 8, "A batch that does not arrive returns when its context ends, with an unknown outcome for each lease.", batching | holding, batchLate},
+	{"batch/overtaken", 10, "A batch that arrives after the Release of its leases leaves nothing.", batching | delaying, batchOvertaken},
+}
+
+func batchEachKey(t *trial) {
+	wants := t.batches.leases(6)
+	others := make(map[int]backend.Lease)
+	for _, i := range []int{0, 3} {
+		others[i] = t.acquire(t.peer, t.batches.rival(wants[i]))
+	}
+	for i, r := range t.batches.results(wants...) {
+		other, taken := others[i]
+		if !taken {
+			t.batches.holdsAndFrees(t.batches.grantOf(wants[i], r))
+			continue
+		}
+		if !errors.Is(r.Err, backend.ErrHeld) {
+			t.Fatalf("a key of a batch that another holds: %v, want ErrHeld", r.Err)
+		}
+		t.renew(t.peer, other)
+		t.release(t.peer, other)
+		t.batches.about(other, t.free)
+	}
+}
+
+func batchTokens(t *trial) {
+	wants := t.batches.leases(4)
+	last := make([]backend.Token, len(wants))
+	for round := range 3 {
+		for i := range wants {
+			earlier := t.acquire(t.peer, t.batches.rival(wants[i]))
+			if earlier.Token <= last[i] {
+				t.Fatalf("token %d after a batch had granted %d, want a larger one", earlier.Token, last[i])
+			}
+			if i == 1 { // far ahead of any clock, so that only the counter can exceed it
+				earlier.Token += 1e9
+				earlier = t.acquire(t.peer, earlier)
+			}
+			t.release(t.peer, earlier)
+			last[i], wants[i] = earlier.Token, t.batches.rival(wants[i])
+		}
+		wants[round].Token = last[round] + 1e10
+		for i, held := range t.batches.acquireAll(wants...) {
+			if held.Token <= last[i] || held.Token < wants[i].Token || held.First != 0 && held.First <= last[i] {
+				t.Fatalf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
+			}
+			last[i] = held.Token
+			t.release(t.b, held)
+		}
+	}
+}
+
+func batchTerm(t *trial) {
+	t.terms.timed(func(term time.Duration) string {
+		wants := t.batches.leases(3)
+		wants[1].TTL = term
+		results := t.batches.results(wants...)
+		answered := time.Now()
+		if answered.Sub(wants[1].Start) > term/2 {
+			return stalled
+		}
+		brief, verdict := t.batches.grantOf(wants[1], results[1]), judged
+		t.batches.about(brief, func() {
+			if verdict = t.terms.lockedUntil(brief.Until(), term); verdict == judged {
+				sleepUntil(surelyOver(answered, term).Add(t.late + t.slack))
+				t.free()
+			}
+		})
+		for _, i := range []int{0, 2} {
+			if held := t.batches.grantOf(wants[i], results[i]); verdict == judged {
+				t.batches.about(held, func() { verdict = t.terms.refusedUntil(held.Until()) })
+			}
+		}
+		return verdict
+	})
+}
+
+func batchRepeat(t *trial) {
+	wants := t.batches.leases(3)
+	alone := t.acquire(t.b, wants[1])
+	wants[1].Owner = alone.Owner
+	first := t.batches.acquireAll(wants...)
+	if first[1].Token != alone.Token {
+		t.Errorf("repeated in a batch: token %d, want %d as the first time", first[1].Token, alone.Token)
+	}
+	for i, again := range t.batches.acquireAll(wants...) {
+		if single := t.acquire(t.b, wants[i]); again.Token != first[i].Token || single.Token != first[i].Token {
+			t.Errorf("repeated in a batch and alone: tokens %d and %d, want %d as the first time", again.Token, single.Token, first[i].Token)
+		}
+		t.batches.holdsAndFrees(first[i])
+	}
+}
+
+func batchInput(t *trial) {
+	wants := t.batches.leases(backend.MaxBatch + 1)
+	for what, bad := range map[string][]backend.Lease{
+		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.batches.rival(wants[0])},
+	} {
+		if _, err := raw(t.b).(backend.Batcher).AcquireBatch(t.ctx, bad); !errors.As(err, new(*backend.InvalidError)) {
+			t.Fatalf("AcquireBatch of %s: %v, want an *InvalidError", what, err)
+		}
+	}
+	t.batches.about(wants[0], t.free)
+
+	wants = t.batches.leases(backend.MaxBatch)
+	wants[0].Key, wants[2].Owner, wants[4].TTL = "", "", 0
+	results := t.batches.results(wants...)
+	for i, r := range results {
+		if i != 0 && i != 2 && i != 4 {
+			t.batches.grantOf(wants[i], r)
+		} else if !errors.As(r.Err, new(*backend.InvalidError)) {
+			t.Errorf("a lease of a batch that is not valid: %v, want an *InvalidError", r.Err)
+		}
+	}
+	t.batches.about(wants[len(wants)-1], func() { t.refused(t.peer) })
+}
+
+func batchEmbedded(t *trial) {
+	type both interface {
+		backend.Backend
+		backend.Batcher
+	}
+	if layer := (&struct{ both }{raw(t.b).(both)}); backend.Resolve(layer).CanBatch() {
+		t.Errorf("Batches returns true for a type that embeds the backend, want true only if self is the receiver")
+	}
+}
+
+func batchCancel(t *trial) {
+	for want, ctx := range deadContexts(t) {
+		wants := t.batches.leases(3)
+		results, err := t.batches.send(ctx, wants)
+		t.batches.wantResults(err)
+		for i, r := range results {
+			if !errors.Is(r.Err, want) {
+				t.Errorf("a lease of a batch: %v, want %v", r.Err, want)
+			}
+			t.undo(t.b, wants[i])
+			t.batches.about(wants[i], t.free)
+		}
+		if _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("Probe: %v, want %v", err, want)
+		}
+	}
+}
+
+func batchProbe(t *trial) {
+	keys := make([]string, backend.MaxProbe)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("{%s}%d", t.key, i) // a store with shards can keep them together
+	}
+	last := len(keys) - 1
+	heldAre := func(held ...int) func([]backend.Stamp) bool {
+		return func(stamps []backend.Stamp) bool {
+			for i, stamp := range stamps {
+				if (stamp != 0) != slices.Contains(held, i) {
+					return false
+				}
+			}
+			return true
+		}
+	}
+	take := func(i int) backend.Lease { return t.acquire(t.b, t.batches.rival(backend.Lease{Key: keys[i]})) }
+
+	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
+	kept, passed := take(1), take(last)
+	var before []backend.Stamp // seen twice in a row, since a quorum guesses while a node is slow
+	t.batches.probeUntil(keys, "zero for all keys but the second and the last, and the same stamps each time", func(now []backend.Stamp) bool {
+		settled := slices.Equal(now, before)
+		before = slices.Clone(now)
+		return settled && heldAre(1, last)(now)
+	})
+	t.renew(t.b, kept)
+	t.release(t.b, passed)
+	t.batches.probeUntil(keys, "zero for the last key, which was released", heldAre(1))
+	passed = take(last)
+	t.batches.probeUntil(keys, "the second stamp as before its renewal, and a new one for the next holder of the last key", func(now []backend.Stamp) bool {
+		return heldAre(1, last)(now) && now[1] == before[1] && now[last] != before[last]
+	})
+	t.batches.holdsAndFrees(kept)
+	t.batches.holdsAndFrees(passed)
+	t.batches.about(backend.Lease{Key: keys[0]}, t.free)
+}
+
+func batchLost(t *trial) {
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	t.faults.loseReply(t.b, wants[1])
+	for i, held := range t.batches.acquireAll(wants...) {
+		if again := t.acquire(t.b, wants[i]); again.Token != held.Token {
+			t.Errorf("repeated: token %d, want %d as the first time", again.Token, held.Token)
+		}
+		t.batches.holdsAndFrees(held)
+	}
+
+	wants = t.batches.leases(3)
+	t.faults.loseReply(t.b, wants[1])
+	results, err := t.batches.send(t.ctx, wants)
+	t.batches.wantResults(err)
+	for i, r := range results {
+		if backend.IsDefinite(r.Err) || backend.Unsent(r.Err) && i == 1 {
+			t.Errorf("a free key of a batch whose reply was lost: %v, want a grant or an unknown outcome that is not Unsent", r.Err)
+		}
+		t.undo(t.b, wants[i])
+		t.batches.about(wants[i], t.free)
+	}
+}
+
+func batchLate(t *trial) {
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	deliver := t.faults.holdBack(t.b)
+	ctx, cancel := context.WithTimeout(t.ctx, briefly)
+	defer cancel()
+	var results []backend.Result
+	t.batches.wantResults(t.faults.returns("AcquireBatch", func() (err error) {
+		results, err = t.batches.send(ctx, wants)
+		return err
+	}, deliver))
+	for _, r := range results {
+		t.faults.answersNothing("a lease of a batch that nobody answers", t.b, r.Err)
+	}
+	ctx, cancel = context.WithTimeout(t.ctx, briefly)
+	defer cancel()
+	err := t.faults.returns("Probe", func() error { _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
+	if !errors.Is(err, errors.ErrUnsupported) {
+		t.faults.answersNothing("Probe that nobody answers", t.b, err)
+	}
+	deliver()
+	for _, want := range wants {
+		t.undo(t.b, want)
+	}
+	time.Sleep(briefly) // for what is still on its way
+	t.faults.recovered()
+	for _, want := range wants {
+		t.batches.about(want, t.free)
+	}
+}
+
+func batchOvertaken(t *trial) {
+	t.batches.warmUp()
+	wants := t.batches.leases(3)
+	t.faults.recordOf("a request is late, of", wants[1].Owner)
+	deliver := t.h.Faults.Delay(t.TB, raw(t.b), wants[1])
+	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly)
+	defer cancel()
+	_, err := t.batches.send(ctx, wants)
+
+	// A backend whose Release waits until the batch has arrived is correct too.
+	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	defer cancel()
+	unreleased := slices.Clone(wants)
+	for ; err == nil && len(unreleased) > 0 && patient.Err() == nil; time.Sleep(briefly) {
+		unreleased = slices.DeleteFunc(unreleased, func(want backend.Lease) bool {
+			ctx, cancel := context.WithTimeout(patient, soon)
+			defer cancel()
+			return t.b.Release(ctx, want) == nil
+		})
+	}
+	delayed := deliver()
+	if t.batches.wantResults(err); !delayed {
+		t.harnessFailed("Faults.Delay has kept no request back")
+	}
+	t.faults.record("what was late arrives")
+	for _, want := range unreleased {
+		t.undo(t.b, want)
+	}
+	time.Sleep(briefly)
+	for _, want := range wants {
+		t.batches.about(want, t.free)
+	}
+	if len(unreleased) == len(wants) {
+		t.notChecked(fmt.Sprintf("no Release returned nil for %v while the batch was on its way", waitLimit))
+	}
+}

@@ -1,0 +1,45 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var deniedChecks = []check{
+	{"denied/unmarked", 12, "An error that somebody has to fix is neither ErrUnavailable nor ErrHeld, so Lock returns it.", denying, deniedUnmarked},
+}
+
+func deniedUnmarked(t *trial) {
+	t.faults.worksAgain() // so that no earlier outage is still remembered
+	t.faults.during("the store denies the client's requests", t.h.Faults.Deny, t.b)
+	for _, verb := range []string{"Acquire", "Wait"} {
+		call := verbsOf(t.b)[verb]
+		if call == nil {
+			continue
+		}
+		err := deniedCall(t, call)
+		// A client may doubt a sudden denial for a while, since some servers deny everything while they start.
+		for end := time.Now().Add(recovery); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
+			time.Sleep(10 * briefly)
+			err = deniedCall(t, call)
+		}
+		switch {
+		case err == nil && verb == "Acquire":
+			t.eitherFailed("Faults.Deny does nothing, or its error is dropped: an Acquire was granted")
+		case errors.Is(err, backend.ErrUnavailable), errors.Is(err, backend.ErrHeld):
+			t.Fatalf("%s that the store denies: %v. Lock would wait for ever; mark only errors that pass by themselves", verb, err)
+		}
+	}
+}
+
+// deniedCall has a deadline, since a layer may repeat the call.
+func deniedCall(t *trial, call func(context.Context, backend.Lease) error) error {
+	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	defer cancel()
+	want := t.lease(long)
+	t.note(want)
+	return call(ctx, want)
+}

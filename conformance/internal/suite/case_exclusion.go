@@ -1,0 +1,171 @@
+package suite
+
+import (
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var exclusionChecks = []check{
+	{"exclusion/one-holder", 1, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", 0, exclusionOneHolder},
+	{"exclusion/simultaneous", 1, "Of many callers that ask for a free key at the same time, at most one is granted it.", 0, exclusionSimultaneous},
+	{"exclusion/somebody", 10, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", 0, exclusionSomebody},
+	{"exclusion/contention", 1, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", 0, exclusionContention},
+	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", expiry, exclusionAbandoned},
+	{"exclusion/many-keys", 1, "Holders of different keys do not disturb each other, whatever goes on at the same time.", 0, exclusionManyKeys},
+}
+
+func exclusionOneHolder(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	t.refused(t.b)
+	t.refused(t.peer)
+	t.refused(t.peer) // a refusal opens nothing
+	t.renew(t.b, held)
+}
+
+func exclusionSimultaneous(t *trial) {
+	for range 10 {
+		t.key += "'"
+		grants := make(chan backend.Lease, 8)
+		var wg sync.WaitGroup
+		for i := range cap(grants) {
+			b := []backend.Backend{t.b, t.peer}[i%2]
+			wg.Go(func() {
+				if got, err := t.tryAcquire(b, t.lease(long)); err == nil {
+					grants <- got
+				} else if !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
+				}
+			})
+		}
+		wg.Wait()
+		if n := len(grants); n > 1 {
+			t.Fatalf("%d of %d were granted the key at the same time", n, cap(grants))
+		}
+	}
+}
+
+// most is how often callers that ask at the same time may get in each other's way.
+const most = 6
+
+// Each is right to refuse where another asks as well, if nobody has the key then.
+func exclusionSomebody(t *trial) {
+	for range often(t, 10) {
+		t.key += "'"
+		var won atomic.Bool
+		var wg sync.WaitGroup
+		for i := range 8 {
+			b := []backend.Backend{t.b, t.peer}[i%2]
+			wg.Go(func() {
+				for n := range most {
+					began := time.Now()
+					_, err := t.tryAcquire(b, t.lease(long))
+					if err == nil {
+						won.Store(true)
+					}
+					if !errors.Is(err, backend.ErrSplit) {
+						return
+					}
+					took := max(time.Since(began), time.Millisecond)
+					time.Sleep(rand.N(took << n))
+				}
+			})
+		}
+		wg.Wait()
+		if !won.Load() {
+			t.Fatalf("8 asked for a free key at the same time, and all were refused: nobody has it. " +
+				"ErrHeld says that another has the key; where several each got a part of it, the answer is ErrSplit, and the parts are given back")
+		}
+	}
+}
+
+func exclusionContention(t *trial) {
+	var wg sync.WaitGroup
+	for i := range 6 {
+		b := []backend.Backend{t.b, t.peer}[i%2]
+		wg.Go(func() {
+			for n := 0; n < 5 && t.ctx.Err() == nil; {
+				// With a wait and without one, as callers mix.
+				time.Sleep(rand.N(3 * time.Millisecond))
+				got, err := t.tryAcquire(b, t.lease(long))
+				switch {
+				case err == nil:
+					time.Sleep(rand.N(time.Millisecond))
+					if err := t.tryRelease(b, got); err != nil {
+						t.Errorf("Release by the holder: %v, want nil", err)
+					}
+					n++
+				case !errors.Is(err, backend.ErrHeld):
+					t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if t.ctx.Err() != nil {
+		t.Errorf("not every caller had held the key when the time was up")
+	}
+	judgeHistory(t)
+}
+
+func exclusionAbandoned(t *trial) {
+	var wg sync.WaitGroup
+	for i := range 4 {
+		b := []backend.Backend{t.b, t.peer}[i%2]
+		wg.Go(func() {
+			for n := 0; n < 4 && t.ctx.Err() == nil; {
+				time.Sleep(rand.N(3 * time.Millisecond))
+				want := t.lease(t.short)
+				got, err := t.tryAcquire(b, want)
+				if err != nil {
+					if !errors.Is(err, backend.ErrHeld) {
+						t.undo(b, want) // it came too late for so short a term
+					}
+					continue
+				}
+				if n++; n%2 == 0 {
+					continue // not heard of again
+				}
+				time.Sleep(rand.N(t.short / 4))
+				_ = b.Release(t.ctx, got) // lost, if the machine stalled
+			}
+		})
+	}
+	wg.Wait()
+	if t.ctx.Err() != nil {
+		t.Errorf("not every caller had held the key when the time was up")
+	}
+	judgeHistory(t)
+}
+
+func exclusionManyKeys(t *trial) {
+	var wg sync.WaitGroup
+	for range 8 {
+		want := t.lease(long)
+		want.Key += want.Owner
+		wg.Go(func() {
+			for range 10 {
+				want.Owner += "'"
+				want.Start = time.Now()
+				got, err := t.tryAcquire(t.b, want)
+				time.Sleep(rand.N(time.Millisecond))
+				if err == nil {
+					err = t.persist(func() error { return t.b.Renew(t.ctx, got) })
+				}
+				if err == nil {
+					err = t.tryRelease(t.b, got)
+				}
+				if err != nil {
+					t.Errorf("a cycle on a key of one's own: %v, want nil", err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,84 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var inputChecks = []check{
+	{"input/key", 15, "A key that is empty, too long or has a NUL is refused by every verb, with an InvalidError of Key.", 0, inputKey},
+	{"input/owner", 15, "An empty owner is refused by every verb, with an InvalidError of Owner, and leaves nothing.", 0, inputOwner},
+	{"input/ttl", 15, "A term that is out of bounds or not in whole milliseconds is refused by every verb, with an InvalidError of TTL, and leaves nothing.", 0, inputTTL},
+	{"input/token", 15, "A token that is negative or above MaxToken is refused by every verb, with an InvalidError of Token, and leaves nothing.", 0, inputToken},
+}
+
+// wantInvalid checks that every verb refuses l for its field.
+func wantInvalid(t *trial, l backend.Lease, field, value string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	defer cancel()
+	for verb, call := range verbsOf(t.b) {
+		err := call(ctx, l)
+		var invalid *backend.InvalidError
+		if !errors.As(err, &invalid) || invalid.Field != field {
+			t.Errorf("%s with %s %q: %v, want an InvalidError of %s", verb, field, value, err, field)
+		}
+		if errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
+			t.Errorf("%s with %s %q: %v, which says that it is contention or loss", verb, field, value, err)
+		}
+		if err == nil {
+			_ = t.b.Release(ctx, l)
+		}
+	}
+}
+
+func inputKey(t *trial) {
+	for _, key := range []string{"", "\x00", t.key + "\x00", t.key + "\x00a", strings.Repeat("k", backend.MaxKey+1), strings.Repeat("k", 10_000)} {
+		l := t.lease(long)
+		l.Key = key
+		wantInvalid(t, l, "Key", key[:min(len(key), 100)])
+	}
+	t.free()
+}
+
+// wantInvalidOf spoils an attempt at a free key, then the holder's lease.
+func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
+	t.Helper()
+	bad := t.lease(long)
+	spoil(&bad)
+	wantInvalid(t, bad, field, value)
+	t.free()
+
+	held := t.acquire(t.b, t.lease(long))
+	bad = held
+	spoil(&bad)
+	wantInvalid(t, bad, field, value)
+	t.holds(held)
+	t.release(t.b, held)
+	t.free()
+}
+
+func inputOwner(t *trial) {
+	wantInvalidOf(t, "Owner", "", func(l *backend.Lease) { l.Owner = "" })
+}
+
+func inputTTL(t *trial) {
+	for _, ttl := range []time.Duration{
+		0, -1, 1, math.MinInt64, -time.Second, time.Microsecond, time.Millisecond, backend.MinTTL - 1, backend.MinTTL + 1,
+		time.Second + time.Microsecond, backend.MaxTTL + 1, backend.MaxTTL + time.Millisecond, math.MaxInt64,
+	} {
+		wantInvalidOf(t, "TTL", ttl.String(), func(l *backend.Lease) { l.TTL = ttl })
+	}
+}
+
+func inputToken(t *trial) {
+	for _, token := range []backend.Token{-1, math.MinInt64, backend.MaxToken + 1, math.MaxInt64} {
+		wantInvalidOf(t, "Token", fmt.Sprint(token), func(l *backend.Lease) { l.Token = token })
+	}
+}

@@ -1,0 +1,83 @@
+package suite
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
+)
+
+var keysChecks = []check{
+	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
+	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
+}
+
+func keysAnyBytes(t *trial) {
+	for _, key := range oddkeys.Containing(t.key) {
+		want := t.lease(long)
+		want.Key = key
+		got := t.acquire(t.b, want)
+		if got.Key != key || got.Owner != want.Owner {
+			t.Errorf("Acquire of %q: key %q and owner, want both as asked", key, got.Key)
+		}
+		t.renew(t.b, got)
+		t.release(t.b, got)
+	}
+}
+
+func keysApart(t *trial) {
+	var all []backend.Lease
+	for _, key := range oddkeys.Containing(t.key) {
+		want := t.lease(long)
+		want.Key = key
+		got, err := t.tryAcquire(t.b, want)
+		if errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("two keys are one lock: %s", collision(t, key, all))
+		}
+		if err != nil {
+			t.Fatalf("Acquire of %q beside %d other keys: %v, want a grant", key, len(all), err)
+		}
+		all = append(all, got)
+	}
+	// A lease that is lost after its term proves nothing.
+	judge := func(call string, held backend.Lease, err error) {
+		t.Helper()
+		if errors.Is(err, backend.ErrLost) && held.Ended(time.Now()) {
+			t.notChecked("the calls were so slow that a term ended")
+		}
+		if err != nil {
+			t.Fatalf("%s by the holder: %v, want nil", call, err)
+		}
+	}
+	for i, held := range all {
+		if i > 0 { // the last Release has not harmed it
+			renewed := held
+			renewed.Start = time.Now()
+			judge("Renew", held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+			held = renewed
+		}
+		judge("Release", held, t.tryRelease(t.b, held))
+	}
+}
+
+// collision names a key that was refused, and the one by whose release it can be had.
+func collision(t *trial, key string, all []backend.Lease) string {
+	name := func(key string) string {
+		if len(key) > 200 {
+			return fmt.Sprintf("%d bytes that end with %q", len(key), key[len(key)-5:])
+		}
+		return strconv.Quote(key)
+	}
+	for _, held := range all {
+		_ = t.tryRelease(t.b, held)
+		want := t.lease(long)
+		want.Key = key
+		if _, err := t.tryAcquire(t.b, want); err == nil {
+			return name(held.Key) + " and " + name(key)
+		}
+	}
+	return name(key) + " and another"
+}

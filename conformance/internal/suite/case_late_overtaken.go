@@ -1,0 +1,98 @@
+package suite
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// lateAcquire is an Acquire that arrives last.
+type lateAcquire struct {
+	what    string
+	want    backend.Lease
+	repeat  bool // it is sent again, and granted, before the Release
+	told    bool // the Release returned nil before it arrived
+	deliver func() bool
+}
+
+// An Acquire can be late by as long as a connection takes to notice that it is dead. By then its
+// caller has given up, or has got the key by a repeated call and released it.
+func lateOvertaken(t *trial) {
+	key := t.key
+	all := []*lateAcquire{
+		{what: "a key that nobody had held"}, {what: "a key that others had held"},
+		{what: "a key that its owner got by a repeated call", repeat: true},
+	}
+	var wg sync.WaitGroup
+	for i, s := range all {
+		// A Delay that knows no protocol hits the client's next request. That has to be the Acquire,
+		// and not the handshake of a new connection.
+		t.key = key + "-connect"
+		t.release(t.b, t.acquire(t.b, t.lease(long)))
+
+		t.key = key + []string{"", "'", "''"}[i]
+		if i == 1 {
+			t.release(t.peer, t.acquire(t.peer, t.lease(long)))
+		}
+		s.want = t.lease(long)
+		t.note(s.want)
+		t.faults.recordOf("a request is late, of", s.want.Owner)
+		s.deliver = t.h.Faults.Delay(t.TB, raw(t.b), s.want)
+		overtook := make(chan struct{})
+		wg.Go(func() { defer close(overtook); overtakes(t, s) })
+		select {
+		case <-overtook:
+		case <-time.After(soon): // its Release waits for the late request
+		}
+	}
+	wg.Wait()
+	for _, s := range all {
+		if !s.deliver() {
+			t.harnessFailed("Faults.Delay has kept no request back")
+		}
+		t.faults.record("what was late arrives")
+		if !s.told {
+			t.undo(t.b, s.want)
+		}
+	}
+	time.Sleep(briefly)
+	for _, s := range all {
+		t.key = s.want.Key
+		if _, err := t.soonFree(); err != nil {
+			t.Fatalf("a Release returned nil, then an Acquire of its owner arrived late, for %s: now the key is not free (%v). "+
+				"A Release has to leave a mark of its owner, which every Acquire looks at in the step in which it takes the key", s.what, err)
+		}
+	}
+	if !slices.ContainsFunc(all, func(s *lateAcquire) bool { return s.told }) {
+		t.notChecked(fmt.Sprintf("no Release returned nil for %v while an Acquire of its owner was on its way", waitLimit))
+	}
+}
+
+// overtakes releases the attempt after its first request got no answer. A backend whose Release
+// waits until that request has arrived is correct too.
+func overtakes(t *trial, s *lateAcquire) {
+	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly) // it may have to connect first
+	defer cancel()
+	held := s.want
+	got, err := t.b.Acquire(ctx, s.want)
+	if err == nil { // by a repeat of the client's own, if the first was kept back
+		held = got
+	}
+	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	defer cancel()
+	if s.repeat && err != nil {
+		if got, err := t.b.Acquire(patient, s.want); err == nil {
+			held = got
+		}
+	}
+	for !s.told && patient.Err() == nil {
+		ctx, cancel := context.WithTimeout(patient, soon)
+		s.told = t.b.Release(ctx, held) == nil
+		cancel()
+		time.Sleep(briefly)
+	}
+}

@@ -1,0 +1,150 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// lateScene is a verb and the Release after it, of which one request is late.
+type lateScene struct {
+	what   string
+	used   bool // another owner has held the key before
+	renew  bool // the verb is a Renew, not an Acquire
+	repeat bool // a verb that fails is repeated
+	taken  bool // another owner holds the key when the request arrives
+}
+
+var lateScenes = []lateScene{
+	{what: "an Acquire of a new key"},
+	{what: "a repeated Acquire", used: true, repeat: true},
+	{what: "an Acquire", used: true, taken: true},
+	{what: "a Renew", renew: true},
+	{what: "a Renew", renew: true, taken: true},
+}
+
+// lateEveryRequest delays the first request of a verb, then the second, and so on until it hits none.
+func lateEveryRequest(t *trial) {
+	reach := mostAnswers
+	if t.h.Faults.DelayAfter == nil {
+		if reach = 1; t.h.Faults.Hold != nil {
+			reach = 2
+		}
+	}
+	key := t.key
+	for i, scene := range lateScenes {
+		for answers := range reach {
+			t.key = fmt.Sprint(key, ".", i, ".", answers)
+			hit := playLate(t, scene, answers)
+			if !hit && answers == 0 {
+				t.harnessFailed("the harness kept no request back")
+			}
+			if !hit {
+				break
+			}
+		}
+	}
+	if t.h.Faults.DelayAfter == nil {
+		t.end(report.NeedsField("Faults.DelayAfter"))
+	}
+}
+
+// playLate plays a scene in which the request after that many answers is late, and reports whether
+// there was one.
+func playLate(t *trial, scene lateScene, answers int) (hit bool) {
+	t.Helper()
+	if scene.used {
+		t.release(t.peer, t.acquire(t.peer, t.lease(long)))
+	}
+	held := t.lease(long)
+	t.note(held)
+	if scene.renew {
+		held = t.acquire(t.b, held)
+	}
+	var err error
+	verb := func() {
+		ctx, cancel := context.WithTimeout(t.ctx, 10*briefly)
+		defer cancel()
+		if scene.renew {
+			err = t.b.Renew(ctx, held)
+			return
+		}
+		var got backend.Lease
+		if got, err = t.b.Acquire(ctx, held); err == nil {
+			held = got
+		}
+	}
+	deliver := delayDuring(t, verb, held, answers)
+	if scene.repeat && t.unknown(err) {
+		verb()
+	}
+	if !releaseAnswered(t, held) { // it may wait for the late request, which is right too
+		deliver()
+		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", waitLimit))
+	}
+	var next backend.Lease
+	if scene.taken {
+		next = t.soonAcquired(t.peer)
+	}
+	hit = deliver()
+	t.faults.record("the late request arrives")
+	time.Sleep(briefly)
+
+	harm := fmt.Sprintf("request %d of %s and its Release arrived after the Release was answered", answers+1, scene.what)
+	if scene.taken {
+		if err := t.persist(func() error { return t.peer.Renew(t.ctx, next) }); err != nil {
+			t.Fatalf("%s: now the next holder's Renew fails (%v). Each write has to be conditional on what was read", harm, err)
+		}
+		t.release(t.peer, next)
+	}
+	if _, err := t.soonFree(); err != nil {
+		t.Fatalf("%s: now the key is not free (%v). Before it answers, a Release has to make every write of its owner fail that may still arrive", harm, err)
+	}
+	t.faults.recovered()
+	return hit
+}
+
+// delayDuring calls verb, and keeps back the client's request that follows that many answers.
+func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver func() bool) {
+	t.faults.recordOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
+	switch f := t.h.Faults; {
+	case f.DelayAfter != nil:
+		deliver = f.DelayAfter(t.TB, raw(t.b), answers)
+		verb()
+	case answers == 0:
+		deliver = f.Delay(t.TB, raw(t.b), l)
+		verb()
+	default: // Delay hits the second request if it begins while the first is held back
+		pass := t.faults.holdBack(t.b)
+		returned := make(chan struct{})
+		go func() { defer close(returned); verb() }()
+		time.Sleep(briefly)
+		deliver = f.Delay(t.TB, raw(t.b), l)
+		pass()
+		<-returned
+	}
+	deliver = sync.OnceValue(deliver)
+	t.atEnd = append(t.atEnd, func() { deliver() })
+	return deliver
+}
+
+// releaseAnswered repeats a Release until it is answered, and reports whether it was in time.
+func releaseAnswered(t *trial, held backend.Lease) bool {
+	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	defer cancel()
+	for limit := 10 * briefly; patient.Err() == nil; limit = min(2*limit, soon) {
+		ctx, cancel := context.WithTimeout(patient, limit)
+		err := t.b.Release(ctx, held)
+		cancel()
+		if err == nil || errors.Is(err, backend.ErrLost) {
+			return true
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return false
+}

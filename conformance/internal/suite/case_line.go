@@ -1,0 +1,73 @@
+package suite
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// The cases of the queue of waiters. Their ids call it a line, and ids never change.
+var queueChecks = []check{
+	{"line/many", 13, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", waiting, queueMany},
+	{"line/hand-over", 13, "A key goes back and forth between two waiters without either being forgotten.", waiting, queueHandOver},
+	{"line/cancelled-head", 13, "A waiter that gave up does not keep the key from those behind it.", waiting, queueCancelledHead},
+	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", waiting | expiry, queueDeadHead},
+}
+
+func queueMany(t *trial) { takeTurns(t, 8, 3) }
+
+func queueHandOver(t *trial) { takeTurns(t, 2, 20) }
+
+// takeTurns has some waiters take turns.
+func takeTurns(t *trial, waiters, each int) {
+	var wg sync.WaitGroup
+	for i := range waiters {
+		b := []backend.Backend{t.b, t.peer}[i%2]
+		wg.Go(func() {
+			for n := range each {
+				got, err := t.waiters.lock(t.ctx, b, long, 0)
+				if err != nil {
+					t.Errorf("a waiter had held the key %d times of %d when the time was up: %v", n, each, err)
+					return
+				}
+				time.Sleep(time.Millisecond)
+				if err := t.tryRelease(b, got); err != nil {
+					t.Errorf("Release by the holder: %v, want nil", err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	judgeHistory(t)
+}
+
+func queueCancelledHead(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	ctx, cancel := context.WithCancel(t.ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { _, _ = t.waiters.lock(ctx, t.peer, long, 0) })
+	time.Sleep(50 * time.Millisecond)
+	second := t.waiters.queue(t.b, long, 0)
+	cancel()
+	wg.Wait() // gone, and its queue entry released
+	t.release(t.b, held)
+	t.release(t.b, t.waiters.served(second, waitLimit))
+	t.free()
+}
+
+func queueDeadHead(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	ctx, cancel := context.WithCancel(t.ctx)
+	dead := t.lease(time.Second)
+	var wg sync.WaitGroup
+	wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
+	time.Sleep(50 * time.Millisecond)
+	second := t.waiters.queue(t.b, long, 0)
+	cancel() // and no Release follows, as if its process had died
+	t.release(t.b, held)
+	wg.Wait()
+	t.release(t.b, t.waiters.served(second, dead.TTL+t.late+waitLimit))
+	t.free()
+}

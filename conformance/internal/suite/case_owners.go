@@ -1,0 +1,53 @@
+package suite
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var ownersChecks = []check{
+	{"owners/whole", 3, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", 0, ownersWhole},
+}
+
+func ownersWhole(t *trial) {
+	for i := range alike {
+		// Each with the first, and with the next.
+		unlike(t, alike[i], alike[(i+1)%len(alike)])
+		if i > 1 {
+			unlike(t, alike[0], alike[i])
+			unlike(t, alike[i], alike[0])
+		}
+	}
+}
+
+// alike are owners that some comparison may take for each other. The # stands
+// for what makes the owners of one attempt unique.
+var alike = []string{
+	"#worker-1", "#worker-10", "#worker-", "#WORKER-1", "#worker-1 ", "#worker-1\n", "#worker-1\x00", "#worker-1\x00a",
+	"#worker-*", "#worker-?", "#.*", "#%", "1#", "01#", "1.0#", " 1#", "#\xff", "#\xfe", "#\xc3\xa4",
+	"#" + strings.Repeat("x", 300), "#" + strings.Repeat("x", 301),
+}
+
+// unlike checks that other is not taken for the holder.
+func unlike(t *trial, owner, other string) {
+	t.Helper()
+	t.key += "'"
+	mine := t.lease(long)
+	unique := strings.NewReplacer("#", mine.Owner)
+	mine.Owner = unique.Replace(owner)
+	mine, err := t.tryAcquire(t.b, mine)
+	if err != nil {
+		t.Fatalf("Acquire of a free key by the owner %q (# stands for random letters): %v, want a grant, as an owner is any bytes", owner, err)
+	}
+	theirs := mine
+	theirs.Owner = unique.Replace(other)
+	if _, err := t.tryAcquire(t.peer, theirs); !errors.Is(err, backend.ErrHeld) {
+		t.Errorf("Acquire by the owner %q while %q holds: %v, want ErrHeld", other, owner, err)
+	}
+	t.lost("Renew by a similar owner", func() error { return t.peer.Renew(t.ctx, theirs) })
+	t.lostRelease("by a similar owner", t.peer, theirs)
+	t.renew(t.b, mine)
+	t.release(t.b, mine)
+}

@@ -1,0 +1,60 @@
+package suite
+
+import (
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// A backend that reads a lease, works out the rest of its term and writes that back loses the time
+// that the reply took.
+var slowChecks = []check{
+	{"slow/repeat", 1, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", slowing | expiry, slowRepeat},
+	{"slow/park", 1, "A Renew never shortens a park, however slow its replies are.", slowing | parking | expiry, slowPark},
+}
+
+func slowRepeat(t *trial) {
+	t.terms.timed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.lease(4*term))
+		if !ok {
+			return stalled
+		}
+		again := held
+		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
+		slowly(t, held.TTL/8, func() {
+			again.Start = time.Now()
+			_, _ = t.b.Acquire(t.ctx, again) // the answer may come too late for so short a term
+		})
+		return t.terms.lockedUntil(held.Until(), term)
+	})
+}
+
+func slowPark(t *trial) {
+	t.terms.timed(func(term time.Duration) string {
+		held, until, ok := t.parks.parked(term, 4*term)
+		if !ok {
+			return stalled
+		}
+		slowly(t, term/2, func() {
+			held.Start = time.Now()
+			_ = t.b.Renew(t.ctx, held)
+		})
+		return t.terms.lockedUntil(until, term)
+	})
+}
+
+// slowly makes a call whose first replies are each late by a time.
+func slowly(t *trial, by time.Duration, call func()) {
+	restore := t.faults.during("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
+		return t.h.Faults.Slow(tb, b, by)
+	}, t.b)
+	returned := make(chan struct{})
+	go func() { defer close(returned); call() }()
+	select {
+	case <-returned:
+	case <-time.After(7 * by / 2): // a verb of many requests would use up the term
+	}
+	restore()
+	<-returned
+}

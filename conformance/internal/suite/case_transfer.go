@@ -1,0 +1,62 @@
+package suite
+
+import (
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+var transferChecks = []check{
+	{"transfer/holder", 3, "A Transfer gives the key to another owner with a larger token, and every call of the previous owner fails.", transferring, transferHolder},
+	{"transfer/once", 4, "A Transfer sent twice has the effect of one, and no other Transfer of the same lease succeeds.", transferring, transferOnce},
+}
+
+func mustTransfer(t *trial, from, to backend.Lease) backend.Lease {
+	t.Helper()
+	got, err := transfer(t, from, to)
+	if err != nil {
+		t.Fatalf("Transfer by a caller that knows the owner: %v, want a grant", err)
+	}
+	return got
+}
+
+func transferHolder(t *trial) {
+	want := t.lease(long)
+	held := t.acquire(t.b, want)
+	next := mustTransfer(t, held, t.lease(long))
+	if next.Token <= held.Token && !t.unfenced {
+		t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
+	}
+	t.lost("Renew by the previous holder", func() error { return t.b.Renew(t.ctx, held) })
+	t.lostRelease("by the previous holder", t.b, held)
+	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
+		t.Errorf("Acquire by the previous holder: %v, want ErrHeld", err)
+	}
+	t.refused(t.b)
+	t.renew(t.peer, next)
+	t.release(t.peer, next)
+	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
+		t.Errorf("Acquire by the previous holder, when the key is free: %v, want ErrHeld", err)
+	}
+	t.free()
+}
+
+func transferOnce(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	to := t.lease(long)
+	first := mustTransfer(t, held, to)
+	if again := mustTransfer(t, held, to); again.Token != first.Token {
+		t.Errorf("the second call gives token %d, want %d as the first", again.Token, first.Token)
+	}
+	if _, err := transfer(t, held, t.lease(long)); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("another Transfer of the same lease: %v, want ErrLost", err)
+	}
+	t.renew(t.peer, first)
+	t.release(t.peer, first)
+	time.Sleep(time.Millisecond)
+	if _, err := transfer(t, held, to); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("a late copy of the call, after the Release: %v, want ErrLost", err)
+	}
+	t.free()
+}

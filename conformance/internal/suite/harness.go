@@ -1,0 +1,61 @@
+package suite
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Harness has the fields of conformance.Harness, which documents them, and the state of a run.
+type Harness struct {
+	New            func(t testing.TB) backend.Backend
+	Peer           func(t testing.TB, b backend.Backend) backend.Backend
+	Around         func(t *testing.T, run func(t *testing.T))
+	Unfenced       bool
+	NoExpiry       bool
+	Wakes          bool
+	Server         string
+	Faults         Faults
+	Term, Late     time.Duration
+	Dir            string
+	Seed           uint64
+	ObservedExpiry bool
+	Progress       bool
+
+	endless  bool                 // an earlier group has seen leases that do not end with their terms
+	deadline time.Time            // no case is judged after it; zero: none
+	stall    func() time.Duration // replaces the measurement of stalls, in tests
+
+	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
+	pace      pace          // zero if it was not measured
+	watchdog  *watchdog     // of the case that runs
+}
+
+// withDefaults returns the harness with its defaults filled in.
+func (h Harness) withDefaults() Harness {
+	h.Dir = cmp.Or(h.Dir, os.Getenv("DISTMUTEX_CONFORMANCE_DIR"))
+	if h.Seed == 0 {
+		h.Seed, _ = strconv.ParseUint(os.Getenv("DISTMUTEX_CONFORMANCE_SEED"), 10, 64)
+	}
+	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
+	h.Term = cmp.Or(h.Term, short)
+	h.watchdog = new(watchdog)
+	return h
+}
+
+// pace is what the time of a run depends on, besides the harness.
+type pace struct {
+	call    time.Duration // the usual time of a call
+	clients time.Duration // to make the clients of a case, and for their first use
+	lacks   needs         // the cases that need one of these end at once
+}
+
+func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
+
+// caseBudget returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
+func (h Harness) caseBudget() time.Duration { return budget + 100*h.Term + 1000*h.pace.call }

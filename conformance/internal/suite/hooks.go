@@ -1,0 +1,109 @@
+package suite
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// This file is for package selftest.
+
+// IDs are the cases, in order.
+func IDs() []string {
+	var ids []string
+	for _, c := range checks() {
+		ids = append(ids, c.id)
+	}
+	return ids
+}
+
+// Rule returns the rule of a case.
+func Rule(id string) string { return find(id).rule }
+
+// Check runs one case against tb, which may be a recorder.
+func Check(tb testing.TB, h Harness, id string) { find(id).on(tb, h.withDefaults(), new(outcome)) }
+
+func find(id string) check {
+	for _, c := range checks() {
+		if c.id == id {
+			return c
+		}
+	}
+	panic("no case " + id)
+}
+
+// Law returns the number of the law that a case is a part of.
+func Law(id string) int { return find(id).law }
+
+// NeedsFaults says that a case takes faults.
+func NeedsFaults(id string) bool { return find(id).needs&faults != 0 }
+
+// WithStalls replaces the measurement of the machine's stalls.
+func WithStalls(h Harness, longest func() time.Duration) Harness {
+	h.stall = longest
+	return h
+}
+
+// WithDeadline sets the time that Run derives from go test's time-out.
+func WithDeadline(h Harness, at time.Time) Harness {
+	h.deadline = at
+	return h
+}
+
+// WithHangLimit sets the real time after which a case is abandoned.
+func WithHangLimit(h Harness, limit time.Duration) Harness {
+	h.hangLimit = limit
+	return h
+}
+
+// Forecast measures the backend. It returns the harness as Run would go on with it, and the time
+// of all cases one after the other.
+func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
+	h = h.withDefaults()
+	var o outcome
+	paceCheck.on(tb, h, &o)
+	h.pace = o.pace
+	return h, h.estimate(append(storeChecks(), checks()...), 1)
+}
+
+// RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
+func RunCutOff(t *testing.T, h Harness, last string) {
+	h = h.withDefaults()
+	r := &runner{h: h, report: newReport(t, h)}
+	r.h.Around = func(t *testing.T, run func(*testing.T)) {
+		h.Around(t, run)
+		if strings.HasSuffix(t.Name(), last) {
+			r.h.deadline = time.Now()
+		}
+	}
+	r.runAll(t)
+	r.end(t)
+}
+
+// StoreRules returns the rule of each case of a store, by its id.
+func StoreRules() map[string]string {
+	rules := make(map[string]string)
+	for _, c := range storeChecks() {
+		rules[c.id] = c.rule
+	}
+	return rules
+}
+
+// CheckStore runs one case of a store against tb, which may be a recorder.
+func CheckStore(tb testing.TB, h Harness, id string) {
+	for _, c := range storeChecks() {
+		if c.id == id {
+			c.on(tb, h.withDefaults(), new(outcome))
+		}
+	}
+}
+
+// Flood fails a case with many long messages.
+func Flood(tb testing.TB, h Harness, text string) {
+	check{"flood/flood", 1, "A rule.", 0, func(t *trial) {
+		for range 1000 {
+			t.Logf("logged: %s", text)
+			t.Errorf("failed: %s", text)
+		}
+	}}.on(tb, h.withDefaults(), new(outcome))
+}

@@ -1,0 +1,221 @@
+package suite
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// runner runs the cases as subtests, and passes their outcomes to the report.
+type runner struct {
+	h      Harness
+	report *report.Report
+	halted string // the reason why no further case is run
+
+	outcomes []*outcome      // in the order of the table, whichever ends first
+	beside   []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
+}
+
+func (r *runner) runAll(t *testing.T) {
+	mayHaveStore := r.setUp(t)
+	if r.halted == "" {
+		r.announce(t)
+	}
+	if mayHaveStore {
+		t.Run("store", func(t *testing.T) { r.runGroup(t, storeChecks()) })
+		if r.has(func(o *outcome) bool { return o.Result == report.Broken }) {
+			r.halted = report.BrokenStore
+		}
+	}
+	if r.halted == "" {
+		r.checkHarness(t)
+	}
+	// The groups run one after the other, so runAll returns after the last case although the cases
+	// of a group run in parallel.
+	for _, g := range groupsOf(r.h.cases()) {
+		if r.halted != "" {
+			r.omit(g.cases...)
+			continue
+		}
+		own := r.startLengthy(t, g.cases)
+		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
+		// Within a group, the order of the goroutines would decide which cases learn of it.
+		r.h.endless = r.has(func(o *outcome) bool { return o.endless })
+		if r.has(func(o *outcome) bool { return o.hung }) {
+			r.halted = report.AfterHang
+		}
+	}
+	r.awaitLengthy()
+}
+
+// startLengthy starts the cases that run in the background, and returns the others.
+func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
+	for _, c := range cases {
+		if !r.h.runsBeside(c) {
+			others = append(others, c)
+			continue
+		}
+		ended := make(chan *outcome, 1)
+		r.beside = append(r.beside, ended)
+		own := &runner{h: r.h}
+		go func() {
+			var o *outcome
+			defer func() { ended <- o }()
+			t.Run(c.id, func(t *testing.T) {
+				o = newOutcome(c)
+				own.runCase(t, c, o)
+			})
+		}()
+	}
+	return others
+}
+
+func (r *runner) awaitLengthy() {
+	for _, ended := range r.beside {
+		if o := <-ended; o != nil {
+			r.add(o)
+		}
+	}
+	r.beside = nil
+}
+
+func (h Harness) around(t *testing.T, run func(*testing.T)) {
+	if h.Around == nil {
+		run(t)
+		return
+	}
+	h.Around(t, run)
+}
+
+// setUp makes the first client, and halts the run if that fails, since each case would say the same.
+// It reports whether the backend may be one of package cas: -run or the harness may skip it.
+func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
+	mayHaveStore = true
+	look := func(t *testing.T) {
+		b := r.h.New(t)
+		if b == nil {
+			t.Fatal("Harness.New returned nil, want a client of the backend")
+		}
+		r.identify(b)
+		mayHaveStore = storeOf(b) != nil
+	}
+	if !t.Run("setup", func(t *testing.T) { r.h.around(t, look) }) {
+		r.halted = report.NotMade
+		return false
+	}
+	return mayHaveStore
+}
+
+// announce logs the number of cases, and the time that they will take.
+func (r *runner) announce(t *testing.T) {
+	all := r.h.cases()
+	if r.report.Store != "" {
+		all = append(storeChecks(), all...)
+	}
+	if r.h.Around != nil {
+		t.Log(virtualForecast(all))
+		return
+	}
+	var o outcome
+	if !t.Run(paceCheck.id, func(t *testing.T) { r.runCase(t, paceCheck, &o) }) {
+		r.halted = cmp.Or(o.Why, report.CallHangs)
+		return
+	}
+	r.h.pace = o.pace
+	t.Log(r.h.forecast(all))
+}
+
+// checkHarness halts the run if the harness does not fit, since the cases would blame the backend.
+func (r *runner) checkHarness(t *testing.T) {
+	var o outcome
+	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
+		r.halted = cmp.Or(o.Why, report.CallHangs)
+	}
+	if o.Seen.Advice != "" {
+		t.Log(o.Seen.Advice)
+		r.report.Advice = o.Seen.Advice
+	}
+}
+
+func (r *runner) runGroup(t *testing.T, cases []check) {
+	for _, c := range cases {
+		if r.halted != "" {
+			r.omit(c)
+			continue
+		}
+		if r.h.runsAlone(c) && r.h.Faults.missing(c.needs, r.h.Peer != nil) == (report.Finding{}) {
+			r.awaitLengthy()
+		}
+		o := newOutcome(c)
+		_, name, _ := strings.Cut(c.id, "/")
+		passed := t.Run(name, func(t *testing.T) {
+			r.add(o)
+			if !r.h.runsAlone(c) && c.needs&storing == 0 {
+				t.Parallel()
+			}
+			r.runCase(t, c, o)
+		})
+		if !passed && o.hung { // its faults may still be on
+			r.halted = report.AfterHang
+		}
+		if !passed && c.needs&basic != 0 {
+			r.halted = cmp.Or(o.Why, report.BrokenStore)
+		}
+	}
+}
+
+// runCase runs c as the test t. o is complete when that test has ended.
+func (r *runner) runCase(t *testing.T, c check, o *outcome) {
+	began := time.Now()
+	t.Cleanup(func() { // after those of the harness, which may fail too
+		o.Seconds = time.Since(began).Seconds()
+		switch {
+		case o.Result == "" && t.Failed():
+			o.Finding = report.Aborted(report.NotMade)
+		case o.Result == "":
+			o.Finding = report.Aborted(report.SkippedByHarness)
+		case t.Failed() && o.Result != report.Broken && !o.Aborted:
+			o.Finding = report.Aborted(report.FailedOutside)
+		}
+	})
+	if r.h.pastDeadline() {
+		o.Finding = report.Aborted(report.OutOfTime)
+		t.Skip(o.Finding)
+	}
+	h := r.h
+	h.watchdog = new(watchdog)
+	found := *o // an abandoned case may still write to it
+	why := h.watchdog.run(t, h, func() {
+		h.around(t, func(t *testing.T) { c.on(t, h, &found) })
+	})
+	if why != "" {
+		h.watchdog.judge(t, c, why, o)
+		return
+	}
+	*o = found
+	if o.Result != report.Held && !t.Failed() {
+		t.SkipNow() // a skip inside a bubble does not reach t
+	}
+}
+
+// omit notes cases that are not run after a halt.
+func (r *runner) omit(cases ...check) {
+	for _, c := range cases {
+		o := newOutcome(c)
+		o.Finding = report.Aborted(r.halted)
+		r.add(o)
+	}
+}
+
+func (r *runner) add(o *outcome) { r.outcomes = append(r.outcomes, o) }
+
+func (r *runner) has(match func(*outcome) bool) bool {
+	return slices.ContainsFunc(r.outcomes, match)
+}
+
+func (r *runner) identify(b backend.Backend) { r.report.Identify(b, storeOf(b)) }

@@ -1,0 +1,148 @@
+package suite
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// paceCheck measures the pace. It fails nothing, and leaves every error to the cases.
+var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
+
+func measurePace(t *trial) {
+	ctx, cancel := context.WithTimeout(t.ctx, recovery)
+	defer cancel()
+	t.ctx = ctx
+	if t.faults.cycle(ctx, t.b) != nil || t.faults.cycle(ctx, t.peer) != nil {
+		return
+	}
+	firstTwo := time.Since(t.began)
+	var cycles []time.Duration
+	for range 3 {
+		began := time.Now()
+		if t.faults.cycle(ctx, t.b) != nil {
+			return
+		}
+		cycles = append(cycles, time.Since(began))
+	}
+	slices.Sort(cycles)
+	median := cycles[1]
+	t.pace = pace{call: median / callsInCycle, clients: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
+}
+
+func lackedFeatures(t *trial) (lacks needs) {
+	for _, n := range []needs{fencing, expiry, waiting, inspecting, describing, revoking, transferring, parking, listing, batching, skipping} {
+		if n.missing(t) != (report.Finding{}) {
+			lacks |= n
+		}
+	}
+	for _, n := range []needs{storing, storeClock, watching, scanning, paging, enumerating, deleting, batchDeleting, entrySwapping} {
+		if (n | storing).missingInStore(t) != "" {
+			lacks |= n
+		}
+	}
+	if got, _ := t.tryAcquire(t.b, t.readers.attempt(long)); !got.Shared {
+		lacks |= sharing
+	}
+	return lacks
+}
+
+// forecast says how long the cases will take in real time.
+func (h Harness) forecast(all []check) string {
+	estimate := h.estimate(all, parallelism())
+	store := "on a quick store"
+	if h.pace.call > 0 {
+		store = fmt.Sprintf("at %v for a call", h.pace.call.Round(time.Microsecond))
+	}
+	text := fmt.Sprintf("%d cases take about %v %s with -parallel %d", len(all), estimate.Round(5*time.Second), store, parallelism())
+	if h.Faults.Crash != nil || h.Faults.Forget != nil {
+		text += ", plus the store's restarts"
+	}
+	// Twice the estimate, rounded up, and the minute that deadlineOf keeps back.
+	text += fmt.Sprintf("; give go test -timeout %dm or more", 2*estimate/time.Minute+2)
+	if !h.deadline.IsZero() {
+		text += fmt.Sprintf(". This run fails as incomplete if any are left after %v", time.Until(h.deadline).Round(time.Second))
+	}
+	return text
+}
+
+// virtualForecast says how long the cases will take in virtual time. Each timer that fires costs real
+// time there, so localClock ends a case that lets days pass after waitLimit.
+func virtualForecast(all []check) string {
+	limit := time.Duration(len(longestChecks)) * waitLimit
+	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
+		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
+}
+
+// estimate adds up the cases as the runner schedules them.
+func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
+	for _, g := range groupsOf(all) {
+		var together, longest time.Duration
+		for _, c := range g.cases {
+			switch d := h.timeOf(c); {
+			case c.needs&lengthy != 0 && parallel > 1:
+			case h.runsAlone(c), c.needs&storing != 0:
+				total += d
+			default:
+				together += d
+				longest = max(longest, d)
+			}
+		}
+		total += max(longest, together/time.Duration(parallel))
+	}
+	return total
+}
+
+// timeOf estimates one case. Only the sum over many cases is accurate.
+func (h Harness) timeOf(c check) time.Duration {
+	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
+		return h.pace.clients / 2 // they are hardly used
+	}
+	calls := 20
+	waits := 30 * time.Millisecond
+	if c.needs&faults != 0 {
+		calls = 35
+		waits = 150 * time.Millisecond
+	}
+	if c.needs&expiry != 0 {
+		waits += 2*h.Term + h.Late
+	}
+	waits = max(waits, longWaits[c.id])
+	calls = max(calls, manyCalls[c.id])
+	return h.pace.clients + waits + time.Duration(calls)*h.pace.call
+}
+
+// longWaits has the cases that wait for seconds, however quick the store is.
+var longWaits = map[string]time.Duration{
+	"store/clock-bounds":  1500 * time.Millisecond,
+	"store/scan-limit":    5 * time.Second,
+	"term/default":        defaultTerm,
+	"term/lasts":          2 * time.Second,
+	"history/lapses":      3 * time.Second,
+	"history/long":        2 * time.Second,
+	"share/writer-waits":  2 * time.Second,
+	"share/writer-leaves": 2 * time.Second,
+}
+
+// manyCalls has the cases that take the time of more than about 80 calls in a row.
+var manyCalls = map[string]int{
+	"store/delete-atomic":   80,
+	"store/entry-writes":    500,
+	"store/keys":            150,
+	"keys/any-bytes":        240,
+	"keys/apart":            240,
+	"owners/whole":          380,
+	"input/ttl":             200,
+	"cancel/race":           140,
+	"wait/cancel-race":      200,
+	"line/hand-over":        100,
+	"park/revoke-term":      120,
+	"list/many":             300,
+	"lost/every-request":    150,
+	"late/every-request":    300,
+	"crash/client":          200,
+	"endings/nothing-stays": 120,
+}

@@ -1,0 +1,65 @@
+package suite
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+func newReport(t *testing.T, h Harness) *report.Report {
+	r := report.New(t.Name())
+	r.Seed = h.Seed
+	r.Server = h.Server
+	r.Term = h.Term.String()
+	r.Late = h.Late.String()
+	r.Observed = h.ObservedExpiry
+	for _, o := range h.Faults.offers() {
+		switch {
+		case h.Faults.impossible(o):
+			r.Impossible = append(r.Impossible, o.name)
+		case o.offered:
+			r.Faults = append(r.Faults, o.name)
+		}
+	}
+	return r
+}
+
+// writeUnfinished replaces the report of an earlier run, which would outlive a panic of this one.
+func writeUnfinished(t *testing.T, h Harness) {
+	t.Helper()
+	r := &runner{h: h, report: newReport(t, h), halted: report.Unfinished}
+	r.omit(h.cases()...)
+	r.sum()
+	r.report.Write(t, h.Dir)
+}
+
+// end sums up the run, stores and prints the report, and lets the test pass only if enough was checked.
+func (r *runner) end(t *testing.T) {
+	t.Helper()
+	r.sum()
+	if r.h.Dir != "" {
+		r.report.Write(t, r.h.Dir)
+	}
+	r.report.End(t)
+}
+
+// sum gives the report the outcomes, and the cases that a whole run would have.
+func (r *runner) sum() {
+	var runs []*report.Outcome
+	for _, o := range r.outcomes {
+		runs = append(runs, &o.Outcome)
+		if r.report.Backend == "" && o.backend != nil { // -run has left out the set-up
+			r.identify(o.backend)
+		}
+	}
+	table := r.h.cases()
+	if r.report.Store != "" || r.has(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
+		table = append(storeChecks(), table...)
+	}
+	var all []report.Case
+	for _, c := range table {
+		all = append(all, report.Case{ID: c.id, Law: c.law})
+	}
+	r.report.Sum(runs, all)
+}

@@ -1,0 +1,57 @@
+package suite
+
+import (
+	"flag"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// deadlineOf returns the time at which the suite stops checking, or zero if go test has no time-out.
+// The rest is for the cases' clean-up and the report.
+func deadlineOf(t *testing.T) time.Time {
+	end, ok := t.Deadline()
+	if !ok {
+		return time.Time{}
+	}
+	return end.Add(-min(time.Minute, time.Until(end)/4))
+}
+
+// runsAlone reports whether no other case may run at the same time as c.
+func (h Harness) runsAlone(c check) bool {
+	return h.Around != nil || c.needs&(faults|skipping) != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+}
+
+// parallelism returns the value of go test's -parallel.
+func parallelism() int {
+	n := 1
+	if f := flag.Lookup("test.parallel"); f != nil {
+		n, _ = strconv.Atoi(f.Value.String())
+	}
+	return max(n, 1)
+}
+
+// runsBeside reports whether c runs in the background of the following groups.
+func (h Harness) runsBeside(c check) bool {
+	return c.needs&lengthy != 0 && h.Around == nil && parallelism() > 1
+}
+
+// group is the cases whose ids begin with its name.
+type group struct {
+	name  string
+	cases []check
+}
+
+func groupsOf(cases []check) (all []group) {
+	for _, c := range cases {
+		name, _, _ := strings.Cut(c.id, "/")
+		i := slices.IndexFunc(all, func(g group) bool { return g.name == name })
+		if i < 0 {
+			i, all = len(all), append(all, group{name: name})
+		}
+		all[i].cases = append(all[i].cases, c)
+	}
+	return all
+}

@@ -1,0 +1,144 @@
+package suite
+
+import (
+	"context"
+	crand "crypto/rand"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+// outcome is what a case has found for the report, and what the runner learns from it.
+type outcome struct {
+	report.Outcome
+	backend backend.Backend
+	hung    bool // the case did not end
+	endless bool // a lease did not end with its term
+	pace    pace
+}
+
+func newOutcome(c check) *outcome {
+	return &outcome{Outcome: report.Outcome{ID: c.id, Rule: c.rule, Law: c.law}}
+}
+
+// on runs the case against the backend of h, again after a stall, and stores the result in o.
+func (c check) on(tb testing.TB, h Harness, o *outcome) {
+	tb.Helper()
+	t := newTrial(tb, h, c)
+	o.backend = raw(t.b)
+	t.play()
+	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
+		number := t.number + 1
+		longest := max(t.stall(), t.earlierStall)
+		t = newTrial(tb, h, c)
+		t.number = number
+		t.earlierStall = longest
+		t.play()
+	}
+	if h.watchdog.abandoned.Load() {
+		return
+	}
+	o.Finding = t.ruling()
+	o.Broke = t.breaks()
+	o.Seen = t.seen
+	o.endless = t.endless
+	o.pace = t.pace
+	if o.Result != report.Held && !tb.Failed() && !tb.Skipped() {
+		tb.Skip(o.Finding)
+	}
+}
+
+func newTrial(tb testing.TB, h Harness, c check) *trial {
+	began := time.Now()
+	raw := h.New(tb)
+	if raw == nil {
+		tb.Fatalf("Harness.New returned nil, want a client of the backend")
+	}
+	t := &trial{
+		referee:  &referee{TB: tb, check: c, h: h, out: newOutput(tb), number: 1},
+		key:      "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
+		began:    began,
+		unfenced: h.Unfenced,
+		late:     h.Late,
+	}
+	t.terms = termSteps{t}
+	t.faults = &faultSteps{trial: t}
+	t.waiters = waiterSteps{t}
+	t.readers = readerSteps{t}
+	t.batches = batchSteps{t}
+	t.parks = parkSteps{t}
+	t.operator = operatorSteps{t}
+	t.long = min(long, backend.MaxTTLOf(raw))
+	t.short = min(h.Term, t.long)
+	t.b = t.history.Record("client", raw)
+	t.peer = t.b
+	if h.Peer != nil {
+		peer := h.Peer(tb, raw)
+		if peer == nil {
+			tb.Fatalf("Harness.Peer returned nil, want another client of the store")
+		}
+		t.peer = t.history.Record("peer", peer)
+	}
+	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
+	t.stall = func() time.Duration { return 0 }
+	if h.stall != nil {
+		t.stall = h.stall
+	} else if !t.virtual {
+		var stop func()
+		t.stall, stop = stall.Watch()
+		t.atEnd = append(t.atEnd, stop)
+	}
+	t.startBudget()
+	h.watchdog.follow(t)
+	return t
+}
+
+// play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so
+// that the test can go on with another trial.
+func (t *trial) play() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer t.cleanUp()
+		if f := t.missing(t); f != (report.Finding{}) {
+			if try := unclaimed[t.id]; try != nil {
+				t.seen.Works = try(t)
+			}
+			t.end(f)
+		}
+		t.run(t)
+		t.faults.tookEffect()
+		if t.needs&faults != 0 && !t.out.failed() {
+			t.faults.worksAgain()
+		}
+		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
+			t.end(report.Aborted(report.OutOfTime))
+		}
+	})
+	wg.Wait()
+}
+
+// cleanUp ends the faults and the waiters, and releases what the case may have left on a shared
+// server.
+func (t *trial) cleanUp() {
+	for _, end := range slices.Backward(t.atEnd) {
+		end()
+	}
+	t.cancel()
+	t.background.Wait()
+	if t.out.failed() {
+		showHistory(t)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), soon)
+	defer cancel()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, l := range t.asked {
+		_ = t.b.Release(ctx, l)
+	}
+}

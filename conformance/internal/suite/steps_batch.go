@@ -1,0 +1,165 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/history"
+)
+
+// batchSteps call the Batcher of a backend.
+type batchSteps struct{ *trial }
+
+// leases returns attempts at n keys that the case has not used yet.
+func (t batchSteps) leases(n int) []backend.Lease {
+	wants := make([]backend.Lease, n)
+	for i := range wants {
+		wants[i] = t.lease(long)
+		wants[i].Key += fmt.Sprint(":", len(t.owners))
+	}
+	return wants
+}
+
+// rival returns another owner's attempt at the key of l.
+func (t batchSteps) rival(l backend.Lease) backend.Lease {
+	want := t.lease(long)
+	want.Key = l.Key
+	return want
+}
+
+// about runs checks with the key of l as the trial's.
+func (t batchSteps) about(l backend.Lease, checks func()) {
+	key := t.key
+	t.key = l.Key
+	checks() // if they end the case, the timeline shows this key
+	t.key = key
+}
+
+// send makes one call, which the history shows as an Acquire of each lease.
+func (t batchSteps) send(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	calls := make([]*history.Call, len(wants))
+	for i, want := range wants {
+		t.note(want)
+		calls[i] = t.history.Begin("client", "acquire", want)
+	}
+	results, err := raw(t.b).(backend.Batcher).AcquireBatch(ctx, slices.Clone(wants))
+	if err == nil && len(results) != len(wants) {
+		err = fmt.Errorf("%d results for %d leases", len(results), len(wants))
+	}
+	for i, c := range calls {
+		if err != nil {
+			t.history.End(c, backend.Lease{}, err)
+		} else {
+			t.history.End(c, results[i].Lease, results[i].Err)
+		}
+	}
+	return results, err
+}
+
+// wantResults ends the case if a valid batch had an error in place of results.
+func (t batchSteps) wantResults(err error) {
+	t.Helper()
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.notChecked("the backend has declined the batch")
+	}
+	if err != nil {
+		t.Fatalf("AcquireBatch: %v, want a result for each lease", err)
+	}
+}
+
+// results returns the answers to a batch. It repeats the leases whose outcome is unknown.
+func (t batchSteps) results(wants ...backend.Lease) []backend.Result {
+	t.Helper()
+	results, answered := make([]backend.Result, len(wants)), make([]bool, len(wants))
+	_ = t.persist(func() (unknown error) {
+		var open []int
+		var again []backend.Lease
+		for i, want := range wants {
+			if !answered[i] {
+				open, again = append(open, i), append(again, want)
+			}
+		}
+		got, err := t.send(t.ctx, again)
+		t.wantResults(err)
+		for j, i := range open {
+			if results[i], answered[i] = got[j], !t.unknown(got[j].Err); !answered[i] {
+				unknown = got[j].Err
+			}
+		}
+		return unknown
+	})
+	return results
+}
+
+// grantOf checks that r is a grant of want, and returns it.
+func (t batchSteps) grantOf(want backend.Lease, r backend.Result) backend.Lease {
+	t.Helper()
+	switch got := r.Lease; {
+	case errors.Is(r.Err, backend.ErrSplit): // a release has not reached all nodes yet
+		want.Owner = t.lease(long).Owner
+		return t.acquire(t.b, want)
+	case r.Err != nil:
+		t.Fatalf("a key of a batch that nobody else holds: %v, want a grant", r.Err)
+	case got.Key != want.Key || got.Owner != want.Owner:
+		t.Fatalf("the result for %q is a grant of %q or of another owner, want the results in the order of the leases", want.Key, got.Key)
+	case got.TTL <= 0 || got.TTL > want.TTL || got.Start.After(want.Start):
+		t.Fatalf("a grant for %v from %v after its request, want at most %v from before it", got.TTL, got.Start.Sub(want.Start), want.TTL)
+	}
+	return r.Lease
+}
+
+// acquireAll takes keys that are free or already the owners' in one batch.
+func (t batchSteps) acquireAll(wants ...backend.Lease) []backend.Lease {
+	t.Helper()
+	holds := make([]backend.Lease, len(wants))
+	for i, r := range t.results(wants...) {
+		holds[i] = t.grantOf(wants[i], r)
+	}
+	return holds
+}
+
+// holdsAndFrees checks that held excludes others, and that single calls renew and release it.
+func (t batchSteps) holdsAndFrees(held backend.Lease) {
+	t.Helper()
+	t.about(held, func() {
+		t.holds(held)
+		t.release(t.b, held)
+		t.free()
+	})
+}
+
+// warmUp sends a batch, so that the fault which follows hits the next batch itself, and not the
+// handshake of a connection or a request that prepares the first batch.
+func (t batchSteps) warmUp() {
+	t.Helper()
+	for _, held := range t.acquireAll(t.leases(2)...) {
+		t.release(t.b, held)
+	}
+}
+
+// probeUntil returns as soon as the stamps are right. A quorum takes a moment to settle.
+func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.Stamp) bool) {
+	t.Helper()
+	for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
+		began := time.Now()
+		var stamps []backend.Stamp
+		err := t.persist(func() (err error) {
+			stamps, err = backend.Resolve(raw(t.peer)).Probe(t.ctx, keys)
+			return err
+		})
+		switch {
+		case errors.Is(err, errors.ErrUnsupported):
+			t.notChecked("the backend has declined the probe")
+		case err != nil || len(stamps) != len(keys):
+			t.Fatalf("Probe of %d keys: %d stamps and %v, want one for each", len(keys), len(stamps), err)
+		case right(stamps):
+			return
+		case began.After(deadline):
+			t.Fatalf("Probe: stamps %v … %v, want %s", stamps[:2], stamps[len(stamps)-2:], want)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package suite
+
+import (
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+// caseClock is the time that has passed for the store, on the scale of the client's clock.
+type caseClock interface {
+	now() time.Time
+	advanceTo(time.Time) // does nothing if that time has passed
+}
+
+// fastClock returns a clock that lets days pass at once. The case needs skipping.
+func fastClock(t *trial) caseClock {
+	if t.virtual {
+		return localClock{t}
+	}
+	c := &movedClock{t: t}
+	t.atEnd = append(t.atEnd, c.restore)
+	if !c.endsTerms() {
+		t.notChecked("Faults.MoveClock ends no term, so long terms can pass only in virtual time")
+	}
+	return c
+}
+
+// localClock lets time pass by sleeping.
+type localClock struct{ t *trial }
+
+func (localClock) now() time.Time { return time.Now() }
+
+func (c localClock) advanceTo(at time.Time) {
+	for c.t.virtual && time.Now().Before(at) {
+		if c.t.h.watchdog.elapsed() > waitLimit {
+			c.t.notChecked("timers fire so often that days of virtual time take too long")
+		}
+		c.t.terms.skipAhead(min(time.Until(at), time.Hour))
+	}
+	sleepUntil(at)
+}
+
+// movedClock lets time pass by Faults.MoveClock.
+type movedClock struct {
+	t     *trial
+	ahead time.Duration
+}
+
+func (c *movedClock) now() time.Time { return time.Now().Add(c.ahead) }
+
+// advanceTo moves by whole seconds, which a clock of any resolution follows exactly.
+func (c *movedClock) advanceTo(at time.Time) {
+	if by := at.Sub(c.now()).Truncate(time.Second); by > 0 {
+		c.t.faults.moveClock(by)
+		c.ahead += by
+		c.t.faults.recovered()
+	}
+}
+
+func (c *movedClock) restore() {
+	if c.ahead > 0 {
+		c.t.faults.moveClock(-c.ahead)
+		c.ahead = 0
+	}
+}
+
+// endsTerms reports whether terms follow the clock. They don't if the store counts them by a
+// monotonic clock, or if the fault hits only a minority of its nodes.
+func (c *movedClock) endsTerms() bool {
+	t := c.t
+	t.faults.recovered()
+	want := t.lease(long)
+	want.Key += ":clock"
+	held := t.acquire(t.b, want)
+	defer t.faults.recovered()
+	defer c.restore()
+	c.advanceTo(c.now().Add(held.TTL + t.late + soon))
+	ended := stall.Eventually(10*briefly, func() bool { return peerGets(t, ":clock") })
+	return ended && time.Now().Before(held.Until())
+}

@@ -1,0 +1,230 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// faultSteps cause the faults of the harness, and check what must hold during and after them.
+type faultSteps struct {
+	*trial
+	silence string   // the fault that lets no answer through
+	ends    []func() // of the lasting faults
+
+	lossMu sync.Mutex
+	losses []func() bool // report whether LoseReply has lost a reply
+}
+
+// record notes in the history what the harness is about to do.
+func (t *faultSteps) record(what string) { t.recordOf(what, "") }
+
+func (t *faultSteps) recordOf(what, owner string) {
+	t.history.Fault(what, t.key, owner)
+}
+
+func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
+	t.recordOf("a reply is lost, to", l.Owner)
+	lost := t.h.Faults.LoseReply(t.TB, raw(b), l)
+	t.lossMu.Lock()
+	defer t.lossMu.Unlock()
+	t.losses = append(t.losses, lost)
+}
+
+// lossesArmed returns how many replies the case has asked to lose. A network that can't tell leases
+// apart may lose them all for one caller.
+func (t *faultSteps) lossesArmed() int {
+	t.lossMu.Lock()
+	defer t.lossMu.Unlock()
+	return len(t.losses)
+}
+
+// tookEffect fails a case that was to lose replies and lost none: it has shown nothing.
+func (t *faultSteps) tookEffect() {
+	t.Helper()
+	if len(t.losses) > 0 && !slices.ContainsFunc(t.losses, func(lost func() bool) bool { return lost() }) {
+		t.harnessFailed("Faults.LoseReply lost no reply")
+	}
+}
+
+// during begins a lasting fault, and returns the function that ends it. If the case does not call
+// that, its clean-up does.
+func (t *faultSteps) during(what string, begin func(testing.TB, backend.Backend) func(), b backend.Backend) (end func()) {
+	t.record(what)
+	stop, ended := begin(t.TB, raw(b)), false
+	end = func() {
+		if !ended {
+			ended = true
+			stop()
+			t.record("it is over")
+		}
+	}
+	t.ends = append(t.ends, end)
+	t.atEnd = append(t.atEnd, end)
+	return end
+}
+
+// recovered waits until the store serves both clients again after a fault. It returns false if one
+// of the given leases may have run out by then.
+func (t *faultSteps) recovered(before ...backend.Lease) bool {
+	t.Helper()
+	deadline := time.Now().Add(recovery)
+	for _, b := range []backend.Backend{t.b, t.peer} {
+		for {
+			probe := t.lease(long)
+			probe.Key += "~"
+			got, err := b.Acquire(t.ctx, probe)
+			if err == nil {
+				err = b.Release(t.ctx, got)
+			} else {
+				t.note(probe)
+				_ = b.Release(t.ctx, probe)
+			}
+			if err == nil {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("the store does not serve %v after the fault was over: %v", recovery, err)
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	for _, l := range before {
+		if time.Until(l.Until()) < soon {
+			t.unjudged = report.Unchecked("the store took so long to serve again that a lease may have run out")
+			return false
+		}
+	}
+	return true
+}
+
+// survived checks that a lease from before a fault still holds its key. Its renewal may go unanswered
+// for a moment: a quorum that grants new leases again may still have set aside a node that it needs.
+func (t *faultSteps) survived(held backend.Lease) {
+	t.Helper()
+	t.refused(t.peer)
+	for deadline := time.Now().Add(soon); ; time.Sleep(20 * time.Millisecond) {
+		held.Start = time.Now()
+		err := t.persist(func() error { return t.b.Renew(t.ctx, held) })
+		if err == nil {
+			return
+		}
+		if !t.unknown(err) || held.Start.After(deadline) {
+			t.Fatalf("Renew by the holder after the fault: %v, want nil", err)
+		}
+	}
+}
+
+// returns makes a call that has to end with its context despite a fault. If it does not, returns
+// fails the case, ends the fault and waits for the call.
+func (t *faultSteps) returns(what string, call func() error, end func()) error {
+	t.Helper()
+	answer := make(chan error, 1)
+	go func() { answer <- call() }()
+	select {
+	case err := <-answer:
+		return err
+	case <-time.After(soon):
+		t.Errorf("%s did not return with its context, nor for %v", what, soon)
+		end()
+		return <-answer
+	}
+}
+
+// answersNothing expects that a call which ended with its context, under a fault that
+// lets no answer through, had an unknown outcome.
+func (t *faultSteps) answersNothing(what string, b backend.Backend, err error) {
+	t.Helper()
+	if !errors.Is(err, context.DeadlineExceeded) {
+		t.silences(b)
+	}
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
+		t.Errorf("%s: %v, want context.DeadlineExceeded and no answer", what, err)
+	}
+}
+
+// silences fails a case whose fault lets requests through, since it would show nothing. A grant
+// that the peer sees proves that a request reached the store.
+func (t *faultSteps) silences(b backend.Backend) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	defer cancel()
+	probe, other := t.lease(long), t.lease(long)
+	probe.Key += "?"
+	other.Key = probe.Key
+	t.note(probe)
+	t.note(other)
+	if _, err := b.Acquire(ctx, probe); err != nil {
+		return
+	}
+	if _, err := t.peer.Acquire(ctx, other); errors.Is(err, backend.ErrHeld) {
+		t.harnessFailed("Faults.%s does nothing, as requests still arrive and are answered", t.silence)
+	}
+}
+
+func (t *faultSteps) holdBack(b backend.Backend) (deliver func()) {
+	t.silence = "Hold"
+	return t.during("requests of a client are held back", t.h.Faults.Hold, b)
+}
+
+// unanswered makes each call once while nothing is answered.
+func (t *faultSteps) unanswered(b backend.Backend, end func()) (asked []backend.Lease) {
+	t.Helper()
+	calls := verbsOf(b)
+	if w := waiterOf(b); w != nil {
+		calls["Wait"] = func(ctx context.Context, l backend.Lease) error {
+			got, err := w.Wait(ctx, l)
+			if err == nil && got.TTL == 0 { // a hint, for no reason at all
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return err
+		}
+	}
+	for verb, call := range calls {
+		l := t.lease(long)
+		asked = append(asked, l)
+		t.note(l)
+		ctx, cancel := context.WithTimeout(t.ctx, briefly)
+		err := t.returns(verb, func() error { return call(ctx, l) }, end)
+		cancel()
+		t.answersNothing(verb+" that nobody answers", b, err)
+	}
+	return asked
+}
+
+func (t *faultSteps) crash() (restart func()) {
+	return t.during("the store crashes", t.h.Faults.Crash, t.b)
+}
+
+func (t *faultSteps) forget() {
+	t.record("the store loses its data")
+	t.h.Faults.Forget(t.TB, raw(t.b))
+	t.recovered()
+}
+
+func (t *faultSteps) moveClock(by time.Duration) {
+	t.record("the store's clock moves by " + by.String())
+	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
+}
+
+// mostAnswers is more than any verb takes of a store.
+const mostAnswers = 20
+
+func heldBack(t *trial) func() { return t.faults.holdBack(t.b) }
+
+func paused(t *trial) func() {
+	t.faults.silence = "Pause"
+	return t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+}
+
+func disconnected(t *trial) func() {
+	t.faults.silence = "Disconnect"
+	return t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+}

@@ -1,0 +1,137 @@
+package suite
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// promise is a backend's word that a key stays locked.
+type promise struct {
+	call   string
+	key    string
+	length time.Duration
+	until  time.Time
+}
+
+// beginTerms begins a term in each way that the backend offers, each on a key of its own.
+func beginTerms(t *trial, term time.Duration) (all []promise) {
+	term = min(term, backend.MaxTTLOf(t.b))
+	// A term that begins anew has to outlast the one before it, or that would hide its end.
+	halfTerm := func() backend.Lease {
+		return t.acquire(t.b, t.lease(max((term/2).Truncate(time.Millisecond), backend.MinTTL)))
+	}
+	key := t.key
+	for i, way := range []struct {
+		call string
+		needs
+		begin func() backend.Lease
+	}{
+		{"Acquire", 0, func() backend.Lease { return t.acquire(t.b, t.lease(term)) }},
+		{"Renew", 0, func() backend.Lease { return renewFor(t, halfTerm(), term) }},
+		{"a repeated Acquire", 0, func() backend.Lease {
+			again := halfTerm()
+			again.TTL = term
+			again.Token = 0
+			return t.acquire(t.b, again)
+		}},
+		{"Wait", waiting, func() backend.Lease { return t.waiters.locked(t.b, term, 0) }},
+		{"a reader's Acquire", sharing, func() backend.Lease { return t.acquire(t.b, t.readers.attempt(term)) }},
+		{"Transfer", transferring, func() backend.Lease { return transferFor(t, halfTerm(), term) }},
+		{"AcquireBatch", batching, func() backend.Lease { return acquireInBatch(t, t.lease(term)) }},
+	} {
+		t.key = fmt.Sprint(key, ":", i)
+		if way.missing(t) == (report.Finding{}) {
+			held := way.begin()
+			all = append(all, promise{way.call, t.key, min(held.TTL, term), held.Until()})
+		}
+	}
+	return all
+}
+
+// renewFor renews a lease for a longer term or, if the backend can't, for the term that it has.
+func renewFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
+	t.Helper()
+	renewed := held
+	renewed.Start = time.Now()
+	renewed.TTL = term
+	if t.b.Renew(t.ctx, renewed) == nil {
+		return renewed
+	}
+	renewed.TTL = held.TTL
+	succeedsInTime(t, "Renew", held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+	return renewed
+}
+
+func transferFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
+	t.Helper()
+	got, err := transfer(t, held, t.lease(term))
+	succeedsInTime(t, "Transfer", held, err)
+	return got
+}
+
+// succeedsInTime ends the case after an error, and fails it if the lease was still valid.
+func succeedsInTime(t *trial, verb string, held backend.Lease, err error) {
+	t.Helper()
+	switch {
+	case err == nil:
+	case time.Now().Before(held.Until()):
+		t.Fatalf("%s of a valid lease: %v, want nil", verb, err)
+	default:
+		t.notChecked(stalled)
+	}
+}
+
+// acquireInBatch takes a free key in a batch or, if that does not grant it, alone.
+func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
+	t.Helper()
+	results, err := t.batches.send(t.ctx, append(t.batches.leases(1), want))
+	if err == nil && results[1].Err == nil {
+		return results[1].Lease
+	}
+	t.undo(t.b, want)
+	return t.acquire(t.b, t.lease(want.TTL))
+}
+
+// keepsPromises has the peer ask for each key a few times until the end of its validity. It asks
+// rarely, since a request may prolong the life of a record. It returns the longest promise.
+func keepsPromises(t *trial, c caseClock, all []promise) (longest time.Duration) {
+	t.Helper()
+	type probe struct {
+		promise
+		at       time.Time
+		required bool // in real time, the last answers may come too late to be judged
+	}
+	var probes []probe
+	for _, p := range all {
+		longest = max(longest, p.length)
+		for _, part := range []time.Duration{1, 3, 10, 1000} {
+			probes = append(probes, probe{p, p.until.Add(-p.length / part), part == 3})
+		}
+	}
+	slices.SortStableFunc(probes, func(a, b probe) int { return a.at.Compare(b.at) })
+	for _, p := range probes {
+		c.advanceTo(p.at)
+		t.key = p.key
+		want := t.lease(long)
+		_, err := t.tryAcquire(t.peer, want)
+		switch left := p.until.Sub(c.now()); {
+		case left <= 0 && p.required:
+			t.notChecked("the answers came too late to judge a term of " + p.length.String())
+		case left <= 0 && err == nil:
+			t.undo(t.peer, want)
+		case left <= 0:
+		case err == nil:
+			t.Fatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
+				"Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire",
+				p.call, p.length, left.Round(time.Millisecond))
+		case !errors.Is(err, backend.ErrHeld):
+			t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
+		}
+	}
+	return longest
+}

@@ -1,0 +1,130 @@
+package suite
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// operatorSteps describe, inspect, list and revoke holds.
+type operatorSteps struct{ *trial }
+
+// inspect asks another client than the holder's.
+func (t operatorSteps) inspect() (seen backend.Inspection) {
+	t.Helper()
+	err := t.persist(func() (err error) {
+		seen, err = backend.Resolve(raw(t.peer)).Inspect(t.ctx, t.key)
+		return err
+	})
+	if err != nil {
+		t.Fatalf("Inspect: %v, want nil", err)
+	}
+	return seen
+}
+
+// countsWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
+func (t operatorSteps) countsWaiters(want int, when string) {
+	t.Helper()
+	for deadline := time.Now().Add(waitLimit); ; time.Sleep(10 * time.Millisecond) {
+		got := t.inspect().Waiting
+		if got == want || got == -1 {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("Inspect %s: Waiting is %d, want %d, or -1 if that is not known", when, got, want)
+		}
+	}
+}
+
+// list asks another client than the holder's, and checks what is true of every result.
+func (t operatorSteps) list(prefix string) map[string]backend.Inspection {
+	t.Helper()
+	var all []backend.Listing
+	err := t.persist(func() (err error) {
+		all, err = backend.Resolve(raw(t.peer)).List(t.ctx, prefix)
+		return err
+	})
+	if err != nil {
+		t.Fatalf("List of %q: %v, want nil", prefix, err)
+	}
+	byKey := make(map[string]backend.Inspection)
+	for i, l := range all {
+		if !strings.HasPrefix(l.Key, prefix) {
+			t.Fatalf("List of %q returns %q, which does not begin with it", prefix, l.Key)
+		}
+		if i > 0 && all[i-1].Key >= l.Key {
+			t.Fatalf("List returns %q before %q, want each key once, sorted by its bytes", all[i-1].Key, l.Key)
+		}
+		byKey[l.Key] = l.Inspection
+	}
+	return byKey
+}
+
+// describe describes a hold with its key as the label, so that a result shows whose it is.
+func (t operatorSteps) describe(held backend.Lease) error {
+	return t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, holderOf(held)) })
+}
+
+// described takes and describes the keys that are the trial's key with each suffix.
+func (t operatorSteps) described(suffixes ...string) (all []backend.Lease) {
+	t.Helper()
+	for _, suffix := range suffixes {
+		want := t.lease(long)
+		want.Key += suffix
+		held := t.acquire(t.b, want)
+		if err := t.describe(held); err != nil {
+			t.Fatalf("Describe by the holder: %v, want nil", err)
+		}
+		all = append(all, held)
+	}
+	return all
+}
+
+// listsAll checks that List returns those of the described holds that begin with prefix.
+func (t operatorSteps) listsAll(prefix string, holds []backend.Lease) {
+	t.Helper()
+	got := t.list(prefix)
+	for _, held := range holds {
+		seen, ok := got[held.Key]
+		switch {
+		case !strings.HasPrefix(held.Key, prefix):
+		case !time.Now().Before(held.Until()):
+			t.notChecked("a lease ran out before List returned")
+		case !ok:
+			t.Fatalf("List of %q returns %d keys, but not %q, which is held and described", prefix, len(got), held.Key)
+		case !seen.Held || seen.Revoked || seen.Parked || seen.Left <= 0 || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != holderOf(held):
+			t.Fatalf("List of %q: %+v by %+v, want it held with token %d by %+v", held.Key, seen, seen.Holder, held.Token, holderOf(held))
+		}
+	}
+}
+
+// listsNothing checks that List soon returns no key that begins with the trial's.
+func (t operatorSteps) listsNothing(when string) {
+	t.Helper()
+	for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
+		began, got := time.Now(), t.list(t.key)
+		if len(got) == 0 {
+			return
+		}
+		if began.After(deadline) {
+			t.Fatalf("List %s: %q, want no key", when, slices.Sorted(maps.Keys(got)))
+		}
+	}
+}
+
+// revoke has another client than the holder's take the key from the hold with a token.
+func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err error) {
+	err = t.persist(func() (err error) {
+		left, err = backend.Resolve(raw(t.peer)).Revoke(t.ctx, t.key, token)
+		return err
+	})
+	return left, err
+}
+
+func holderOf(held backend.Lease) backend.Holder {
+	return backend.Holder{Host: "host", Label: fmt.Sprintf("%+q", held.Key)}
+}

@@ -1,0 +1,161 @@
+package suite
+
+import (
+	"context"
+	crand "crypto/rand"
+	"fmt"
+	"runtime/pprof"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+	"github.com/distmutex/distmutex/internal/bypass"
+)
+
+// shortLived is a client that ends before its case does. It is also the testing.TB that the client
+// is made with, and runs the client's cleanups when end is called.
+//
+// The client's goroutines have a pprof label, which their children inherit. That distinguishes them
+// from the goroutines of tests that run in parallel.
+type shortLived struct {
+	testing.TB
+	b     *history.Client
+	trial *trial
+	name  string
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	ended  chan struct{} // closed when Cleanup has returned; nil: it has not begun
+
+	mu       sync.Mutex
+	cleanups []func()
+}
+
+// newShortLived makes a client, for a key of its own.
+func newShortLived(t *trial) *shortLived {
+	t.Helper()
+	m := &shortLived{TB: t.TB, trial: t, name: crand.Text()}
+	t.key += "." + m.name
+	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
+	t.atEnd = append(t.atEnd, func() { m.hasEnded() }) // if the case does not come so far
+	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
+	return m
+}
+
+func (m *shortLived) Cleanup(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cleanups = append(m.cleanups, f)
+}
+
+func (m *shortLived) Context() context.Context { return m.ctx }
+
+const label = "conformance client"
+
+// run calls f, and labels the goroutines that it starts as the client's.
+func (m *shortLived) run(f func()) {
+	pprof.Do(m.trial.ctx, pprof.Labels(label, m.name), func(context.Context) { f() })
+}
+
+// beginEnd begins to end the client, once.
+func (m *shortLived) beginEnd() {
+	if m.ended == nil {
+		m.ended = make(chan struct{})
+		go m.run(func() { defer close(m.ended); m.cleanUp() })
+	}
+}
+
+// cleanUp runs what was left to Cleanup, the last first.
+func (m *shortLived) cleanUp() {
+	m.cancel()
+	m.mu.Lock()
+	last := len(m.cleanups) - 1
+	if last < 0 {
+		m.mu.Unlock()
+		return
+	}
+	f := m.cleanups[last]
+	m.cleanups = m.cleanups[:last]
+	m.mu.Unlock()
+	defer m.cleanUp() // though f may end its goroutine, as Fatal does
+	f()
+}
+
+// end ends the client. The contract sets no limit for that, so it allows as long as a store may
+// take to recover.
+func (m *shortLived) end() {
+	m.trial.Helper()
+	if !m.hasEnded() {
+		m.trial.Fatalf("the client's cleanup functions did not return within %v", recovery)
+	}
+}
+
+func (m *shortLived) hasEnded() bool {
+	m.beginEnd()
+	return stall.Eventually(recovery, func() bool { return !m.isEnding() })
+}
+
+// isEnding reports whether the client's cleanups are still running.
+func (m *shortLived) isEnding() bool {
+	select {
+	case <-m.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// noLeaks checks that the ended clients have left no goroutine behind.
+func noLeaks(t *trial, all []*shortLived) {
+	t.Helper()
+	var left []string
+	if !stall.Eventually(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {
+		t.Fatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
+			len(all), waitLimit, strings.Join(left, "\n"))
+	}
+}
+
+// leftBy returns a stack of each goroutine that all of the clients have left behind.
+func leftBy(all []*shortLived) []string {
+	var text strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder takes all
+	stacks := make(map[string]map[string]string)    // by function and client
+	for record := range strings.SplitSeq(text.String(), "\n\n") {
+		head, stack, _ := strings.Cut(record, "\n#\t")
+		for _, m := range all {
+			if strings.Contains(head, fmt.Sprintf("%q:%q", label, m.name)) {
+				f := begins(stack)
+				if stacks[f] == nil {
+					stacks[f] = make(map[string]string)
+				}
+				stacks[f][m.name] = stack
+			}
+		}
+	}
+	var left []string
+	for _, of := range stacks {
+		if len(of) == len(all) {
+			left = append(left, of[all[0].name])
+		}
+	}
+	slices.Sort(left)
+	return left
+}
+
+// begins is the function with which a goroutine of the profile began.
+func begins(stack string) (name string) {
+	for line := range strings.Lines(stack) {
+		fields := strings.Fields(strings.TrimPrefix(line, "#"))
+		if len(fields) < 2 {
+			continue
+		}
+		f, _, _ := strings.Cut(fields[1], "+0x")
+		if name == "" || !strings.HasPrefix(f, "sync.") && !strings.HasPrefix(f, "golang.org/x/sync/") {
+			name = f // the caller of the one before
+		}
+	}
+	return name
+}

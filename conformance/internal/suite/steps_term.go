@@ -1,0 +1,209 @@
+package suite
+
+import (
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+// termSteps let terms pass, and check that they last and end.
+type termSteps struct{ *trial }
+
+// What a timed scenario returns: nothing, or why nothing could be judged.
+const (
+	judged  = ""
+	stalled = "the machine stalled"
+	late    = "the key is still held after the end of the term"
+	refused = "the client gives up a call that takes half of the term"
+)
+
+// sayLate is what to do about a server that frees keys late, which breaks no rule.
+const sayLate = "it is safe to free a key late: then Harness.Late has to say by how much"
+
+// timed runs a scenario with a term that ends while it runs. If the scenario misses a moment, it
+// returns why and judges nothing. It is then repeated with twice the term, and the server may be
+// late by the previous term.
+func (t termSteps) timed(scenario func(term time.Duration) string) {
+	t.Helper()
+	if t.virtual {
+		sleepUntilFraction(lateInSecond) // a bubble begins at a whole second, where rounding does no harm
+	}
+	key := t.key
+	t.slack = 0
+	var missed string
+	for term := t.short; term == t.short || term < t.long; term *= 2 {
+		t.key = key + term.String()
+		if missed = scenario(term); missed == judged {
+			return
+		}
+		t.Logf("with a term of %v: %s", term, missed)
+		t.slack = term
+	}
+	if missed == refused || missed == stalled && t.stall() >= stall.Minor {
+		t.notChecked(missed)
+	}
+	if missed == stalled {
+		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
+	}
+	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, sayLate)
+}
+
+// gone expects ErrLost from a call after the end of the term. A server may end a term late, but not
+// every time.
+func (t termSteps) gone(what string, call func() error) string {
+	t.Helper()
+	err := t.persist(call)
+	if err == nil {
+		return what + " after the end of the term: nil, want ErrLost"
+	}
+	if !errors.Is(err, backend.ErrLost) {
+		t.Errorf("%s after the end of the term: %v, want ErrLost", what, err)
+	}
+	return judged
+}
+
+// acquireShort takes the key for a term that has to pass. It returns false if so much
+// of it has passed already that nothing can be judged.
+func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.Lease, bool) {
+	t.Helper()
+	got, err := t.tryAcquire(b, want)
+	if time.Since(want.Start) > want.TTL/2 {
+		return got, false
+	}
+	if err != nil {
+		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+	}
+	return got, true
+}
+
+// lapsed takes the key and lets the term pass.
+func (t termSteps) lapsed(term time.Duration) (backend.Lease, bool) {
+	t.Helper()
+	held, ok := t.acquireShort(t.b, t.lease(term))
+	if ok = ok && t.look(); ok {
+		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.slack))
+	}
+	return held, ok
+}
+
+// look lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
+// count its term. It returns false if that was over already.
+func (t termSteps) look() bool {
+	return t.lookBy(t.peer) && t.lookBy(t.b)
+}
+
+func (t termSteps) lookBy(b backend.Backend) bool {
+	if !t.h.ObservedExpiry {
+		return true
+	}
+	got, err := t.tryAcquire(b, t.lease(long))
+	if err == nil {
+		t.release(b, got)
+	}
+	return err != nil
+}
+
+// soonAfterLook is how long a client may take to get a key whose lease is over, from its first try.
+func (t termSteps) soonAfterLook() time.Duration {
+	if !t.h.ObservedExpiry {
+		return soon
+	}
+	return soon + max(t.short, 2*t.slack) + t.late
+}
+
+// lockedUntil checks that a peer is refused again and again until a time, twenty times in a term.
+func (t termSteps) lockedUntil(end time.Time, term time.Duration) string {
+	t.Helper()
+	refusals := 0
+	for t.refusedUntil(end) == judged {
+		refusals++
+		time.Sleep(term / 20)
+	}
+	if refusals < 3 {
+		return stalled
+	}
+	return judged
+}
+
+// lateInSecond is where rounding a time down to whole seconds loses most.
+const lateInSecond = 950 * time.Millisecond
+
+// sleepUntilFraction sleeps until the wall clock is that far into a second.
+func sleepUntilFraction(fraction time.Duration) {
+	time.Sleep((fraction - time.Duration(time.Now().Nanosecond()) + time.Second) % time.Second)
+}
+
+// skipAhead lets minutes pass if time is virtual, and reports whether it is.
+func (t termSteps) skipAhead(d time.Duration) bool {
+	if t.virtual {
+		t.cancel()
+		time.Sleep(d)
+		t.startBudget()
+	}
+	return t.virtual
+}
+
+// next takes a key whose lease has lapsed, where the server has ended it in time.
+func (t termSteps) next(b backend.Backend) (backend.Lease, bool) {
+	t.Helper()
+	got, err := t.tryAcquire(b, t.lease(long))
+	if err != nil && !errors.Is(err, backend.ErrHeld) {
+		t.Fatalf("Acquire after the end of the term: %v, want a grant", err)
+	}
+	return got, err == nil
+}
+
+// surelyOver returns when a term that was granted at a time has certainly ended. The server may
+// have begun it as late as its answer.
+func surelyOver(answered time.Time, term time.Duration) time.Time {
+	return answered.Add(term + backend.Drift(term) + 10*time.Millisecond)
+}
+
+func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
+
+// refusedUntil checks that a peer is refused, where the answer came in time to
+// judge it.
+func (t termSteps) refusedUntil(end time.Time) string {
+	t.Helper()
+	got, err := t.tryAcquire(t.peer, t.lease(long))
+	switch {
+	case !time.Now().Before(end):
+		if err == nil {
+			t.release(t.peer, got)
+		}
+		return stalled
+	case err == nil:
+		t.Fatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
+	case !errors.Is(err, backend.ErrHeld):
+		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
+	}
+	return judged
+}
+
+// ends checks that a term which the server began before now, and that nobody
+// renews, ends by itself, however often others ask for the key. One that ends too
+// late is awaited, to say how late. It returns the next grant, which it has released.
+func (t termSteps) ends(term time.Duration) (next backend.Lease) {
+	t.Helper()
+	answered := time.Now()
+	for {
+		began := time.Now()
+		got, err := t.tryAcquire(t.peer, t.lease(long))
+		over := (began.Sub(answered) - term).Round(time.Millisecond)
+		switch {
+		case err == nil && over > soon+t.late:
+			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, sayLate)
+		case err == nil:
+			t.release(t.peer, got)
+			return got
+		case !errors.Is(err, backend.ErrHeld):
+			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
+		case over > waitLimit+t.late:
+			t.endless = !t.excused()
+			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
+		}
+		time.Sleep(term / 10)
+	}
+}

@@ -1,0 +1,127 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// waiterSteps take the key through the Waiter of a backend.
+type waiterSteps struct{ *trial }
+
+// lock takes the key as package mutex does. It alternates Wait and Acquire, uses a new owner after
+// each refusal, and keeps its place in the queue.
+func (t waiterSteps) lock(ctx context.Context, b backend.Backend, ttl time.Duration, floor backend.Token) (backend.Lease, error) {
+	return t.lockAs(ctx, b, func() backend.Lease {
+		want := t.lease(ttl)
+		want.Token = floor
+		return want
+	})
+}
+
+// lockAs is lock with the leases that attempt makes.
+func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func() backend.Lease) (backend.Lease, error) {
+	var ticket string
+	for {
+		want := attempt()
+		want.Ticket = ticket
+		got, err := waiterOf(b).Wait(ctx, want)
+		granted := err == nil && got.TTL > 0
+		if err == nil && !granted {
+			ticket, want.Ticket, want.Start = got.Ticket, got.Ticket, time.Now()
+			got, err = b.Acquire(ctx, want)
+			granted = err == nil
+		}
+		if granted {
+			t.note(got)
+			t.fits(want, got)
+			return got, nil
+		}
+		// A refusal needs no Release, unless the waiter gives up and has a queue entry.
+		refused := errors.Is(err, backend.ErrHeld)
+		if !refused || ctx.Err() != nil {
+			t.undo(b, want)
+		}
+		switch {
+		case ctx.Err() != nil && refused:
+			return backend.Lease{}, ctx.Err()
+		case ctx.Err() != nil:
+			return backend.Lease{}, err
+		}
+		// Hints may come for no reason at all.
+		time.Sleep(time.Millisecond + rand.N(4*time.Millisecond))
+	}
+}
+
+// locked is lock for a caller that must get the key.
+func (t waiterSteps) locked(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.ctx, waitLimit)
+	defer cancel()
+	got, err := t.lock(ctx, b, ttl, floor)
+	if err != nil {
+		t.Fatalf("a waiter for a key that is free did not get it within %v: %v", waitLimit, err)
+	}
+	return got
+}
+
+// queue starts a waiter, and gives it time to join the queue. The waiter sends the lease that it
+// gets, or closes the channel.
+func (t waiterSteps) queue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
+	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
+}
+
+// queueReader is queue for a reader.
+func (t waiterSteps) queueReader(b backend.Backend) <-chan backend.Lease {
+	return t.inBackground(func() (backend.Lease, error) {
+		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.attempt(long) })
+	})
+}
+
+func (t waiterSteps) inBackground(lock func() (backend.Lease, error)) <-chan backend.Lease {
+	got := make(chan backend.Lease, 1)
+	t.background.Go(func() {
+		defer close(got)
+		if l, err := lock(); err == nil {
+			got <- l
+		}
+	})
+	time.Sleep(50 * time.Millisecond)
+	return got
+}
+
+// served waits until a waiter has the key.
+func (t waiterSteps) served(got <-chan backend.Lease, within time.Duration) backend.Lease {
+	t.Helper()
+	select {
+	case l, ok := <-got:
+		if !ok {
+			t.Fatalf("a waiter gave up without the key")
+		}
+		return l
+	case <-time.After(within):
+		t.Fatalf("a waiter for a key that is free did not get it within %v", within)
+	}
+	return backend.Lease{}
+}
+
+// cancelled waits for the held key in vain. Hints are followed by another Wait.
+func (t waiterSteps) cancelled(b backend.Backend) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	time.AfterFunc(50*time.Millisecond, cancel)
+	if _, err := t.lock(ctx, b, long, 0); !errors.Is(err, context.Canceled) {
+		t.Errorf("a cancelled Wait: %v, want context.Canceled", err)
+	}
+}
+
+// needsWakes is the finding of a case that has seen what is right only for a Waiter that polls.
+func needsWakes(seen string) report.Finding {
+	f := report.NeedsField("Harness.Wakes")
+	f.Why += " if a Release wakes the waiters: " + seen
+	return f
+}

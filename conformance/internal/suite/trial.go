@@ -1,0 +1,106 @@
+package suite
+
+import (
+	"context"
+	crand "crypto/rand"
+	"hash/fnv"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/internal/bypass"
+)
+
+// trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
+// basic contract. All calls for one owner go through one client, which keeps them in order.
+type trial struct {
+	*referee
+	b, peer backend.Backend
+	ctx     context.Context // ends with the budget, or with the case
+	cancel  context.CancelFunc
+	key     string    // unique to this run; only the cases about keys use odd characters
+	began   time.Time // before the clients were made
+
+	// The steps of the cases that need more than the basic contract.
+	terms    termSteps
+	faults   *faultSteps
+	waiters  waiterSteps
+	readers  readerSteps
+	batches  batchSteps
+	parks    parkSteps
+	operator operatorSteps
+
+	unfenced    bool
+	long        time.Duration // the constant, or the backend's largest term if that is less
+	short, late time.Duration
+	slack       time.Duration // added to late in the scenario that runs
+
+	loadCalls atomic.Int64 // the calls of a load that have returned; the history has none of them
+
+	instead    sync.Map // maps an owner that met a split vote to the owner that replaced it
+	history    history.History
+	background sync.WaitGroup // the goroutines that still use the trial
+	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
+
+	seen    report.Observations
+	endless bool // a lease did not end with its term
+	pace    pace // set by paceCheck
+
+	mu     sync.Mutex
+	owners []string        // all that were drawn
+	asked  []backend.Lease // what may have been granted
+}
+
+// randomly is the random numbers of one goroutine of a random case.
+func (t *trial) randomly(goroutine int) *rand.Rand {
+	id := fnv.New64a()
+	id.Write([]byte(t.id))
+	return rand.New(rand.NewPCG(t.h.Seed, id.Sum64()+uint64(goroutine)))
+}
+
+func (t *trial) note(l backend.Lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.asked = append(t.asked, l)
+}
+
+// waiterOf is the Waiter of a client, nil if it has none.
+func waiterOf(b backend.Backend) backend.Waiter {
+	w := backend.Resolve(raw(b)).Waiter()
+	if r, is := b.(*history.Client); is && w != nil {
+		return r.RecordWaits(w)
+	}
+	return w
+}
+
+// raw returns the client as the harness made it.
+func raw(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
+
+// lease is a new attempt at the key of the trial, for a term that the backend takes.
+func (t *trial) lease(ttl time.Duration) backend.Lease {
+	owner := crand.Text()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.owners = append(t.owners, owner)
+	return backend.Lease{Key: t.key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
+}
+
+// often returns n where waiting costs no time, and fewer in real time.
+func often(t *trial, n int) int {
+	if t.h.Around == nil {
+		return (n + 2) / 3
+	}
+	return n
+}
+
+func (t *trial) startBudget() {
+	limit := t.h.caseBudget()
+	if !t.virtual && !t.h.deadline.IsZero() {
+		limit = min(limit, time.Until(t.h.deadline))
+	}
+	t.ctx, t.cancel = context.WithTimeout(bypass.Trust(t.TB.Context()), limit)
+}

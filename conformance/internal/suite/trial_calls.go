@@ -1,0 +1,281 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// unknown reports whether err leaves the outcome open, so that the call has to be repeated.
+func (t *trial) unknown(err error) bool {
+	var invalid *backend.InvalidError
+	return err != nil && t.ctx.Err() == nil && !errors.As(err, &invalid) &&
+		!errors.Is(err, backend.ErrHeld) && !errors.Is(err, backend.ErrLost)
+}
+
+// persist repeats a call whose outcome is unknown: on a busy machine a server
+// may miss a time-out, which breaks no rule.
+func (t *trial) persist(call func() error) error {
+	err := call()
+	for n := 0; t.unknown(err) && n < 3+t.faults.lossesArmed(); n++ {
+		t.Logf("repeated after %v", err)
+		time.Sleep(10 * time.Millisecond)
+		err = call()
+	}
+	return err
+}
+
+func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (got backend.Lease, err error) {
+	err = t.persist(func() error {
+		got, err = b.Acquire(t.ctx, want)
+		return err
+	})
+	if !errors.Is(err, backend.ErrHeld) {
+		t.note(want)
+	}
+	return got, err
+}
+
+// acquire takes a key that is free or already the owner's. After ErrSplit the owner is spent, so it
+// asks again with a new one, which later calls for the first owner use too.
+func (t *trial) acquire(b backend.Backend, want backend.Lease) backend.Lease {
+	t.Helper()
+	first := want.Owner
+	if next, ok := t.instead.Load(first); ok {
+		want.Owner = next.(string)
+	}
+	got, err := t.tryAcquire(b, want)
+	for pause := 5 * time.Millisecond; errors.Is(err, backend.ErrSplit) && pause < 200*time.Millisecond; pause *= 2 {
+		time.Sleep(pause)
+		want.Owner = t.lease(long).Owner
+		t.instead.Store(first, want.Owner)
+		got, err = t.tryAcquire(b, want)
+	}
+	if err != nil {
+		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+	}
+	return got
+}
+
+// refused asks for a key that another holds.
+func (t *trial) refused(b backend.Backend) {
+	t.Helper()
+	switch got, err := t.tryAcquire(b, t.lease(long)); {
+	case err == nil:
+		t.Fatalf("Acquire of a key that another holds: granted with token %d, want ErrHeld", got.Token)
+	case !errors.Is(err, backend.ErrHeld):
+		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
+	}
+}
+
+func (t *trial) renew(b backend.Backend, held backend.Lease) {
+	t.Helper()
+	held.Start = time.Now()
+	if err := t.persist(func() error { return b.Renew(t.ctx, held) }); err != nil {
+		t.Fatalf("Renew by the holder: %v, want nil", err)
+	}
+}
+
+// tryRelease repeats a Release whose outcome is unknown. If the first call freed the key, the
+// repetition may find another owner's grant. So may a backend that says it has repeated the call.
+func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
+	err := b.Release(t.ctx, held)
+	if mayHaveFreed(err) {
+		return nil
+	}
+	return t.settleRelease(b, held, err)
+}
+
+// mayHaveFreed reports whether err is the ErrLost of a Release that the backend has sent again.
+func mayHaveFreed(err error) bool {
+	repeated, ok := errors.AsType[backend.RepeatedError](err)
+	return ok && repeated.SentAgain() && errors.Is(err, backend.ErrLost)
+}
+
+// settleRelease returns err, the error of a Release, or repeats the call if its outcome is unknown.
+func (t *trial) settleRelease(b backend.Backend, held backend.Lease, err error) error {
+	if !t.unknown(err) {
+		return err
+	}
+	t.Logf("repeated after %v", err)
+	err = t.persist(func() error { return b.Release(t.ctx, held) })
+	if errors.Is(err, backend.ErrLost) {
+		return nil
+	}
+	return err
+}
+
+func (t *trial) release(b backend.Backend, held backend.Lease) {
+	t.Helper()
+	if err := t.tryRelease(b, held); err != nil {
+		t.Fatalf("Release by the holder: %v, want nil", err)
+	}
+}
+
+// lost expects ErrLost of a call.
+func (t *trial) lost(what string, call func() error) {
+	t.Helper()
+	if err := t.persist(call); !errors.Is(err, backend.ErrLost) {
+		t.Errorf("%s: %v, want ErrLost", what, err)
+	}
+}
+
+// lostRelease expects ErrLost of a Release. Without a token, nil will do.
+func (t *trial) lostRelease(when string, b backend.Backend, held backend.Lease) {
+	t.Helper()
+	err := t.persist(func() error { return b.Release(t.ctx, held) })
+	if !errors.Is(err, backend.ErrLost) && !(err == nil && held.Token == 0) {
+		t.Errorf("Release %s: %v, want ErrLost", when, err)
+	}
+}
+
+// undo releases an attempt whose outcome the caller does not know.
+func (t *trial) undo(b backend.Backend, want backend.Lease) {
+	t.Helper()
+	t.note(want)
+	want.Token = 0
+	err := t.persist(func() error { return b.Release(t.ctx, want) })
+	if t.ctx.Err() != nil {
+		return // the case is over: cleanUp does it
+	}
+	if err != nil {
+		t.Errorf("Release by a caller that knows of no grant: %v, want nil", err)
+	}
+}
+
+// holds checks that held is still the holder's, seen from both sides.
+func (t *trial) holds(held backend.Lease) {
+	t.Helper()
+	t.refused(t.peer)
+	t.renew(t.b, held)
+}
+
+// free checks that another owner can get the key. Clean-up in the background may take a moment, so
+// only a lasting refusal fails.
+func (t *trial) free() {
+	t.Helper()
+	if _, err := t.soonFree(); err != nil {
+		t.Fatalf("the key should be free, but for %v: %v", soon, err)
+	}
+}
+
+// soonFree takes the key as soon as it can be had, and releases it.
+func (t *trial) soonFree() (backend.Token, error) {
+	t.Helper()
+	for deadline := time.Now().Add(t.terms.soonAfterLook()); ; time.Sleep(10 * time.Millisecond) {
+		began := time.Now()
+		got, err := t.tryAcquire(t.peer, t.lease(long))
+		if err == nil {
+			t.release(t.peer, got)
+			return got.Token, nil
+		}
+		if !errors.Is(err, backend.ErrHeld) || began.After(deadline) {
+			return 0, err
+		}
+	}
+}
+
+// soonAcquired takes a key that was just released. If only a bare majority is healthy, a refused
+// attempt or an unfinished release may block it for a moment.
+func (t *trial) soonAcquired(b backend.Backend) backend.Lease {
+	t.Helper()
+	for deadline := time.Now().Add(soon); ; time.Sleep(5 * time.Millisecond) {
+		got, err := t.tryAcquire(b, t.lease(long))
+		if err == nil {
+			return got
+		}
+		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
+			t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+		}
+	}
+}
+
+// promptly checks that a call does not wait. A machine may stall once, hardly
+// three times.
+func (t *trial) promptly(what string, call func()) {
+	t.Helper()
+	for range 3 {
+		began := time.Now()
+		call()
+		if time.Since(began) < soon {
+			return
+		}
+	}
+	t.Errorf("%s took more than %v three times", what, soon)
+}
+
+// fits checks a grant against what was asked.
+func (t *trial) fits(want, got backend.Lease) {
+	t.Helper()
+	now := time.Now()
+	switch {
+	case got.Key != want.Key || got.Owner != want.Owner:
+		t.Errorf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+	case got.TTL > want.TTL:
+		t.Errorf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
+	case got.Start.Before(want.Start) || got.Start.After(now):
+		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
+	case !t.unfenced && got.Token < max(want.Token, 1):
+		t.Errorf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
+	}
+}
+
+// deadContexts returns contexts that have ended, with their errors.
+func deadContexts(t *trial) map[error]context.Context {
+	cancelled, cancel := context.WithCancel(t.ctx)
+	cancel()
+	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
+	t.Cleanup(cancel)
+	return map[error]context.Context{context.Canceled: cancelled, context.DeadlineExceeded: late}
+}
+
+// verbsOf are the calls of b, Wait among them if there is one.
+func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) error {
+	all := map[string]func(context.Context, backend.Lease) error{
+		"Renew":   b.Renew,
+		"Release": b.Release,
+		"Acquire": func(ctx context.Context, l backend.Lease) error {
+			_, err := b.Acquire(ctx, l)
+			return err
+		},
+	}
+	if w := waiterOf(b); w != nil {
+		all["Wait"] = func(ctx context.Context, l backend.Lease) error {
+			_, err := w.Wait(ctx, l)
+			return err
+		}
+	}
+	return all
+}
+
+// transfer has the peer, as another process, make the owner of a new lease the holder.
+func transfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
+	t.note(to)
+	err = t.persist(func() (err error) {
+		got, err = backend.Resolve(raw(t.peer)).Transfer(t.ctx, from, to)
+		return err
+	})
+	return got, err
+}
+
+// tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the check.
+func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
+	want := t.lease(ttl)
+	want.Key += suffix
+	got, err := t.tryAcquire(b, want)
+	if err != nil && !errors.Is(err, backend.ErrHeld) {
+		t.notChecked("the harness could not be compared with its backend, since an Acquire failed")
+	}
+	return got, err == nil
+}
+
+// peerGets reports whether the peer gets the trial's key with a suffix, and releases it if so.
+func peerGets(t *trial, suffix string) bool {
+	got, granted := tryKey(t, t.peer, suffix, long)
+	if granted {
+		_ = t.tryRelease(t.peer, got) // the cases of Release judge that
+	}
+	return granted
+}

@@ -1,0 +1,37 @@
+package suite
+
+import (
+	"fmt"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// judgeHistory looks for what is wrong in the history of the trial's key.
+func judgeHistory(t *trial) {
+	t.Helper()
+	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
+		t.found = v
+		t.Fatalf("%s", v.Text)
+	}
+}
+
+// showHistory prints the end of the history, and draws it where there is a folder for
+// that.
+func showHistory(t *trial) {
+	t.Helper()
+	h := t.history.Of(t.key)
+	if h.Empty() {
+		return
+	}
+	t.Logf("%s", h.Timeline(t.found))
+	if t.h.Dir == "" {
+		return
+	}
+	heading := fmt.Sprintf("%s: %s", t.id, t.rule)
+	path, err := report.Save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.found, t.h.Seed)))
+	if err != nil {
+		t.Logf("the picture could not be written: %v", err)
+		return
+	}
+	t.Logf("a picture of it: %s", path)
+}

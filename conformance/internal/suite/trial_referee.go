@@ -1,0 +1,140 @@
+package suite
+
+import (
+	"cmp"
+	"fmt"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+// referee is the testing.TB of a trial. It decides whether a failure is the backend's, the harness's
+// or the machine's, and prints the broken rule first.
+type referee struct {
+	testing.TB
+	check
+	h       Harness
+	out     *output
+	virtual bool // waiting costs no time
+
+	number       int                  // counts the trials of the case, from 1
+	stall        func() time.Duration // returns the machine's longest stall in this trial
+	earlierStall time.Duration        // the longest stall in the trials before
+	decide       sync.Once
+	excuse       stall.Excuse // for the first failure
+
+	found    *history.Violation // what the history shows to be wrong
+	unjudged report.Finding     // the reason why the case could not be judged
+}
+
+func (r *referee) Logf(format string, args ...any) {
+	r.Helper()
+	if !r.h.watchdog.abandoned.Load() {
+		r.out.log(format, args...)
+	}
+}
+
+func (r *referee) Errorf(format string, args ...any) {
+	r.Helper()
+	if r.forgives(format, args...) {
+		return
+	}
+	r.out.fail(r.heading(r.breaks(), r.h.Seed), format, args...)
+}
+
+func (r *referee) Fatalf(format string, args ...any) {
+	r.Helper()
+	r.Errorf(format, args...)
+	runtime.Goexit()
+}
+
+// harnessFailed ends a case that has found a mistake of the harness. It does not blame the backend.
+func (r *referee) harnessFailed(format string, args ...any) {
+	r.Helper()
+	r.abort("wrong harness: " + fmt.Sprintf(format, args...))
+}
+
+// eitherFailed ends a case that can't tell a mistake of the harness from one of the backend.
+func (r *referee) eitherFailed(format string, args ...any) {
+	r.Helper()
+	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
+}
+
+// abort fails the test without a broken rule.
+func (r *referee) abort(why string) {
+	r.Helper()
+	if !r.forgives("%s", why) {
+		r.TB.Errorf("%s", why)
+	}
+	r.end(report.Aborted(why))
+}
+
+// notChecked ends a case that can't be judged, which is nobody's mistake.
+func (r *referee) notChecked(why string) { r.end(report.Unchecked(why)) }
+
+// end ends the case before it is judged.
+func (r *referee) end(f report.Finding) {
+	r.unjudged = f
+	runtime.Goexit()
+}
+
+// ruling returns the finding of a trial that is over.
+func (r *referee) ruling() report.Finding {
+	switch {
+	case r.out.failed():
+		return report.Finding{Result: report.Broken}
+	case r.Skipped():
+		return report.Aborted(report.SkippedByHarness)
+	case r.excuse == stall.TooOften:
+		return report.Unchecked(stalled)
+	case r.excuse == stall.TimeIsUp:
+		return report.Aborted(report.OutOfTime)
+	}
+	return cmp.Or(r.unjudged, report.Finding{Result: report.Held})
+}
+
+// forgives reports whether a failure is excused, and logs it if so.
+func (r *referee) forgives(format string, args ...any) bool {
+	r.Helper()
+	if r.h.watchdog.abandoned.Load() {
+		return true // the case has its verdict
+	}
+	if r.excused() {
+		r.Logf("not counted (longest stall of the machine: %v): %s", r.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
+	}
+	return r.excused()
+}
+
+// excused reports whether the trial's failures are put down to the machine. Its first failure
+// decides, since the others may follow from it.
+func (r *referee) excused() bool {
+	r.decide.Do(func() {
+		switch {
+		case r.found != nil && r.found.BetweenHolds(): // no stall explains two holders, or tokens that go back
+		case r.h.pastDeadline() && !r.virtual:
+			r.excuse = stall.TimeIsUp
+		default:
+			r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
+		}
+	})
+	return r.excuse != stall.NoExcuse
+}
+
+// breaks is the law that the case has seen broken, if any.
+func (r *referee) breaks() int {
+	if r.found != nil && r.found.Law > 0 {
+		return r.found.Law
+	}
+	return r.law
+}
+
+// What to check if nothing works, or the two clients do not see each other.
+const (
+	checkServer = "check that the server runs, and that Harness.New connects to it"
+	checkPeer   = "check that Harness.Peer returns a client of the same store"
+)
