@@ -71,7 +71,7 @@ type Options struct {
 	// Backend.DeclareNew is called. Quorum.OnNode is told of each. In a URL it is quarantine=true.
 	//
 	// All clients need it, with the same MaxTTL. It does not stop a replaced primary that still takes
-	// writes; doc/dev/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a
+	// writes; doc/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a
 	// wrapped client, and on a quorum, which has a quarantine of its own.
 	Quarantine bool
 
@@ -152,7 +152,7 @@ type Options struct {
 	// Unguarded turns quarantine off, so two clients may hold a lock after a server has lost locks:
 	// because it restarted, was emptied or replaced, or its clock ran ahead. By default such a
 	// server is quarantined until those locks have expired, for MaxTTL plus a little more than 2 s
-	// (quorum.UncountedError). Quarantine needs Redis 7 or newer, or Valkey. doc/dev/limits.md
+	// (quorum.UncountedError). Quarantine needs Redis 7 or newer, or Valkey. doc/limits.md
 	// lists the losses that it does not detect.
 	Unguarded bool
 

@@ -9,7 +9,7 @@ import (
 )
 
 // knownMisses are the cells that miss a bound for a reason that can't be mended. The other
-// figures of these cells are checked as usual. doc/dev/limits.md names each reason.
+// figures of these cells are checked as usual. doc/limits.md names each reason.
 var knownMisses = []knownMiss{{
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
 	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",
