@@ -47,7 +47,8 @@ type Options struct {
 	Metadata string
 
 	// Token replaces the random token. The call then takes over a lock whose value begins with it, so
-	// no token may be the beginning of another, as "job-1" is of "job-10".
+	// no token may be the beginning of another, as "job-1" is of "job-10". That lock keeps its
+	// TTL if it is longer than the call's; only Refresh shortens a lock.
 	Token string
 }
 

@@ -5,6 +5,7 @@ import goredis "github.com/redis/go-redis/v9"
 // In each script, KEYS are the locks and ARGV[1] is their value. The reply 0 is a refusal.
 var (
 	// ARGV[2] is the token, and ARGV[3] the TTL in milliseconds. All keys have to be free, or all the token's.
+	// It never shortens a term: it may be a late copy of a request, and the holder may have refreshed the lock since.
 	obtainScript = goredis.NewScript(`
 local free, own = 0, 0
 for i = 1, #KEYS do
@@ -19,7 +20,9 @@ if free < #KEYS and own < #KEYS then
   return 0
 end
 for i = 1, #KEYS do
-  redis.call('SET', KEYS[i], ARGV[1], 'PX', ARGV[3])
+  local left = own > 0 and redis.call('PTTL', KEYS[i]) or 0
+  local term = left > tonumber(ARGV[3]) and string.format('%.0f', left) or ARGV[3]
+  redis.call('SET', KEYS[i], ARGV[1], 'PX', term)
 end
 return 1`)
 

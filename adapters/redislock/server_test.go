@@ -1,0 +1,68 @@
+package redislock_test
+
+import (
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/adapters/redislock"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// checkHours compares the TTL of a key, rounded to hours.
+func checkHours(t *testing.T, s *redistest.Server, key string, want time.Duration) {
+	t.Helper()
+	if got := must(s.Look().PTTL(t.Context(), key).Result()).Round(time.Hour); got != want {
+		t.Errorf("%s lasts for %v, want %v", key, got, want)
+	}
+}
+
+func TestLateObtainKeepsTheTermOfARefresh(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.Start(t, f, 1)[0]
+		proxy := redistest.NewProxy(t, s.Addr)
+		client := goredis.NewClient(&goredis.Options{Addr: proxy.Addr}) // with its default retries
+		defer client.Close()
+		locks := redislock.New(client)
+		must(locks.Obtain(t.Context(), "loads the script", time.Hour, nil))
+
+		deliver := proxy.KeepBack("report") // go-redis sends the request again
+		lock := must(locks.ObtainMulti(t.Context(), []string{"report", "archive"}, time.Hour, nil))
+		if err := lock.Refresh(t.Context(), 5*time.Hour, nil); err != nil {
+			t.Fatal(err)
+		}
+		if !deliver() {
+			t.Fatal("no request was kept back")
+		}
+		checkHours(t, s, "report", 5*time.Hour)
+		checkHours(t, s, "archive", 5*time.Hour)
+	})
+}
+
+func TestTakeoverOnlyLengthensATerm(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		s := redistest.Start(t, f, 1)[0]
+		locks := redislock.New(s.Client())
+		job := &redislock.Options{Token: "job-17"}
+		must(locks.Obtain(t.Context(), "short", time.Hour, job))
+		must(locks.Obtain(t.Context(), "long", 5*time.Hour, job))
+
+		job.Metadata = "/second"
+		both := must(locks.ObtainMulti(t.Context(), []string{"short", "long"}, 3*time.Hour, job))
+		checkHours(t, s, "short", 3*time.Hour)
+		checkHours(t, s, "long", 5*time.Hour)
+
+		if err := both.Refresh(t.Context(), 2*time.Hour, nil); err != nil {
+			t.Fatal(err)
+		}
+		checkHours(t, s, "long", 2*time.Hour)
+	})
+}
