@@ -1,53 +1,68 @@
 // Package backend is the contract between distmutex and a store of locks. A program that only takes
-// locks needs little of it: it passes a [Backend] to package mutex.
+// locks passes a [Backend] to package mutex, and needs nothing else from here but [Wrap], which adds middleware.
+//
+// # Writing a backend
+//
+// A backend has three methods:
+//
+//	Acquire(ctx context.Context, want Lease) (Lease, error)
+//	Renew(ctx context.Context, held Lease) error
+//	Release(ctx context.Context, held Lease) error
+//
+// The example below is a whole backend. It uses only these names:
+//
+//   - [Backend] states what each method has to do.
+//   - A [Lease] says which key is wanted, by whom and for how long. Each method begins with [Lease.Validate].
+//   - A [Token] grows with each holder of a key, up to [MaxToken].
+//   - [ErrHeld] is the answer of Acquire if another owner has the key.
+//   - [ErrLost] is the answer of Renew and Release if this owner no longer has the key.
+//   - [WrapError] adds the key to an error, and marks the errors of the network and of the context.
+//   - [ReleaseAnswer] gives the answer of a Release that finds nothing to release.
+//   - [BeginRelease] lets such a Release tell Unlock that the lock had been lost.
 //
 // If your store has a conditional write, package [github.com/distmutex/distmutex/backend/cas] makes
-// a complete backend from two methods. Otherwise implement what follows. Test either with package
+// a backend with more features from only two methods. Test either kind with package
 // [github.com/distmutex/distmutex/conformance].
 //
-// # What is required
+// # Writing middleware
 //
-// A [Backend] has three verbs: it acquires, renews and releases a [Lease]. Each verb begins with
-// [Lease.Validate]. [ReleaseAnswer] gives the answer of a Release that finds nothing to release.
+// Middleware, also called a layer, is a backend around a backend. [NewLayer] makes one from your [Hooks]:
+// a function that is called around every call, or one that renames keys. [Wrap] stacks layers, and
+// [Prefix] is a layer that gives an application keys of its own.
 //
-// # What is optional
+// # Errors
 //
-// Each of these interfaces is small, and has a fallback:
+// [ErrHeld], [ErrLost] and an [*InvalidError] are definite answers ([IsDefinite]). After any other
+// error the outcome is unknown, and the caller repeats the call or releases the lease.
+//
+// If your server has an error that passes by itself, such as "starting up", mark it with [Unavailable].
+// Lock waits for the end of such an outage, and gives up at any other error. If the server has no room left,
+// wrap [ErrFull].
+//
+// # For specialists
+//
+// Most backends need none of the other names in this package.
+//
+// These interfaces are optional. Each adds speed or a feature to a backend:
 //
 //   - [Waiter] waits for a key. Without it, package mutex polls.
-//   - [TTLLimiter] sets a largest term. Without it, that is [MaxTTL].
+//   - [TTLLimiter] sets the longest TTL. Without it, the limit is [MaxTTL].
 //   - [Parker] keeps a key locked without renewals. Without it, package mutex renews the lease.
 //   - [Batcher] acquires or probes many keys in one request. Without it, package mutex makes a call
 //     for each key.
 //   - [Inspector], [Describer] and [Lister] tell an operator who holds what. Without them, those
 //     calls return errors.ErrUnsupported.
-//   - [Revoker] takes a key from a holder that hangs, and [Transferrer] gives it to another
+//   - [Revoker] takes a key from a holder that hangs, and [Transferrer] gives a key to another
 //     process. Without them, those calls return errors.ErrUnsupported.
 //   - [Namer] names the server. Without it, telemetry has no metrics per node.
 //   - [Closer] ends the backend's goroutines. Without it, [Close] does nothing.
 //
-// A backend tells the session of a key that it has lost by a [Receipt], and gets help with its parks by
-// [RepeatPark] and [ReleaseAfterPark]. These and [WillWait] use the context of the call.
+// [Resolve] finds the optional calls of a backend below its layers, and returns them as a [Stack].
 //
-// # Errors
-//
-// [ErrHeld], [ErrLost] and an [*InvalidError] are definite answers ([IsDefinite]). After any other
-// error the outcome is unknown, and the caller repeats the call or releases.
-//
-// A backend marks an error that is likely to pass by itself as [ErrUnavailable], and that of a
-// server without room as [ErrFull]. Lock waits only for an end of the first kind, and gives up at
-// an unmarked error. [WrapError] builds an [*Error] with the marks for the network and the context.
-// An error may implement [TypedError] to name its kind in metrics.
-//
-// # Writing a layer
-//
-// A layer is a backend around a backend. [NewLayer] makes one from a function that maps keys and one
-// that is called around every call, and [Wrap] stacks layers. [Resolve] finds what a stack offers.
-//
-// # Only for quorums
+// [Receipt], [RepeatPark], [ReleaseAfterPark] and [WillWait] pass details between a backend and its session, in
+// the context of a call. An error may implement [TypedError] to name its kind in metrics.
 //
 // [QuorumError] and [NodeState] describe the nodes of package
 // [github.com/distmutex/distmutex/backend/quorum]. A node may also have the methods Identity,
-// Clock, Quarantined, Queues and Shares. They are plumbing between a quorum and its nodes: programs
-// do not call them, and other backends do not need them.
+// Clock, Quarantined, Queues and Shares. Only a quorum calls those methods.
 package backend

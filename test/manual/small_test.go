@@ -1,0 +1,20 @@
+package manual_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// The suite runs on the manual's copy of the small backend, so the example must not differ from that copy.
+func TestExampleOfPackageBackendIsTheManualsBackend(t *testing.T) {
+	example, err := os.ReadFile(filepath.Join(root, "backend", "example_small_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, code, found := strings.Cut(sources(t)[filepath.Join("small", "small.go")], "\n)\n")
+	if !found || !strings.Contains(string(example), code) {
+		t.Error("backend/example_small_test.go does not have the code of small/small.go")
+	}
+}
