@@ -24,21 +24,22 @@ type Lease struct {
 	// or errors.
 	Owner string
 
-	// TTL is the term. In a call it is the term asked for. In the result of Acquire and Wait it is the
+	// TTL is the term: how long the lease lasts. In a call it is the term asked for. In the result of Acquire and Wait it is the
 	// term granted, which may be shorter. A server may free the key after the end of the term, never
 	// before. It is a whole number of milliseconds from MinTTL to MaxTTL.
 	TTL time.Duration
 
-	// Token is the grant's token. In a call of Acquire it is a floor: the grant has at least this
-	// token, whether the key was free or the owner held it already.
+	// Token is the grant's token. In a call of Acquire it is a floor, or lower bound: the grant has at
+	// least this token, whether the key was free or the owner held it already.
 	Token Token
 
 	// First is set by Acquire, and ignored in a call. All tokens from First to Token belong to this
 	// lease, and no earlier hold had any of them. Zero means Token alone.
 	//
-	// A holder that raises its token needs First to use the tokens in between. That its lease is still
-	// valid does not prove that nobody else held the key meanwhile, since a key can be deleted by
-	// hand.
+	// A session reserves many tokens at once with a floor, so that its goroutines can pass the lock to
+	// each other without a request. First proves that no other owner had one of those tokens. A lease
+	// that is still valid would not prove it, since a key can be deleted by hand. A backend may always
+	// return zero.
 	First Token
 
 	// Start is the local time from which the term counts. The caller sets it once for an attempt, just
@@ -95,10 +96,13 @@ type Backend interface {
 	// to MaxToken. One without tokens refuses a floor with an *InvalidError, and grants nothing.
 	//
 	// ErrHeld is definite: another owner holds the key, and the attempt leaves nothing behind except
-	// want.Ticket's place in the queue. The owner is spent: while one of its requests is still in
-	// flight and has to be undone, every Acquire with it returns ErrHeld and every Renew ErrLost. The
-	// lease that is returned with ErrHeld may contain the holder's token, and the rest of its term or
-	// park as TTL.
+	// want.Ticket's place in the queue. The lease that is returned with ErrHeld may contain the holder's
+	// token, and the rest of its term or park as TTL.
+	//
+	// After ErrHeld the caller tries again with a new Owner. A backend may still be undoing requests of
+	// the refused attempt, as a quorum does on its slow nodes, and that would free a later grant to the
+	// same Owner. So until they are undone, it answers that Owner's Acquire with ErrHeld, and its Renew
+	// with ErrLost.
 	//
 	// After any other error the caller repeats the same call or calls Release. Once it has called
 	// Release, it never acquires with that Owner again, and the backend refuses or undoes an Acquire

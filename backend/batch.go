@@ -18,8 +18,9 @@ const (
 // Unlike other optional calls, a batch never skips a layer: it is used only if the backend and
 // every layer over it offer it themselves.
 //
-// Where batches are offered, and only there, a Lock of a contended key may begin with [Waiter.Wait].
-// So a Batcher that refuses some calls of Acquire has to refuse them in a Wait of its own too.
+// To save a request, a Lock of a contended key may skip its first Acquire and begin with [Waiter.Wait].
+// It does so only where batches are offered, which shows that every layer was written with more than
+// Acquire in mind. So a Batcher that refuses some calls of Acquire has to refuse them in a Wait of its own too.
 //
 // Either call may decline at any time, with an error that is errors.ErrUnsupported: for example
 // if the keys are on many servers, or the user lacks a right. The caller then makes single calls.

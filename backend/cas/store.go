@@ -44,8 +44,10 @@ type Store interface {
 
 	// Swap writes data if the record of key still has the given version, in one atomic step, and
 	// returns the new version. The empty version means that there must be no record. If the
-	// condition does not hold, Swap returns ErrConflict. Only a store that has no method to delete
-	// may create a missing record whatever the version, as some servers of S3 do.
+	// condition does not hold, Swap returns ErrConflict.
+	//
+	// If version is not empty and there is no record, Swap returns ErrConflict too. A store that is neither
+	// a Deleter nor a BatchDeleter may create the record instead, as some servers of S3 do.
 	//
 	// A key must never have the same version twice, even after its record was deleted. A random
 	// text will do, and so will a hash of data, which is different in each call.
