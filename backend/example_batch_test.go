@@ -10,28 +10,35 @@ import (
 )
 
 // printer is a layer that prints the requests for locks, and passes batches on.
-type printer struct{ backend.Passthrough }
+type printer struct {
+	backend.Backend
+	below *backend.Stack // the optional calls of Backend
+}
+
+func newPrinter(b backend.Backend) *printer { return &printer{b, backend.Resolve(b)} }
+
+func (p *printer) Unwrap() backend.Backend { return p.Backend }
 
 func (p *printer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	fmt.Println("one key")
 	return p.Backend.Acquire(ctx, want)
 }
 
-func (p *printer) Batches(self backend.Backend) bool { return self == p && backend.CanBatch(p.Backend) }
+func (p *printer) Batches(self backend.Backend) bool { return self == p && p.below.CanBatch() }
 
 func (p *printer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	fmt.Println(len(wants), "keys")
-	return backend.AcquireBatch(ctx, p.Backend, wants)
+	return p.below.AcquireBatch(ctx, wants)
 }
 
 func (p *printer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	return backend.Probe(ctx, p.Backend, keys)
+	return p.below.Probe(ctx, keys)
 }
 
-// A layer has to offer batches itself. Without its last three methods, it would print "one key"
-// three times.
+// A layer that is written by hand has to offer batches itself. Without its last three methods, this one
+// would print "one key" three times.
 func ExampleBatcher() {
-	s, err := mutex.NewSession(&printer{backend.Passthrough{Backend: memory.New(nil)}}, nil)
+	s, err := mutex.NewSession(newPrinter(memory.New(nil)), nil)
 	if err != nil {
 		panic(err)
 	}

@@ -86,8 +86,8 @@ func ExampleQuorumError() {
 	// true unreachable
 }
 
-func ExampleAcquireBatch() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_AcquireBatch() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	if _, err := b.Acquire(ctx, backend.Lease{Key: "b", Owner: "another", TTL: time.Minute}); err != nil {
 		panic(err)
 	}
@@ -96,7 +96,7 @@ func ExampleAcquireBatch() {
 		{Key: "a", Owner: "secret 1", TTL: time.Minute},
 		{Key: "b", Owner: "secret 2", TTL: time.Minute},
 	}
-	results, err := backend.AcquireBatch(ctx, b, wants)
+	results, err := b.AcquireBatch(ctx, wants)
 	if err != nil { // after errors.ErrUnsupported, a caller would call Acquire for each lease
 		panic(err)
 	}
@@ -108,14 +108,14 @@ func ExampleAcquireBatch() {
 	// b acquire "b": held by another
 }
 
-func ExampleProbe() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_Probe() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	if _, err := b.Acquire(ctx, backend.Lease{Key: "b", Owner: "another", TTL: time.Minute}); err != nil {
 		panic(err)
 	}
 
 	keys := []string{"a", "b"}
-	stamps, err := backend.Probe(ctx, b, keys)
+	stamps, err := b.Probe(ctx, keys)
 	if err != nil {
 		panic(err)
 	}
@@ -125,18 +125,6 @@ func ExampleProbe() {
 	// Output:
 	// a is free: true
 	// b is free: false
-}
-
-// A layer does not gain batches by embedding, since they would bypass its Acquire.
-func ExampleCanBatch() {
-	b := memory.New(nil)
-	fmt.Println(backend.CanBatch(b))
-	fmt.Println(backend.CanBatch(backend.Prefix("shop/")(b)))
-	fmt.Println(backend.CanBatch(backend.Passthrough{Backend: b}))
-	// Output:
-	// true
-	// true
-	// false
 }
 
 func ExampleValidateBatch() {

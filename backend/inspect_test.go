@@ -16,24 +16,24 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-func ExampleInspect() {
-	ctx, b := context.Background(), memory.New(nil)
-	seen, err := backend.Inspect(ctx, b, "report")
+func ExampleStack_Inspect() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
+	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, err)
 
 	b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
-	seen, err = backend.Inspect(ctx, b, "report")
+	seen, err = b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, seen.Waiting, err)
 	// Output:
 	// false <nil>
 	// true 1 0 <nil>
 }
 
-func ExampleDescribe() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_Describe() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
-	err := backend.Describe(ctx, b, held, backend.Holder{Host: "web-3", PID: 4711})
-	seen, _ := backend.Inspect(ctx, b, "report")
+	err := b.Describe(ctx, held, backend.Holder{Host: "web-3", PID: 4711})
+	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Host, seen.Holder.PID, err)
 	// Output: web-3 4711 <nil>
 }

@@ -17,43 +17,22 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// printing is a layer that prints each Release.
-type printing struct{ backend.Passthrough }
-
-func (p printing) Release(ctx context.Context, held backend.Lease) error {
-	fmt.Println("release", held.Key)
-	return p.Backend.Release(ctx, held)
-}
-
-func ExamplePassthrough() {
-	layer := func(b backend.Backend) backend.Backend { return printing{backend.Passthrough{Backend: b}} }
-	ctx, b := context.Background(), backend.Wrap(memory.New(nil), layer)
-
-	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
-	seen, err := backend.Inspect(ctx, b, "report")
-	fmt.Println(seen.Held, err)
-	b.Release(ctx, held)
-	// Output:
-	// true <nil>
-	// release report
-}
-
 // A nightly job keeps its lock for the rest of the night, and needs no renewal for that.
-func ExamplePark() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_Park() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
-	err := backend.Park(ctx, b, held, 8*time.Hour, backend.Holder{Host: "web-3"})
-	seen, _ := backend.Inspect(ctx, b, "report")
+	err := b.Park(ctx, held, 8*time.Hour, backend.Holder{Host: "web-3"})
+	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Host, err)
 	// Output: true 8h0m0s web-3 <nil>
 }
 
-func ExampleList() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_List() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	for _, key := range []string{"jobs/mail", "users/7", "jobs/backup"} {
 		b.Acquire(ctx, backend.Lease{Key: key, Owner: "a", TTL: time.Minute})
 	}
-	locks, _ := backend.List(ctx, b, "jobs/")
+	locks, _ := b.List(ctx, "jobs/")
 	for _, l := range locks {
 		fmt.Println(l.Key, l.Held)
 	}

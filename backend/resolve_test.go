@@ -107,8 +107,8 @@ func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
 	}{
 		"a backend":              {m, true},
 		"a complete layer":       {backend.Prefix("p/")(m), true},
-		"a Batcher without Wait": {&printer{backend.Passthrough{Backend: m}}, false},
-		"a layer over that":      {backend.Prefix("p/")(&printer{backend.Passthrough{Backend: m}}), false},
+		"a Batcher without Wait": {newPrinter(m), false},
+		"a layer over that":      {backend.Prefix("p/")(newPrinter(m)), false},
 		"an embedded backend":    {struct{ *memory.Backend }{m}, false},
 	} {
 		if got := backend.Resolve(c.b).MayWaitFirst(); got != c.want {

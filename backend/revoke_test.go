@@ -15,10 +15,10 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-func ExampleRevoke() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_Revoke() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	held, _ := b.Acquire(ctx, backend.Lease{Key: "report", Owner: "a", TTL: time.Minute})
-	left, err := backend.Revoke(ctx, b, "report", held.Token)
+	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	fmt.Println(b.Renew(ctx, held))
 	// Output:

@@ -9,27 +9,18 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
-	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-func ExampleTransfer() {
-	ctx, b := context.Background(), memory.New(nil)
+func ExampleStack_Transfer() {
+	ctx, b := context.Background(), backend.Resolve(memory.New(nil))
 	from := backend.Lease{Key: "report", Owner: "a", TTL: time.Second}
 	from, _ = b.Acquire(ctx, from)
-	to, err := backend.Transfer(ctx, b, from, backend.Lease{Key: "report", Owner: "b", TTL: time.Minute})
+	to, err := b.Transfer(ctx, from, backend.Lease{Key: "report", Owner: "b", TTL: time.Minute})
 	fmt.Println(to.Token, err)
 	fmt.Println(b.Renew(ctx, from))
 	// Output:
 	// 2 <nil>
 	// renew "report": lease lost
-}
-
-func ExampleCanTransfer() {
-	fmt.Println(backend.CanTransfer(memory.New(nil)))
-	fmt.Println(backend.CanTransfer(backendtest.New(memory.New(nil)))) // it hides what memory can
-	// Output:
-	// true
-	// false
 }
 
 func ExampleValidateTransfer() {

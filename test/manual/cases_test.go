@@ -190,7 +190,7 @@ func parsed(t *testing.T, folder string, want func(name string) bool) (files []*
 		if filepath.Ext(e.Name()) != ".go" || !want(e.Name()) {
 			continue
 		}
-		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, folder, e.Name()), nil, parser.SkipObjectResolution)
+		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, folder, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}

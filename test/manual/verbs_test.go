@@ -3,6 +3,7 @@ package manual_test
 import (
 	"cmp"
 	"go/ast"
+	"go/token"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +16,7 @@ var noVerbs = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is"
 // sharedExamples names the one example of a constructor with several, of a type whose methods all
 // pass a call on or read a field, or of a method that the example of another one shows or mirrors.
 var sharedExamples = map[string]string{
-	"Passthrough": "Passthrough", "Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
+	"Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
 	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With", "Leased_ForLeader": "Leased_Lead",
 	"Holds_Renew": "Hold_Renew", "Receipt": "Receipt", "BeginRelease": "Receipt", "WithReceipt": "Receipt",
@@ -55,13 +56,19 @@ func TestEveryVerbHasAnExample(t *testing.T) {
 	}
 }
 
-// functions are the names of a file's functions and, behind that of their type,
-// exported methods.
+// functions are the names of a file's functions and, behind that of their type, exported methods. It leaves
+// out what is deprecated, since an example would invite its use.
 func functions(f *ast.File) (names []string) {
+	deprecatedTypes := map[string]bool{}
+	for _, d := range f.Decls {
+		if g, ok := d.(*ast.GenDecl); ok && g.Tok == token.TYPE && isDeprecated(g.Doc) {
+			deprecatedTypes[g.Specs[0].(*ast.TypeSpec).Name.Name] = true
+		}
+	}
 	for _, d := range f.Decls {
 		fn, ok := d.(*ast.FuncDecl)
 		switch {
-		case !ok:
+		case !ok, isDeprecated(fn.Doc):
 		case fn.Recv == nil:
 			names = append(names, fn.Name.Name)
 		case fn.Name.IsExported():
@@ -69,10 +76,12 @@ func functions(f *ast.File) (names []string) {
 			if star, ok := of.(*ast.StarExpr); ok {
 				of = star.X
 			}
-			if id, ok := of.(*ast.Ident); ok {
+			if id, ok := of.(*ast.Ident); ok && !deprecatedTypes[id.Name] {
 				names = append(names, id.Name+"_"+fn.Name.Name)
 			}
 		}
 	}
 	return names
 }
+
+func isDeprecated(doc *ast.CommentGroup) bool { return strings.Contains(doc.Text(), "Deprecated:") }
