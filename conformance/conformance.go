@@ -1,6 +1,5 @@
-// Package conformance checks that a backend keeps the contract of package backend. It is a table of
-// cases. Each has an id that never changes and the rule that it checks, which it prints first if it
-// fails.
+// Package conformance is a test suite for backends. It checks that a backend keeps the contract of
+// package backend. This is the whole test:
 //
 //	func TestConformance(t *testing.T) {
 //		conformance.Run(t, conformance.Harness{
@@ -8,20 +7,32 @@
 //		})
 //	}
 //
-// If the harness offers [Faults], the suite also checks what happens when messages are lost or
-// late, a server crashes, or its clock moves. Package
-// [github.com/distmutex/distmutex/conformance/faultnet] provides the network's faults for any
-// backend that uses TCP.
+// Most authors need only [Run] and [Harness]. The suite consists of cases, each of which is a subtest
+// that checks one rule. A case that fails prints its rule and the calls that broke it. With go test -v,
+// the run ends with a report of what was checked and what was not. If the backend was made with
+// package cas, the suite also checks its [github.com/distmutex/distmutex/backend/cas.Store].
 //
-// If the backend is one of package cas, even below layers, the cases store/… first check its store
-// against the rules of [github.com/distmutex/distmutex/backend/cas.Store].
+// # A second client
 //
-// [RunLayer] checks a layer in one call.
+// With only New, one client plays all parts, so the suite can't see whether two processes exclude
+// each other. If several processes can share the store, set [Harness.Peer] too:
 //
-// A run ends with a report of the laws that are kept and of those that were not checked. If the machine
-// stalls so that a case can't be judged, the case says so and does not blame the backend.
+//	h.Peer = func(t testing.TB, _ backend.Backend) backend.Backend { return h.New(t) }
 //
-// The cases are in the folder internal/suite: renew/after-expiry is in case_renew.go.
+// # Faults
+//
+// Some mistakes show only when a message is lost or late, a server crashes, or its clock moves. The
+// suite checks for them if the harness has [Faults], which are functions that cause such trouble. For
+// a backend that uses TCP, package [github.com/distmutex/distmutex/conformance/faultnet] supplies the
+// faults of the network.
+//
+// # Layers and benchmarks
+//
+// [RunLayer] tests a layer (a [github.com/distmutex/distmutex/backend.Middleware]), and needs no
+// server. [CheckLayer] is for a layer that RunLayer can't test. [Benchmark] measures a backend's speed.
+//
+// The manual's page doc/conformance.md explains the report. The source of the cases is in the folder
+// internal/suite: renew/after-expiry, for example, is in case_renew.go.
 package conformance
 
 import (
