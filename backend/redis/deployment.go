@@ -43,9 +43,9 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 // DeclareNew is the operator's promise that the servers have never held a lock, which spares them
 // the first quarantine. Without Options.Quarantine it does nothing.
 //
-// Call it once, after the replicas have connected and before the first lock. Never call it at each
-// start of a program: a server that has restarted empty looks new. If a primary has any key, DeclareNew
-// writes nothing and returns ErrNotNew.
+// Call it once, after the replicas have connected and before the first attempt to lock, since even a
+// refused attempt writes a key. If a primary has any key, DeclareNew writes nothing and returns ErrNotNew.
+// Never call it at each start of a program: a server that has restarted empty looks new.
 func (b *Backend) DeclareNew(ctx context.Context) error {
 	if b.server.quarantine == nil {
 		return nil

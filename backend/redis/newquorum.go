@@ -123,9 +123,10 @@ var ErrNotNew = guard.ErrNotNew
 // are then usable at once. Otherwise new servers look as if they had lost locks, and are
 // quarantined for MaxTTL plus a little more than 2 s.
 //
-// Call it once in a quorum's life, before the first lock. Every server must answer and have no keys
-// at all. Otherwise DeclareNew fails before it writes anything, and names the servers at fault; the
-// error is ErrNotNew if all of them answered. For an unguarded quorum it does nothing.
+// Call it once in a quorum's life, before the first attempt to lock, since even a refused attempt writes a
+// key. Every server must answer and have no keys at all. Otherwise DeclareNew fails before it writes
+// anything, and names the servers at fault; the error is ErrNotNew if all of them answered. For an unguarded
+// quorum it does nothing.
 //
 // If the only servers at fault are in use or down, and are behind sentinel URLs or wrapped clients, it
 // stops with a warning instead of an error: programs with such clients may call it at each start.
@@ -168,7 +169,7 @@ func (b *Backend) declare(ctx context.Context, step func(*guard.Guard, context.C
 }
 
 // Acquire needs a majority of the servers; see quorum.Backend. While they are quarantined, the error
-// explains how to declare them new.
+// is a *QuarantineError.
 func (q *Quorum) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := q.Backend.Acquire(ctx, want)
 	return got, explainQuarantine(err)
@@ -194,18 +195,25 @@ type QuarantineError struct {
 	Err error // what the nodes have answered
 }
 
-func (e *QuarantineError) Error() string {
-	return e.Err.Error() + " (if the servers are new, call DeclareNew, and they count at once)"
-}
+// quarantineAdvice does not offer DeclareNew for the servers at hand. The attempt that was refused has recorded
+// their quarantine, and DeclareNew must not end a recorded one: the servers may have restarted empty.
+const quarantineAdvice = "wait for that; to spare new servers the quarantine, call DeclareNew before their first use"
+
+func (e *QuarantineError) Error() string { return e.Err.Error() + " (" + quarantineAdvice + ")" }
 
 func (e *QuarantineError) Unwrap() error { return e.Err }
 
 func explainQuarantine(err error) error {
-	u, quarantined := errors.AsType[*quorum.UncountedError](err)
-	if quarantined && u.Reason == quorum.Recovering && backend.UnavailableFor(err) > 0 {
+	if mayBeNew(err) && backend.UnavailableFor(err) > 0 {
 		return &QuarantineError{err}
 	}
 	return err
+}
+
+// mayBeNew reports whether err is the kind of quarantine in which new servers begin.
+func mayBeNew(err error) bool {
+	u, quarantined := errors.AsType[*quorum.UncountedError](err)
+	return quarantined && u.Reason == quorum.Recovering
 }
 
 // Close waits until ctx ends for the calls in progress, then closes every node as

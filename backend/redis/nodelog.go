@@ -76,6 +76,9 @@ func (l *nodeLog) write(n *nodeLines, settled bool) {
 		} else {
 			args = append(args, "error", n.last.Err)
 		}
+		if mayBeNew(n.last.Err) {
+			args = append(args, "advice", quarantineAdvice)
+		}
 	} else if !settled {
 		text = "distmutex: a lock server is set aside now and then"
 		level = slog.LevelWarn

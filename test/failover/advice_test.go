@@ -1,0 +1,73 @@
+package failover_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// The first error on new servers, and the warning beside it, give two remedies. This test follows both.
+func TestAdviceOnNewServersWorks(t *testing.T) {
+	const advice = "wait for that; to spare new servers the quarantine, call DeclareNew before their first use"
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		for query, servers := range map[string]int{"?quarantine=true&max_ttl=10s": 1, "?max_ttl=10s": 3} {
+			t.Run(query, func(t *testing.T) {
+				t.Parallel()
+				declared := openNewServers(t, start(t, f, servers), query)
+				check(t, declared.backend.DeclareNew(t.Context()))
+				check(t, declared.lock.TryLock(t.Context()))
+
+				used := openNewServers(t, start(t, f, servers), query)
+				wantError(t, used.lock.TryLock(t.Context()), advice)
+				eventually(t, "the warning has the advice", func() bool { return strings.Contains(used.logged(t), advice) })
+				if err := used.backend.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
+					t.Errorf("DeclareNew after the first use: got %v, want ErrNotNew", err)
+				}
+				check(t, used.lock.Lock(t.Context()))
+			})
+		}
+	})
+}
+
+// newServers is a program on servers that have never held a lock.
+type newServers struct {
+	backend interface{ DeclareNew(context.Context) error }
+	lock    mutex.Mutex
+	logFile string
+}
+
+func openNewServers(t *testing.T, servers []*redistest.Server, query string) newServers {
+	t.Helper()
+	var urls []string
+	for _, s := range servers {
+		urls = append(urls, urlOf(s)+query+"&read_timeout=30s&dial_timeout=30s")
+	}
+	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	check(t, err)
+	t.Cleanup(func() { log.Close() })
+	o := &redis.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}
+	o.Quorum.NodeTimeout = redistest.Patience
+	b, err := redis.Open(t.Context(), o, urls...)
+	check(t, err)
+	t.Cleanup(func() { backend.Close(context.Background(), b) })
+	s, err := mutex.NewSession(b, nil)
+	check(t, err)
+	t.Cleanup(func() { s.Close(context.Background()) })
+	return newServers{backend: b.(interface{ DeclareNew(context.Context) error }), lock: s.Mutex("k"), logFile: log.Name()}
+}
+
+func (n newServers) logged(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(n.logFile)
+	check(t, err)
+	return string(text)
+}
