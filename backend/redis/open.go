@@ -38,7 +38,8 @@ var ErrClientCertificate = client.ErrClientCertificate
 // The user and password are for the servers that store the locks; for sentinels, add
 // ?sentinel_username=… and &sentinel_password=….
 //
-// The parameters quarantine, replicas and max_ttl set those Options, and must not contradict o.
+// The parameters quarantine, replicas and max_ttl set those Options, and must not contradict o. A
+// parameter that is unknown or malformed is an error.
 //
 // For a single server, Open adds one connection beside the client's pool, which makes uncontended
 // calls a little faster. With Options.Plain it does not.
@@ -203,7 +204,7 @@ func clientsFor(urls []string, o *Options) (clients []goredis.UniversalClient, e
 	for i, u := range urls {
 		c, err := client.FromURL(u, o.tlsSource())
 		if err != nil {
-			return clients, &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: err.Error()}
+			return clients, invalidURL(i, err.Error())
 		}
 		clients = append(clients, c)
 	}

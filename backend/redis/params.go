@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,8 +14,8 @@ import (
 )
 
 // misjoinedParam finds a parameter of setParam after a wrong separator, such as &amp; or a second question
-// mark. go-redis would drop it, or take it for a part of another value, and the locks would be unguarded.
-var misjoinedParam = regexp.MustCompile(`[;?,\s](quarantine|replicas|max_ttl)=`)
+// mark. go-redis would take it for a part of another value, and the locks would be unguarded.
+var misjoinedParam = regexp.MustCompile(`(?i)[;?,\s](quarantine|replicas|max[_-]?ttl)=`)
 
 // withParams returns a copy of o with the options that urls set, and urls without those parameters.
 func (o *Options) withParams(urls []string) (*Options, []string, error) {
@@ -27,6 +28,10 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
 		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
 			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))
+		}
+		if _, err := url.ParseQuery(query); err != nil { // go-redis would drop the parameter in silence
+			reason := "has a parameter that can't be read: separate parameters by &, and write a ; as %3B and a % as %25"
+			return nil, nil, invalidURL(i, reason)
 		}
 		var others []string
 		params := strings.Split(query, "&")
@@ -49,7 +54,12 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 
 // invalidParam returns the error for a parameter of the URL at index i.
 func invalidParam(i int, name string, err error) error {
-	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: fmt.Sprintf("has a parameter %s that %v", name, err)}
+	return invalidURL(i, fmt.Sprintf("has a parameter %s that %v", name, err))
+}
+
+// invalidURL returns the error for the URL at index i.
+func invalidURL(i int, reason string) error {
+	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: reason}
 }
 
 // setParam sets the option of a parameter, and reports whether there is one. Its error does not repeat
