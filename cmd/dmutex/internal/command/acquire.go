@@ -62,10 +62,15 @@ func acquireCommand() *cli.Command {
 	}
 }
 
+// options gives a short lock a short term, since Export keeps a lock for at least one term.
+func (a *acquire) options(maxTTL time.Duration) (mutex.Options, error) {
+	ttl := min(a.duration.Truncate(time.Millisecond), 10*time.Second, maxTTL)
+	return mutex.Options{TTL: ttl, Label: a.label}, nil
+}
+
 func (a *acquire) execute(ctx context.Context, w io.Writer) error {
 	consequence := fmt.Sprintf("the lock %q was not taken", a.name)
-	// A short lock gets a short term, since Export keeps a lock for at least one term.
-	s, err := a.open(ctx, mutex.Options{TTL: min(a.duration.Truncate(time.Millisecond), 10*time.Second), Label: a.label}, consequence)
+	s, err := a.open(ctx, a.options, consequence)
 	if err != nil {
 		return err
 	}

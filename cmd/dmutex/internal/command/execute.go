@@ -1,13 +1,11 @@
 package command
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -24,12 +22,8 @@ func (r *run) execute(ctx context.Context) error {
 	if err != nil {
 		return notRun(err)
 	}
-	label := cmp.Or(r.label, filepath.Base(r.argv[0])) // the arguments may be secret
-	if len(label) > maxLabel {
-		label = ""
-	}
 	consequence := r.argv[0] + " was not run"
-	s, err := r.open(ctx, mutex.Options{TTL: r.ttl, MinHold: r.minHold, MaxHold: r.maxHold, Label: label}, consequence)
+	s, err := r.open(ctx, r.options, consequence)
 	if err != nil {
 		return err
 	}

@@ -1,12 +1,16 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"math"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/distmutex/distmutex/mutex"
 )
 
 // run is the command line of dmutex run.
@@ -17,6 +21,9 @@ type run struct {
 	minHold   time.Duration
 	maxHold   time.Duration
 	killAfter time.Duration
+
+	// The flags whose defaults depend on other flags, or on the backend.
+	ttlIsSet, killAfterIsSet bool
 
 	argv []string
 }
@@ -56,7 +63,7 @@ func runCommand(processArgs []string) *cli.Command {
 			&timeFlag{Name: "max-hold", Category: holdingFlags, Destination: &r.maxHold, HideDefault: true,
 				Usage: "the `TIME` by which COMMAND is stopped, so that a job that hangs does not block the others (default: never)"},
 			&timeFlag{Name: "ttl", Category: holdingFlags, Destination: &r.ttl, Value: 30 * time.Second,
-				Usage: "the `TIME` after which others get the lock of a host that has died; a shorter --max-hold replaces the default"},
+				Usage: "the `TIME` after which others get the lock of a host that has died; a shorter --max-hold, or max_ttl in the URL, replaces the default"},
 			&timeFlag{Name: "kill-after", Category: holdingFlags, Destination: &r.killAfter, HideDefault: true,
 				Usage: "the `TIME` that COMMAND has to end when it is told to stop (default: a sixth of --ttl)"},
 			&cli.BoolFlag{Name: "shared", Aliases: []string{"s"}, Destination: &r.shared,
@@ -97,27 +104,52 @@ func (r *run) readArguments(args, processArgs []string) error {
 
 // complete fills in the defaults that depend on other flags, and checks the result.
 func (r *run) complete(c *cli.Command) error {
-	term := "--ttl" // the flag that has chosen the term
+	r.ttlIsSet = c.IsSet("ttl")
+	r.killAfterIsSet = c.IsSet("kill-after")
 	if !c.IsSet("max-hold") {
 		r.maxHold = math.MaxInt64
-	} else if !c.IsSet("ttl") && r.maxHold < r.ttl {
-		if r.maxHold < time.Second {
-			return failed(codeUsage, "--max-hold %v is less than a second: choose a longer time, or a --ttl that is as short", r.maxHold)
-		}
-		term, r.ttl = "--max-hold", r.maxHold.Truncate(time.Millisecond)
-	}
-	if !c.IsSet("kill-after") {
-		r.killAfter = r.ttl / 6
 	}
 	switch {
+	case !r.ttlIsSet && r.maxHold < time.Second:
+		return failed(codeUsage, "--max-hold %v is less than a second: choose a longer time, or a --ttl that is as short", r.maxHold)
 	case r.shared && r.minHold > 0:
 		return failed(codeUsage, "--min-hold keeps a job from running again, and --shared lets others run it anyway: choose one")
 	case r.shared && r.slots > 0:
 		return failed(codeUsage, "--slots limits the holders of a lock, and --shared admits any number: choose one")
-	case r.killAfter > r.ttl/2:
-		return failed(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, term, r.ttl)
-	case r.maxHold < r.ttl:
+	}
+	if err := r.limitTTL(r.maxHold, "--max-hold"); err != nil {
+		return err
+	}
+	if r.maxHold < r.ttl {
 		return failed(codeUsage, "--max-hold %v is less than --ttl %v: make --ttl shorter too", r.maxHold, r.ttl)
 	}
 	return r.validate()
+}
+
+// limitTTL lowers the default of --ttl to limit, and lets --kill-after follow. source names the limit in an error.
+func (r *run) limitTTL(limit time.Duration, source string) error {
+	if r.ttlIsSet || r.ttl <= limit {
+		source = "--ttl"
+	} else {
+		r.ttl = limit.Truncate(time.Millisecond)
+	}
+	if !r.killAfterIsSet {
+		r.killAfter = r.ttl / 6
+	}
+	if r.killAfter > r.ttl/2 {
+		return failed(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, source, r.ttl)
+	}
+	return nil
+}
+
+// options returns the options of the session, once the backend is open.
+func (r *run) options(maxTTL time.Duration) (mutex.Options, error) {
+	if err := r.limitTTL(maxTTL, "the backend's longest TTL"); err != nil {
+		return mutex.Options{}, err
+	}
+	label := cmp.Or(r.label, filepath.Base(r.argv[0])) // the arguments may be secret
+	if len(label) > maxLabel {
+		label = ""
+	}
+	return mutex.Options{TTL: r.ttl, MinHold: r.minHold, MaxHold: r.maxHold, Label: label}, nil
 }

@@ -30,15 +30,6 @@ func resolve(f backends.Flags) (backends.Config, error) {
 	return config, nil
 }
 
-// openSession opens the backend of config. The error is an *exit.
-func openSession(ctx context.Context, config backends.Config, o *mutex.Options, log *slog.Logger) (*session, error) {
-	b, err := config.Open(ctx, log)
-	if err != nil {
-		return nil, exitFor(err)
-	}
-	return newSession(ctx, config, b, o)
-}
-
 // newSession returns a session that owns b. The error is an *exit.
 func newSession(ctx context.Context, config backends.Config, b backends.Backend, o *mutex.Options) (*session, error) {
 	s, err := mutex.NewSession(b, o)

@@ -81,9 +81,25 @@ func (r *request) log() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, nil))
 }
 
-// open opens a session with o and the request's own options. If the backend is unavailable, the
+// optionsFunc returns a command's options for a backend that allows a TTL of at most maxTTL. The error is an *exit.
+type optionsFunc func(maxTTL time.Duration) (mutex.Options, error)
+
+// open opens a session with the command's options and the request's own. If the backend is unavailable, the
 // error begins with consequence.
-func (r *request) open(ctx context.Context, o mutex.Options, consequence string) (*session, error) {
+func (r *request) open(ctx context.Context, options optionsFunc, consequence string) (*session, error) {
+	config, err := resolve(r.backend)
+	if err != nil {
+		return nil, err
+	}
+	b, err := r.openBackend(ctx, config, consequence)
+	if err != nil {
+		return nil, err
+	}
+	o, err := options(backend.MaxTTLOf(b))
+	if err != nil {
+		_ = b.Close(ctx)
+		return nil, err
+	}
 	if o.Patience = r.patience; o.Patience == 0 {
 		o.Patience = -1 // zero would mean the default
 	}
@@ -101,28 +117,30 @@ func (r *request) open(ctx context.Context, o mutex.Options, consequence string)
 			loseMinHold()
 		}
 	}
-	config, err := resolve(r.backend)
-	if err != nil {
-		return nil, err
-	}
-	// The client of etcd logs in when it is made, so its server may be unavailable this early.
-	began, patience := time.Now(), r.patience
-	if r.wait > 0 {
-		patience = r.wait
-	}
-	s, err := openSession(ctx, config, &o, r.log())
-	for errors.Is(err, backend.ErrUnavailable) {
-		if time.Since(began) >= patience || !pause(ctx, 250*time.Millisecond) {
-			return nil, failed(codeUnreachable, "%s: %w", consequence, err)
-		}
-		if s, err = openSession(ctx, config, &o, r.log()); r.wait > 0 {
-			r.wait = max(patience-time.Since(began), 0)
-		}
-	}
+	s, err := newSession(ctx, config, b, &o)
 	if err == nil {
 		s.minHoldLost = minHoldLost
 	}
 	return s, err
+}
+
+// openBackend waits for a server that is unavailable, which it can be this early: the client of etcd logs in
+// when it is made. The error is an *exit.
+func (r *request) openBackend(ctx context.Context, config backends.Config, consequence string) (backends.Backend, error) {
+	began, patience := time.Now(), r.patience
+	if r.wait > 0 {
+		patience = r.wait
+	}
+	b, err := config.Open(ctx, r.log())
+	for errors.Is(err, backend.ErrUnavailable) {
+		if time.Since(began) >= patience || !pause(ctx, 250*time.Millisecond) {
+			return nil, failed(codeUnreachable, "%s: %w", consequence, err)
+		}
+		if b, err = config.Open(ctx, r.log()); r.wait > 0 {
+			r.wait = max(patience-time.Since(began), 0)
+		}
+	}
+	return b, exitFor(err)
 }
 
 // keysOf returns the keys of a lock, or of its slots.
