@@ -22,6 +22,21 @@ func TestQuarantineOfOneServer(t *testing.T) {
 	says(t, examine(t, 69, "--backend", url), "locks +BROKEN +no lock can be taken: .*quarantined for another")
 }
 
+func TestDeclareNewRefusesAMisspeltParameter(t *testing.T) {
+	t.Parallel()
+	url := "redis://" + redistest.Unused(t)
+	start(t, "declare-new", "--backend", url+"?Quarantine=true").want(64, "quarantine, replicas and max_ttl, in lower case")
+}
+
+func TestDefaultTTLFollowsTheBackend(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--backend", "redis://" + server(t).Addr + "?max_ttl=9s"}
+	start(t, run(flags, "a", "--", "true")...).want(0, "")
+	verb(t, "acquire", flags, "--for", "1h", "b").want(0, "")
+	start(t, run(flags, "--ttl", "10", "a", "--", "true")...).want(64, "invalid --ttl: it is 10s, more than the 9s")
+	start(t, run(flags, "--kill-after", "5", "a", "--", "true")...).want(64, "more than half of the backend's longest TTL 9s")
+}
+
 func TestDoctorSaysWhatAFailoverDoes(t *testing.T) {
 	if ranApart(t) {
 		return

@@ -43,26 +43,24 @@ func (c redisServers) examine(ctx context.Context, _ string) []doctor.Finding {
 }
 
 func (c redisServers) declareNew(ctx context.Context) error {
-	if len(c.urls) == 1 && !asksForQuarantine(c.urls[0].value) {
-		return errors.ErrUnsupported
-	}
-	b, err := c.open(ctx, slog.New(slog.DiscardHandler))
+	b, err := c.open(ctx, slog.New(slog.DiscardHandler)) // first, since it refuses a misspelt parameter
 	if err != nil {
 		return err
 	}
 	defer b.Close(ctx)
+	if len(c.urls) == 1 && !asksForQuarantine(c.urls[0].value) {
+		return errors.ErrUnsupported
+	}
 	return b.(interface{ DeclareNew(context.Context) error }).DeclareNew(ctx)
 }
 
-// asksForQuarantine is also true for a malformed value, which redis.Open then reports.
+// asksForQuarantine reports whether a URL that redis.Open has accepted has a quarantine.
 func asksForQuarantine(address string) bool {
-	_, query, _ := strings.Cut(address, "?")
+	_, query, _ := strings.Cut(strings.TrimSpace(address), "?")
 	params, _ := url.ParseQuery(query)
-	isOn := func(name string) bool {
-		on, err := strconv.ParseBool(params.Get(name))
-		return params.Has(name) && (on || err != nil)
-	}
-	return isOn("quarantine") || isOn("replicas")
+	quarantine, _ := strconv.ParseBool(params.Get("quarantine"))
+	replicas, _ := strconv.Atoi(params.Get("replicas"))
+	return quarantine || replicas > 0
 }
 
 // locate rewrites an error about the arguments of redis.Open, so that it says where the user wrote
