@@ -101,12 +101,13 @@ func indent(block string) string {
 	return regexp.MustCompile(`(?m)^(.)`).ReplaceAllString(block, "\t$1")
 }
 
-// The README shows the real output of each command, except for times and for names that may vary. A
+// These pages show the real output of each command, except for times and for names that may vary. A
 // line "…" stands for any lines.
-func TestCommandsPrintWhatTheReadmeShows(t *testing.T) {
+func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 	const prompt = "$ go run "
 	ran := 0
-	for _, block := range blocks(pages(t)["README.md"], "text") {
+	all := pages(t)
+	for _, block := range blocks(all["README.md"]+all["doc/middleware.md"], "text") {
 		command, want, _ := strings.Cut(block, "\n")
 		path, ok := strings.CutPrefix(command, prompt)
 		if !ok {
@@ -121,7 +122,7 @@ func TestCommandsPrintWhatTheReadmeShows(t *testing.T) {
 			}
 		}
 		if !shows(plain(out), plain(want)) {
-			t.Errorf("%s prints\n%s\nthe README shows\n%s", command, out, want)
+			t.Errorf("%s prints\n%s\nthe page shows\n%s", command, out, want)
 		}
 	}
 	if ran == 0 {
@@ -141,6 +142,7 @@ func goRun(t *testing.T, args ...string) string {
 }
 
 func plain(out string) string {
+	out = regexp.MustCompile(` +\d+\.\d ms  `).ReplaceAllString(out, ": ") // of a span
 	return regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
 }
 
