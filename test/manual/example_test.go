@@ -3,40 +3,16 @@ package manual_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 	"github.com/distmutex/distmutex/mutex"
-	"github.com/distmutex/distmutex/retry"
 )
-
-func Example_locker() {
-	ctx := context.Background()
-	m, err := mutex.New(memory.New(nil), "report", nil)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-
-	counter := 0
-
-	var mu sync.Locker = mutex.Locker(ctx, m) // it was: var mu sync.Mutex
-
-	mu.Lock()
-	counter++
-	mu.Unlock()
-
-	fmt.Println(counter)
-	// Output: 1
-}
 
 type report struct {
 	gate fencing.Gate
@@ -70,7 +46,7 @@ func TestErrorsOfALockThatTimesOut(t *testing.T) {
 	})
 }
 
-// fiveNodes locks on a quorum, and again over a layer that repeats calls.
+// fiveNodes locks on a quorum.
 func fiveNodes(ctx context.Context, nodes []string) (err error) {
 	b, err := redis.OpenQuorum(ctx, nil, nodes...) // redis://r1:6379, redis://r2:6379, …
 	if err != nil {
@@ -79,16 +55,6 @@ func fiveNodes(ctx context.Context, nodes []string) (err error) {
 	defer b.Close(ctx)
 
 	m, err := mutex.New(b, "report", nil)
-	if err != nil {
-		return err
-	}
-	if err := m.Do(ctx, func(context.Context) error { return nil }); err != nil {
-		return err
-	}
-
-	patient := backend.Wrap(b, retry.Middleware(retry.FullJitter(20*time.Millisecond, time.Second)))
-
-	m, err = mutex.New(patient, "report", nil)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func underLock(ctx context.Context, b backend.Backend, report *report) error {
-	s, err := mutex.NewSession(b, nil) // b is a backend, such as that of redis.Open
+	s, err := mutex.NewSession(b, nil) // b is a backend, such as the result of redis.Open
 	if err != nil {
 		return err
 	}

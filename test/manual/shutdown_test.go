@@ -16,12 +16,12 @@ import (
 func serve(ctx context.Context, l net.Listener, handler http.Handler, s *mutex.Session) error {
 	server := &http.Server{Handler: handler}
 	go server.Serve(l)
-	<-ctx.Done() // ctx is that of signal.NotifyContext
+	<-ctx.Done() // ctx comes from signal.NotifyContext
 
 	left, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	err := server.Shutdown(left)           // requests end, and unlock
-	return errors.Join(err, s.Close(left)) // releases what is still held, so that nobody waits for the end of its term
+	return errors.Join(err, s.Close(left)) // releases what is still held, so that nobody waits for a lease to expire
 }
 
 func TestAWaitingLockerPanicsAtClose(t *testing.T) {

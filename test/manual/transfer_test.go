@@ -30,7 +30,7 @@ func accept(ctx context.Context, s *mutex.Session, queue chan<- string, order st
 func fulfil(ctx context.Context, s *mutex.Session, message string) error {
 	h, err := s.Import(ctx, mutex.Credential(message))
 	if err != nil {
-		return err // mutex.ErrLost: it came too late, or twice
+		return err // mutex.ErrLost: the message came too late, or twice
 	}
 	defer h.Unlock(ctx)
 	// ... with h.Token() and h.Context(ctx)
