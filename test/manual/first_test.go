@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-var firstOutput = regexp.MustCompile(`^one process at a time\nthe report is ours, with token [1-9]\d*\n$`)
+var firstOutput = regexp.MustCompile(`^[\d/]+ [\d:]+ the report is ours\n$`)
 
 func TestFirstProgramNeedsNoServer(t *testing.T) {
 	if out := goRun(t, "./test/manual/first"); !firstOutput.MatchString(out) {
@@ -62,7 +62,8 @@ func TestFirstProgramOnRedis(t *testing.T) {
 	})
 }
 
-// buildFirstForRedis builds the program with the README's change for Redis. It takes the address as its argument.
+// buildFirstForRedis builds the program with the README's call for one Redis server, and with its Locker.
+// The program takes the server's address as its argument.
 func buildFirstForRedis(t *testing.T) (program string) {
 	t.Helper()
 	path, err := filepath.Abs("first/main.go")
@@ -73,13 +74,16 @@ func buildFirstForRedis(t *testing.T) (program string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	change := regexp.MustCompile(`(?m)^-(b := .*)\n\+(.*)localhost:\d+"(.*)$`).FindStringSubmatch(pages(t)["README.md"])
-	if change == nil {
-		t.Fatal("the README does not show the line for Redis")
+	readme := pages(t)["README.md"]
+	open := regexp.MustCompile("`(redis.Open\\(.*)localhost:\\d+\"\\)`").FindStringSubmatch(readme)
+	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
+	if open == nil || locker == "" {
+		t.Fatal("the README does not show the call for Redis, or the Locker")
 	}
 	changed := strings.NewReplacer(
-		change[1], change[2]+`" + os.Args[1]`+change[3],
-		`backend/memory"`, `backend/redis"; "os"`,
+		"b := memory.New(nil)", "b, err := "+open[1]+`" + os.Args[1]); if err != nil { log.Fatal(err) }`,
+		`backend/memory"`, `backend/redis"; "os"; "sync"`,
+		"var m mutex.Mutex", locker+"var m mutex.Mutex",
 	).Replace(string(text))
 
 	dir := t.TempDir()

@@ -2,34 +2,25 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"log"
-	"sync"
 
 	"github.com/distmutex/distmutex/backend/memory"
-	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 func main() {
 	ctx := context.Background()
-	b := memory.New(nil)
-	locks, err := mutex.NewSession(b, nil) // one for the whole process
+	b := memory.New(nil)                   // the backend; this one needs no server
+	locks, err := mutex.NewSession(b, nil) // one session for all locks of the process
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer locks.Close(ctx)
 
-	var mu sync.Locker = mutex.Locker(ctx, locks.Mutex("counter")) // in place of a sync.Mutex
-	mu.Lock()
-	fmt.Println("one process at a time")
-	mu.Unlock()
-
-	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // ctx ends when the lock is lost
-		token, _ := fencing.FromContext(ctx)
-		fmt.Println("the report is ours, with token", token)
-		return nil
-	})
-	if err != nil {
+	var m mutex.Mutex = locks.Mutex("report")
+	if err := m.Lock(ctx); err != nil { // waits for the lock, or until ctx ends
 		log.Fatal(err)
 	}
+	defer m.Unlock(ctx)
+	log.Print("the report is ours")
 }
