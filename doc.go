@@ -1,8 +1,17 @@
-// Package distmutex is a distributed mutex: Lock, TryLock and Unlock across processes and machines. It
-// renews a lock in the background, tells a holder in time if its lock is lost, and gives each hold a
-// token with which a resource can refuse late writes.
+// Package distmutex is a distributed mutex with pluggable backends. One Mutex interface, with
+// Lock(ctx) and Unlock(ctx), excludes other processes and machines, and can stand in for a sync.Locker.
 //
-// This package has no code. Start with [github.com/distmutex/distmutex/mutex], as the example does.
+// This package has no code. A program needs package [github.com/distmutex/distmutex/mutex] and one backend:
+//
+//	locks, err := mutex.NewSession(memory.New(nil), nil) // one session for the whole process
+//	...
+//	var m mutex.Mutex = locks.Mutex("report")
+//	if err := m.Lock(ctx); err != nil {
+//		return err
+//	}
+//	defer m.Unlock(ctx)
+//
+// The [manual] has recipes, and says which faults each store survives.
 //
 // # Stores
 //
@@ -15,18 +24,25 @@
 //   - [github.com/distmutex/distmutex/backend/s3]: a bucket
 //   - [github.com/distmutex/distmutex/backend/memory]: one process, for tests
 //
-// To add a store, see [github.com/distmutex/distmutex/backend].
+// # Middleware
+//
+// Each of these layers is optional, and works over every backend:
+//
+//   - [github.com/distmutex/distmutex/retry] repeats failed requests, with jittered pauses.
+//   - [github.com/distmutex/distmutex/telemetry] adds OpenTelemetry spans and metrics, and log records.
+//   - [github.com/distmutex/distmutex/fencing] gives tokens to a backend that has none. It also helps a
+//     resource to refuse the late write of a holder that was paused.
+//
+// # Writing a backend
+//
+// Only authors of backends and layers need the details of [github.com/distmutex/distmutex/backend].
+// Package [github.com/distmutex/distmutex/conformance] tests their work.
 //
 // # Coming from redsync or redislock
 //
 // [github.com/distmutex/distmutex/adapters/redsync] and
-// [github.com/distmutex/distmutex/adapters/redislock] have their API, so only the imports change.
-//
-// # In production
-//
-// [github.com/distmutex/distmutex/fencing] protects a resource from a holder that was paused.
-// [github.com/distmutex/distmutex/telemetry] adds traces, metrics and logs. The [manual] has recipes,
-// and says which faults each store survives.
+// [github.com/distmutex/distmutex/adapters/redislock] have the API of those libraries, so only your
+// imports change.
 //
 // [manual]: https://github.com/distmutex/distmutex#documentation
 package distmutex

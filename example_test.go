@@ -18,12 +18,11 @@ func Example() {
 	}
 	defer locks.Close(ctx)
 
-	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // ctx ends when the lock is lost
-		fmt.Println("one at a time")
-		return nil
-	})
-	if err != nil {
+	var m mutex.Mutex = locks.Mutex("report")
+	if err := m.Lock(ctx); err != nil { // waits for the lock, or until ctx ends
 		log.Fatal(err)
 	}
+	defer m.Unlock(ctx)
+	fmt.Println("one at a time")
 	// Output: one at a time
 }

@@ -1,19 +1,33 @@
-// Package fencing protects a resource from a holder that has lost its lock and does not know it
-// yet.
+// Package fencing protects a resource from a holder that has lost its lock and does not know it yet.
 //
-// No lease can do that alone: a process that is paused between its last check and its write wakes
-// up in another holder's critical section. But every hold has a token that is larger than all
-// earlier ones. So the holder sends its token with each write, and the resource refuses a token
-// smaller than the largest it has seen (M. Kleppmann, "How to do distributed locking", 2016).
+// Most programs need only [FromContext], which returns the [Token] of the current hold. The holder
+// sends that token with each write:
 //
-// The resource does the refusing. It stores the largest token as durably as the data, and compares
-// and writes in one atomic step. In SQL:
+//	err := m.Do(ctx, func(ctx context.Context) error {
+//		token, _ := fencing.FromContext(ctx)
+//		return save(ctx, balance, token)
+//	})
+//
+// The resource stores the largest token as durably as its data, and refuses a write with a smaller
+// token. It must compare and write in one atomic step. In SQL:
 //
 //	UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2
 //
-// If no row matches, the writer is stale. MySQL counts changed rows instead of matching ones,
-// unless the connection asks for those. [Gate] applies the same rule to a resource within one
-// process.
+// If no row matches, a later holder has already written. MySQL counts changed rows instead of
+// matching rows; doc/fencing.md has a statement for it. For a resource within one process, a [Gate]
+// applies the rule and returns [ErrStale].
+//
+// # Why a lock is not enough
+//
+// A process can be paused between its last check of the lock and its write, and wake up after
+// another process has got the lock. But every hold has a larger token than all earlier holds of its
+// key, so the resource can recognise the late write (M. Kleppmann, "How to do distributed locking", 2016).
+//
+// # For specialists
+//
+// The backends of distmutex issue tokens themselves. [Middleware], [Source] and [Counter] are for a
+// backend without tokens, or for several backends that guard one resource. [NewContext] is for code
+// that receives a token from another process and passes it on.
 package fencing
 
 import (

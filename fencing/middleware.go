@@ -17,6 +17,9 @@ import (
 // keys. It panics if s is nil. Revoke is unsupported through it, since the backend does not know
 // these tokens.
 //
+// Over a backend that has tokens, the layer has two costs. The tokens start anew, so a resource that
+// has stored a larger token refuses every holder. And nobody can acquire a lease while s is down.
+//
 // The layer draws a token after the backend has granted the key, and returns it only if the lease
 // is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats the
 // call or releases. It offers batches if the backend does, and draws a token for each grant. Only

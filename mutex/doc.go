@@ -1,78 +1,87 @@
 // Package mutex is a mutual exclusion lock for many processes.
 //
-// A [Mutex] has Lock, TryLock and Unlock, each with a context. [New] returns a
-// [*Leased], which is a Mutex on any backend.Backend:
+// Most programs need only these names:
 //
-//	m, err := mutex.New(memory.New(nil), "report", nil)
+//   - [NewSession] creates the [Session] of a process, on any backend and with optional [Options].
+//   - [Session.Mutex] returns the lock for a key. The lock is a [*Leased], and implements the
+//     interface [Mutex]: Lock, TryLock and Unlock, each with a context.
+//   - [Locker] turns a lock into a sync.Locker.
+//   - [ErrHeld] says that somebody else holds the lock, and [ErrLost] that the caller has lost it.
+//
+// For example:
+//
+//	locks, err := mutex.NewSession(memory.New(nil), nil) // or a backend from redis.Open
 //	...
+//	defer locks.Close(ctx)
+//
+//	m := locks.Mutex("report")
 //	if err := m.Lock(ctx); err != nil {
 //		return err
 //	}
 //	defer m.Unlock(ctx)
 //
-// A program with several locks calls [NewSession] once, and [Session.Mutex] for each.
+// # A lock can be lost
 //
-// # Which call
-//
-//   - [Leased.Do] runs a function under the lock, and ends its context if the
-//     lock is lost. Use it where you can.
-//   - [Leased.Hold] returns a handle, for a lock that outlives one function.
-//   - [Leased.Lock] is for code that depends on the interface [Mutex], and
-//     [Locker] for code that needs a sync.Locker.
-//   - [Leased.TryDo] runs a job on one host of many, and [Leased.Lead] elects a leader.
-//   - [Session.All] locks several keys, and [Session.Semaphore] admits n at once.
-//   - [Session.RWMutex] admits many readers or one writer, and [RWLocker] gives it the
-//     methods of sync.RWMutex.
-//   - [Leased.With] gives one lock options of its own.
-//
-// # Holds end
-//
-// Lock acquires a lease. The lease lasts for a term ([Options].TTL) and is renewed
-// in the background. It is lost if the renewals fail, so a process that has died
-// or is cut off blocks nobody for long. A hold can therefore end before Unlock. The
-// shortest way to take that into account is [Leased.Do], whose context ends
-// when the hold does:
+// Lock acquires a lease: an entry in the store that expires after [Options].TTL. Some comments call
+// that time the lease's term. The session renews the lease in the background, so a process that has
+// died blocks nobody for long. But if the renewals fail, the holder loses the lock before it calls
+// Unlock. [Leased.Do] tells your code of that by cancelling its context, so use Do where you can:
 //
 //	err := m.Do(ctx, func(ctx context.Context) error {
-//		return write(ctx, row) // stops when the lock is lost; carries its token
+//		return write(ctx, row) // stops when the lock is lost
 //	})
 //
-// [Leased.Hold] gives the same as a handle. [Hold.Until] is the time up to which the
-// holder may rely on it, counted by the clock of this machine from before the request
-// was sent, less an allowance for drift. About a millisecond before that,
-// [Hold.Lost] is closed and the contexts of the hold end, even if no server
-// answers.
+// If the work does not fit into one function, [Leased.Hold] returns a handle, a [*Hold].
+// [Hold.Until] is the time up to which the holder may rely on the lock. The session counts it on
+// this machine's clock, from before the request was sent, and leaves a margin for drift. About a
+// millisecond before that time, the session closes [Hold.Lost] and cancels the contexts of the hold,
+// even if no server answers.
 //
-// No signal reaches a process that is paused between a check and a write. A
-// resource is safe from that only if it refuses stale tokens: see package
-// fencing.
+// A process that is paused between a check and a write notices none of this. A resource is safe from
+// such a late write only if it refuses old tokens: see package fencing.
+//
+// # Other kinds of lock
+//
+//   - [Leased.TryDo] runs a job on one host of many.
+//   - [Leased.Lead] elects a leader.
+//   - [Session.RWMutex] admits many readers or one writer, and [RWLocker] gives that lock the
+//     methods of sync.RWMutex.
+//   - [Session.All] locks several keys.
+//   - [Session.Semaphore] admits n callers at once.
+//   - [Leased.With] gives one lock options of its own.
 //
 // # Errors
 //
-// Errors are told apart with errors.Is:
+// Test for errors with errors.Is and errors.As:
 //
-//   - [ErrHeld]: another holds the lock.
-//   - [ErrLost]: the lock was ours, and is not any more; a [*LostError] has the
-//     reason.
-//   - ctx.Err(): the context ended while Lock waited. If another held the lock,
+//   - [ErrHeld]: somebody else holds the lock.
+//   - [ErrLost]: the caller had the lock, and has lost it. A [*LostError] has the reason.
+//   - ctx.Err(): the context ended while Lock waited. If somebody else held the lock,
 //     the error is ErrHeld too.
-//   - [ErrNotLocked] and [ErrClosed] are misuse, and a *backend.InvalidError is
-//     bad input.
+//   - backend.ErrUnavailable: the store was unavailable for longer than the call waits.
+//   - [ErrNotLocked] and [ErrClosed] report misuse, and a *backend.InvalidError reports bad input.
 //
-// After any other error the outcome is unknown: Lock holds nothing then, and
-// gives back what it may have got; a failed Unlock can be repeated. It is
-// backend.ErrUnavailable if a server was unavailable for longer than Lock waits.
+// If Lock fails, the caller holds nothing, and the session releases any lease that the store may
+// have granted. If Unlock fails because the store did not answer, you can call Unlock again.
 //
 // # Sessions
 //
-// A [Session] manages all locks of one process on one backend, and its Close
-// releases them. Goroutines of a session that lock the same key are served nearly
-// in order. They always exclude each other: even when the lease is lost, the next
-// one waits until the holder has unlocked. Two sessions know nothing of each other,
-// even in one process, and each [New] makes another one.
+// A [Session] manages all locks of one process on one backend, and its Close releases them.
+// Goroutines of a session that lock the same key are served nearly in order. They always exclude
+// each other: even if the holder has lost its lease, the next goroutine waits until the holder has
+// unlocked. Two sessions exclude each other only through the store, even within one process.
+// [New] is a shortcut that creates a session for a single key.
 //
-// Locks are not reentrant. A hold needs no goroutine of its own, and an unused key
-// needs no memory.
+// Locks are not re-entrant. A hold needs no goroutine of its own, and an unused key needs no memory.
+//
+// # For specialists
+//
+// Most programs can ignore these names:
+//
+//   - [Session.Inspect], [Session.List] and [Session.Revoke] are for tools that operate locks.
+//   - [Hold.Export], [Session.Import] and [Credential] pass a lock to another process.
+//   - [Observer], [Event] and [Op] are for instrumentation, such as package telemetry.
+//   - [Reporter], [Leased.WithDefaults] and [Leased.ForLeader] are for libraries that build on a lock.
 package mutex
 
 // To read the code, begin with lock.go. It joins three parts, each of which can be read alone:

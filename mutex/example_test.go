@@ -15,12 +15,14 @@ import (
 
 func Example() {
 	ctx := context.Background()
-	m, err := mutex.New(memory.New(nil), "report", nil)
+	locks, err := mutex.NewSession(memory.New(nil), nil) // one session for the whole process
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	err = m.Do(ctx, func(ctx context.Context) error {
+	defer locks.Close(ctx)
+
+	err = locks.Mutex("report").Do(ctx, func(ctx context.Context) error { // this ctx ends if the lock is lost
 		token, _ := fencing.FromContext(ctx)
 		fmt.Println("writing with token", token)
 		return nil

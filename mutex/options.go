@@ -93,14 +93,13 @@ type Options struct {
 	// It gives a backend no more connections.
 	MaxInFlight int
 
-	// Wait paces the attempts of a Lock that finds the key held, where the
-	// backend does not offer a better way of waiting or that way fails. When it
-	// says stop, Lock returns ErrHeld. Default: full jitter, growing from 5 ms
-	// to 250 ms, for as long as Lock's context lasts. While one hold goes on, the
-	// default adds a tenth of the time waited for it, up to a second in all.
+	// Wait is for backends without their own way of waiting (backend.Waiter). All backends of distmutex
+	// have one, and on them Wait applies only if that way fails. So limit a Lock by its context, not by Wait.
 	//
-	// All backends of this module offer a better way. So this does not bound the
-	// tries of a Lock there: its context does.
+	// Wait chooses the pauses between the attempts of a Lock that finds the key held. If the policy
+	// stops, Lock returns ErrHeld. The default is full jitter that grows from 5 ms to 250 ms and never
+	// stops. While the same holder keeps the lock, the default adds a tenth of the time that Lock has
+	// waited for that holder, up to a pause of one second.
 	Wait retry.Policy
 
 	// Label names the holder for Session.Inspect: a job, a release or an address, say. It is stored

@@ -1,9 +1,17 @@
-// Package retry paces repeated attempts, and repeats the calls of a backend whose outcome is
-// unknown.
+// Package retry repeats the failed requests of a backend, with jittered pauses.
 //
-// A [Policy] makes back-offs of github.com/cenkalti/backoff/v4. Those of this package never wait
-// longer than their maximum, and never stop by themselves: a context, a lease's term or [Limit]
-// ends the attempts.
+// Most programs need three names. [Middleware] is the layer that repeats requests, [FullJitter]
+// chooses its pauses, and [Limit] bounds the number of retries:
+//
+//	policy := retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3)
+//	locks, err := mutex.NewSession(backend.Wrap(b, retry.Middleware(policy)), nil)
+//
+// Always set a limit. Without one, the layer keeps trying until the context ends or the lease's TTL
+// is over, so that even TryLock and Unlock take many seconds while the store is down.
+//
+// [Decorrelated], [Exponential] and [Constant] are other ways to choose the pauses; doc/middleware.md
+// has a plot of them. Specialists can write a [Policy] of their own, from any back-off of
+// github.com/cenkalti/backoff/v4.
 package retry
 
 import (

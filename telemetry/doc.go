@@ -1,65 +1,80 @@
-// Package telemetry reports which locks are waited for, held and lost, as
-// OpenTelemetry spans and metrics ([Instrumentation]) and as log records ([Log]).
+// Package telemetry reports which locks are waited for, held and lost.
 //
-// Both are layers over a backend. A session finds the layer in its backend and
-// sends it events, so nothing else has to be connected.
+// Most programs need three names. [New] creates the instruments, [Instrumentation.Middleware] is the
+// layer that records OpenTelemetry spans and metrics, and [Log] is a layer that writes log records:
 //
-//	tel, err := telemetry.New(nil)
+//	tel, err := telemetry.New(nil) // uses OpenTelemetry's global providers
 //	...
-//	m, err := mutex.New(backend.Wrap(b, tel.Middleware, telemetry.Log(nil)), "report", nil)
+//	locks, err := mutex.NewSession(backend.Wrap(b, tel.Middleware, telemetry.Log(nil)), nil)
 //
-// Above a retry.Middleware the layer sees a repeated call once; below it, each
-// repetition is a call of its own.
+// The session finds these layers in its backend and sends them its events, so you need not connect
+// anything else. If you also use retry.Middleware, list it first, so that each retry has its own span.
+//
+// [Instrumentation.OnNode] and [LogNode] are for specialists who watch the single nodes of a quorum.
+// The rest of this comment is a reference of the spans and metrics.
 //
 // # Spans
 //
-// All spans are INTERNAL and have distmutex.key and distmutex.outcome. Those of a reader
-// have distmutex.reader, and no token.
+// All spans are INTERNAL, and have the attributes distmutex.key and distmutex.outcome. The spans of a
+// reader have distmutex.reader, and no token.
 //
-//	acquire lock     all of Lock or TryLock; distmutex.try, .attempts, .token
-//	hold lock        from the grant to the end, beside it; distmutex.token, .reason
-//	acquire attempt  one Acquire of the backend, within acquire lock; distmutex.token
-//	acquire batch    one AcquireBatch, within that of its first key; distmutex.keys is their number
-//	wait             one Wait of the backend, or a wait without one; distmutex.token if it was granted
-//	renew lock       one renewal, a trace of its own; linked to the acquire lock; distmutex.token
-//	release lock     the release by Unlock or Close; linked likewise; distmutex.token
-//	revoke lock      all of Session.Revoke; distmutex.token
-//	park attempt     a Park of the backend that is no part of a renewal; distmutex.token
-//	release attempt  a background release, of a late grant or a lost lease
+//	span             covers                                           further attributes
+//	acquire lock     a whole Lock or TryLock                          distmutex.try, .attempts, .token
+//	hold lock        a hold, until it is unlocked or lost             distmutex.token, .reason
+//	acquire attempt  one Acquire of the backend                       distmutex.token
+//	acquire batch    one AcquireBatch of the backend                  distmutex.keys, their number
+//	wait             one Wait of the backend, or a wait without one   distmutex.token, if granted
+//	renew lock       one renewal                                      distmutex.token
+//	release lock     the release by Unlock or Close                   distmutex.token
+//	revoke lock      a whole Session.Revoke                           distmutex.token
+//	park attempt     a Park of the backend, outside of a renewal      distmutex.token
+//	release attempt  a background release of a late or lost lease
 //
-// An outcome is ok, hint (of a wait: try now), held, lost, canceled, deadline,
-// closed, invalid, unsupported (of a park or batch), the type of a [backend.TypedError]
-// (late, unreachable), or unknown. A failed span has the status Error with the
-// error's text, and repeats the outcome as error.type. Contention is not a
-// failure: that covers a refused attempt or TryLock, and a Lock whose context
-// ended while another owner held the lock. Errors are not recorded as span events,
-// since the caller gets them.
+// An "acquire attempt" is a child of "acquire lock", and an "acquire batch" is a child of the
+// "acquire lock" of its first key. Each "renew lock" is a trace of its own. Both "renew lock" and
+// "release lock" link to the "acquire lock" of their hold.
 //
-// distmutex.cause tells the lock from the store. It is blocked if a Lock gave up waiting for a
-// holder; tries and candidates for leader expect one, and are never blocked. It is unavailable
-// after [backend.ErrUnavailable], and if the store did not answer in time.
+// The "hold lock" span is a child of the caller's span, or of "acquire lock" if the caller has no span.
+// It is never the parent of the caller's own spans, and it fails if the lock is lost. A leader has no
+// such span. A semaphore has one for all of its slots, and its "acquire lock" shows only the first
+// request and one wait.
 //
-// The span of a hold fails if the lock is lost. It is a child of the caller's span, or else of
-// acquire lock, and never the parent of the caller's own spans. A leader has none. A semaphore
-// has one for all slots, and its acquire lock shows only the first call and one wait.
+// # Outcomes and causes
+//
+// distmutex.outcome is ok, held, lost, canceled, deadline, closed, invalid or unknown. A wait can also
+// end with hint, which means that the waiter should try now. A park or a batch can also end with
+// unsupported. After a [backend.TypedError], the outcome is the error's type, such as late or unreachable.
+//
+// A span that has failed has the status Error with the error's text, and repeats its outcome as
+// error.type. Errors are not recorded as span events, since the caller gets them. Contention is no
+// failure. So a span does not fail if an attempt or a TryLock is refused, or if the context of a Lock
+// ends while somebody else holds the lock.
+//
+// distmutex.cause says whether a holder or the store was in the way:
+//
+//   - blocked: a Lock gave up waiting for a holder. A TryLock and a candidate for leader expect to
+//     meet a holder, so they never count as blocked.
+//   - unavailable: the error was [backend.ErrUnavailable], or the store did not answer in time.
 //
 // # From a waiter to its holder
 //
-// A Lock that waited, and each refused attempt, has distmutex.holder.token: the token of the first
-// hold in its way. The acquire lock of that hold has the same number as distmutex.token, or after
-// a hand-over as distmutex.lease.token. If the holder uses the same Instrumentation, the Lock or
-// TryLock also links to that span.
+// If a Lock had to wait, its span has distmutex.holder.token, and so has each refused attempt. That is
+// the token of the first hold that was in the way. To find the holder, search for an "acquire lock" span
+// with that number as distmutex.token. If the holder got the lock from another goroutine of its
+// session, the number is in distmutex.lease.token instead. If the holder uses the same
+// Instrumentation, the span of the Lock or TryLock also links to the holder's span.
 //
-// No request is made to find the holder, which has these limits:
+// The layer makes no request to find the holder, so the attribute has these limits:
 //
-//   - Callers behind another goroutine name the hold that last refused their session. The lock may
-//     have changed hands since.
+//   - A caller that waits behind another goroutine of its session names the hold that last refused
+//     the session. The lock may have changed hands since then.
 //   - There is no token for readers, for other processes under fencing.Middleware, or for a caller
-//     that joined the store's queue without a refusal, as in a tight loop.
-//   - A hold of several slots shows the token of one of them.
+//     that joined the store's queue without being refused first, as in a tight loop.
+//   - A hold of several slots shows the token of one slot.
 //
 // # Metrics
 //
+//	metric                      kind             unit       attributes, and what it measures
 //	distmutex.acquire.duration  histogram        s          outcome  Lock and TryLock, waits included
 //	distmutex.acquire.attempts  histogram        {attempt}  outcome  attempts of each such call
 //	distmutex.waiting           up-down counter  {caller}            Locks (not TryLocks) in progress
@@ -67,44 +82,56 @@
 //	distmutex.hold.duration     histogram        s          reason   holds that have ended
 //	distmutex.lost              counter          {lock}     reason   holds that did not end by Unlock
 //	distmutex.failures          counter          {call}     operation, cause
-//	distmutex.stall.duration    histogram        s                   age of the stall, for each blocked Lock
+//	distmutex.stall.duration    histogram        s                   see the next section
 //	distmutex.renew.duration    histogram        s          outcome  attempts to renew
-//	distmutex.renew.validity    histogram        1                   share of a term left when renewed
+//	distmutex.renew.validity    histogram        1                   share of the TTL left when renewed
 //	distmutex.release.duration  histogram        s          outcome  releases by Unlock and Close
 //	distmutex.node.duration     histogram        s          node, operation, outcome
-//	distmutex.node.aside        up-down counter  {node}     node     1 while a quorum has set it aside
+//	distmutex.node.aside        up-down counter  {node}     node     1 while a quorum leaves the node out
 //
-// The attributes are distmutex.outcome, and error.type on failures;
-// distmutex.cause, also on distmutex.acquire.duration;
-// distmutex.reason, which is a mutex.Reason; distmutex.node; and
-// distmutex.operation: acquire, renew, park or release. The key is left out unless
-// [Options].KeyOnMetrics asks for it.
+// The table gives the attributes without their prefix, so outcome stands for distmutex.outcome.
+// The reason is a mutex.Reason, and the operation is acquire, renew, park or release.
+// A failed call also has error.type, and distmutex.acquire.duration also has distmutex.cause. Metrics
+// have no key, unless you set [Options].KeyOnMetrics.
 //
-// distmutex.renew.validity is the early warning of a loss. With the default RenewEvery it is
-// about 2/3, whatever the TTL is. A slow store and a process that pauses both lower it, and at 0
-// the lock is lost. Readers count as holds, so distmutex.held can be above 1 for one key.
+// distmutex.renew.validity is the early warning of a loss. With the default RenewEvery it is about
+// 2/3, whatever the TTL is. A slow store or a paused process lowers it, and at 0 the lock is lost.
 //
-// distmutex.failures counts the Locks, renewals and releases that have a distmutex.cause, and
-// with the cause other those that failed otherwise and were not canceled.
+// distmutex.held counts readers too, so it can be above 1 for one key.
 //
-// A stall is a series of blocked Locks of one key. It ends when the process gets the lock or sees
-// another holder's token, and after ten minutes without such a Lock: 90 seconds for a semaphore, or
-// if the holder has no token. So it stays short while a lock is only busy, unless the session spends
-// minutes in the store's queue. A caller that never gives up shows only in distmutex.waiting.
+// distmutex.failures counts the Locks, renewals and releases that have a distmutex.cause. It also
+// counts those that failed for another reason, under the cause "other", unless they were canceled.
+//
+// A batch counts as one attempt for each key that a group gets from it, and as one call of a node.
+// Its outcome is its first failure. If nothing failed but a key was refused, its outcome is held.
+//
+// All series of distmutex.lost and distmutex.failures start at 0, so that an alert sees their first
+// increase. With KeyOnMetrics, or with a global provider that is set later, the series appear only at
+// the first Lock.
 //
 // The folder deploy has alert rules for Prometheus and a dashboard for Grafana.
 //
-// A batch counts as one attempt for each key that a group gets from it, and as one
-// call of a node. Its outcome is its first failure, or else held if a key was refused.
+// # Stuck or only busy
 //
-// All series of distmutex.lost and distmutex.failures start at 0, so that an alert sees the first.
-// With KeyOnMetrics, or a global provider that is set later, they start at the first
-// Lock.
+// Callers give up both on a lock that is stuck and on a lock that is busy, but a busy lock changes
+// hands. distmutex.stall.duration tells the two apart. A stall begins when a Lock gives up waiting for
+// a holder. Each further Lock of that key that gives up records how long the stall has lasted.
+//
+// The stall ends when one of these happens:
+//
+//   - This process gets the lock.
+//   - This process sees the token of another holder.
+//   - No Lock has given up for ten minutes. For a semaphore, or if the holder has no token, that time
+//     is 90 seconds.
+//
+// So a busy lock has only short stalls, unless the session spends minutes in the store's queue, where
+// it sees no tokens. A caller that never gives up causes no stall, and shows only in distmutex.waiting.
 //
 // # Nodes
 //
-// The layer treats a [backend.Namer] as a node: it puts distmutex.node on its spans
-// and records distmutex.node.duration. Wrap both a quorum and each of its nodes:
+// If the backend below the layer has a name ([backend.Namer]), the layer treats it as a node. It puts
+// distmutex.node on the spans, and records distmutex.node.duration. To measure a quorum and its
+// nodes, wrap both the quorum and each node:
 //
 //	for i, n := range nodes {
 //		nodes[i] = tel.Middleware(n)
@@ -113,12 +140,12 @@
 //	...
 //	b := tel.Middleware(q)
 //
-// redis.NewQuorum and redis.Open wrap the nodes with these options:
+// redis.NewQuorum and redis.Open wrap the nodes for you, if you give them these options:
 //
 //	&redis.Options{Node: tel.Middleware, Quorum: quorum.Options{OnNode: tel.OnNode}}
 //
-// The calls of nodes are then spans within those of the quorum: acquire attempt,
-// renew attempt, park attempt, release attempt and wait.
+// Each call of a node then has a span within the quorum's span. Its name is "acquire attempt",
+// "renew attempt", "park attempt", "release attempt" or "wait".
 //
 // # What is exported
 //
