@@ -67,8 +67,11 @@ type player struct {
 	term    time.Duration
 	forgets bool // releases only every other hold
 
-	lossy bool      // some replies get lost
-	stop  time.Time // no round begins after it
+	lossy bool // some replies get lost
+
+	// No round begins after stop, or once outOfTime returns true.
+	stop      time.Time
+	outOfTime func() bool
 
 	t *trial
 	b backend.Backend
@@ -80,8 +83,9 @@ func playAll(t *trial, round, players int, p player) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(soon + 10*t.short)
 	if t.h.Around != nil {
-		p.stop = p.stop.Add(10 * soon) // which costs nothing
+		p.stop = p.stop.Add(10 * soon)
 	}
+	p.outOfTime = t.realTimeLimit(soon)
 	for i := range players {
 		p := p
 		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.randomly(round*players+i)
@@ -91,7 +95,7 @@ func playAll(t *trial, round, players int, p player) {
 }
 
 func (p *player) play() {
-	for n := 0; n < p.rounds && time.Now().Before(p.stop); {
+	for n := 0; n < p.rounds && time.Now().Before(p.stop) && !p.outOfTime(); {
 		p.pause(3 * time.Millisecond)
 		want := p.t.lease(p.term)
 		got, err := p.ask(&want)

@@ -89,6 +89,16 @@ func (t *trial) lease(ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: t.key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
 }
 
+// bubbleShare divides the real time that a loop may take in virtual time, where users expect a quick run.
+const bubbleShare = 6
+
+// realTimeLimit returns a function that reports whether a loop in a bubble has taken its share of
+// limit. The bubble's clock can't tell: it stands still while a store works, as one on files does.
+func (t *trial) realTimeLimit(limit time.Duration) (passed func() bool) {
+	end := t.h.watchdog.elapsed() + limit/bubbleShare
+	return func() bool { return t.virtual && t.h.watchdog.elapsed() > end }
+}
+
 // often returns n where waiting costs no time, and fewer in real time.
 func often(t *trial, n int) int {
 	if t.h.Around == nil {
