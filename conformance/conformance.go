@@ -52,6 +52,9 @@ import (
 // does not fit its backend, fails, or skips some cases, and if go test's time-out cuts the run off.
 // If most cases could not be checked for other reasons, the test is skipped.
 //
+// The basic rules come first. If one of them is broken, the run ends there, since the failures of the
+// other cases would follow from it.
+//
 // It first measures a few calls, and logs how long the run will take and which -timeout it needs.
 //
 // A case that fails after a stall of this process is repeated with new clients, twice at most. If it

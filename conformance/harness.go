@@ -19,7 +19,7 @@ type Harness struct {
 
 	// Peer returns another client of b's store, as another process would have it: with its own
 	// connections and no shared state. If all clients use one store, it does the same as New. If Peer
-	// is nil, b plays both parts.
+	// is nil, b plays both parts, and the report says that two clients were not checked.
 	Peer func(t testing.TB, b backend.Backend) backend.Backend
 
 	// Around runs a case, and New is called inside it. Set it to testing/synctest.Test to run each

@@ -55,6 +55,11 @@ const (
 	BrokenStore      = "the store breaks a rule of package cas" // later cases would only repeat that
 )
 
+// BrokenBasic is the reason for which no case runs after a basic one has failed.
+func BrokenBasic(id string) string {
+	return "mend " + id + " first, since the other cases rely on its rule and their failures would follow from it"
+}
+
 func (f Finding) String() string {
 	if f.Lacks != "" {
 		return "not offered: " + f.Why
@@ -81,6 +86,7 @@ type Observations struct {
 	HandOver   time.Duration // from a Release to the waiter's grant, if measured
 	Progress   *LoadFigures
 	Term, Park time.Duration // the longest that were seen to last
+	TwoClients bool          // the case had a second client of the store
 	LostKey    string        // what a Release tells of a key that the store has lost
 }
 

@@ -18,9 +18,7 @@ func (r *Report) String() string {
 	}
 	fmt.Fprintf(&b, "conformance of %s: %s\n\n", subject, r.headline())
 	r.origin(&b)
-	for _, v := range r.Laws {
-		v.print(&b, r.Incomplete)
-	}
+	r.printLaws(&b)
 	printProgress(&b, r.Progress)
 	for _, s := range r.Unclaimed {
 		fmt.Fprintf(&b, "\n  not claimed, and seen to work: %s", s)
@@ -40,6 +38,20 @@ func (r *Report) String() string {
 		fmt.Fprintf(&b, "\n  for a README: %s", r.Badge)
 	}
 	return b.String()
+}
+
+// printLaws writes the verdicts. Of a run that ended early at a failure it writes only the broken
+// laws, so that the failure stays on the reader's screen.
+func (r *Report) printLaws(b *strings.Builder) {
+	endedEarly := r.Verdict == saysBroken && r.Incomplete != "" && r.mostlyMissed()
+	for _, v := range r.Laws {
+		if !endedEarly || v.Says == saysBroken {
+			v.print(b, r.Incomplete)
+		}
+	}
+	if endedEarly {
+		fmt.Fprintf(b, "  %-11s  the other laws\n", strings.ToUpper(saysNotChecked))
+	}
 }
 
 // origin says what was tested, and how.
@@ -69,6 +81,7 @@ func (r *Report) origin(b *strings.Builder) {
 		{"server", cmp.Or(r.Server, "not named (Harness.Server)")},
 		{"suite", "distmutex " + r.Suite},
 		{"tested", r.Began.UTC().Format(time.DateOnly) + ", with terms of " + r.Term + " that may end " + late},
+		{"clients", r.clients()},
 		{"longest", r.longest()},
 		{"lost key", cmp.Or(r.LostKey, saysNotChecked)},
 		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
@@ -79,6 +92,17 @@ func (r *Report) origin(b *strings.Builder) {
 		}
 	}
 	b.WriteString("\n")
+}
+
+// clients says whether the cases had two clients of the store.
+func (r *Report) clients() string {
+	switch {
+	case r.TwoClients:
+		return "two"
+	case r.Held+r.Broken == 0:
+		return ""
+	}
+	return "one: whether two clients exclude each other was NOT CHECKED. Set Harness.Peer to a function that returns a second client of the store"
 }
 
 // longest says up to which length terms and parks were seen to last.

@@ -49,6 +49,8 @@ type Report struct {
 	LongestPark float64 `json:"longest_park"` // the same of a park
 	LostKey     string  `json:"lost_key"`     // what a Release tells of it; empty: not checked
 
+	TwoClients bool `json:"two_clients"` // false: one client played all parts
+
 	Progress []LoadFigures `json:"progress,omitempty"`
 
 	// These are set only for a backend of package cas.
@@ -122,6 +124,7 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 		r.LongestTerm = max(r.LongestTerm, o.Seen.Term.Seconds())
 		r.LongestPark = max(r.LongestPark, o.Seen.Park.Seconds())
 		r.LostKey = cmp.Or(r.LostKey, o.Seen.LostKey)
+		r.TwoClients = r.TwoClients || o.Seen.TwoClients
 		if o.Seen.Progress != nil {
 			r.Progress = append(r.Progress, *o.Seen.Progress)
 		}

@@ -76,7 +76,7 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 			t.Errorf("no mistake is planted that case %s must find", id)
 		}
 		for _, m := range storeMistakes[id] {
-			r := recordOf(t, func(t testing.TB) { suite.CheckStore(t, casHarness(m), id) })
+			r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness(m), id) })
 			if !strings.HasPrefix(r.firstFailure, "broken rule "+id+": "+rule) {
 				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
 			}
@@ -87,7 +87,7 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 func TestSoundStoresPass(t *testing.T) {
 	for _, kind := range []mistake{"", "is no Pager, and uses Scan", "has a coarse clock", "has no clock"} {
 		for id := range suite.StoreRules() {
-			r := recordOf(t, func(t testing.TB) { suite.CheckStore(t, casHarness(kind), id) })
+			r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness(kind), id) })
 			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not offered")) {
 				t.Errorf("case %s on a store that %q:\n%s", id, kind, r)
 			}

@@ -33,6 +33,7 @@ var guests = map[string]suite.Harness{
 	"busy":           {New: newMemory, Progress: true},
 	"idle":           {New: newSlowToGrant, Progress: true},
 	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
+	"its own peer":   {New: newMemory, Peer: func(_ testing.TB, b backend.Backend) backend.Backend { return b }},
 	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
 	"times 30":       timesTerms(30),
 	"times 1000":     timesTerms(1000),
@@ -210,7 +211,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"broken": {false, []string{
 			"broken rule release/never-granted: A lease that was never granted may be released",
 			"part of law 10, no orphans; seed ",
-			"client A   acquire for 20s",
+			"history of the key",
 			"the contract is BROKEN",
 			"BROKEN       10 no orphans",
 			"    release/never-granted: A lease",
@@ -218,7 +219,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
 		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
 		"bad cleanup": {false, []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
-		"cut off":     {false, []string{"INCOMPLETE, 4 of ", "cases checked: go test's -timeout left no time", "incomplete, 4 of ", "-orange)", "a longer -timeout"}},
+		"cut off":     {false, []string{"INCOMPLETE, 16 of ", "cases checked: go test's -timeout left no time", "incomplete, 16 of ", "-orange)", "a longer -timeout"}},
 		"frank":       {true, []string{"kept, without expiry, ", " 0 broken, "}},
 		"skips some":  {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
 		"skips all":   {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
@@ -314,5 +315,14 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 	}
 	if l := r.Laws[9]; l.Law != 10 || l.Result != "broken" {
 		t.Errorf("law 10: got %+v", l)
+	}
+}
+
+func TestReportSaysWhetherTwoClientsWereChecked(t *testing.T) {
+	const one = "clients      one: whether two clients exclude each other was NOT CHECKED. Set Harness.Peer"
+	for name, want := range map[string]string{"sound": one, "its own peer": one, "whole": "clients      two\n"} {
+		if out, passed := guestCases(t, "/^exclusion$/^one-holder$", name); !passed || !strings.Contains(out, want) {
+			t.Errorf("%s passed: %v; it should say %q\n%s", name, passed, want, out)
+		}
 	}
 }

@@ -67,15 +67,11 @@ func TestForecastIsTrue(t *testing.T) {
 }
 
 func timeOfCase(t *testing.T, h suite.Harness, id string) (took time.Duration) {
-	check := suite.Check
-	if strings.HasPrefix(id, "store/") {
-		check = suite.CheckStore
-	}
 	r := recordOf(t, func(t testing.TB) {
 		leaveFirstYear()
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
-		check(t, h, id)
+		suite.Check(t, h, id)
 	})
 	if r.failed {
 		t.Errorf("case %s on a sound backend:\n%s", id, r)

@@ -20,10 +20,11 @@ var acquireChecks = []check{
 
 func acquireGrant(t *trial) {
 	for _, ttl := range []time.Duration{long, 7777 * time.Millisecond, time.Second} {
+		t.key += "'" // release/frees judges whether the last one is free again
 		want := t.lease(ttl)
 		got := t.acquire(t.b, want)
 		if got.Key != want.Key || got.Owner != want.Owner {
-			t.Errorf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+			t.Fatalf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
 		}
 		if got.TTL <= 0 || got.TTL > ttl {
 			t.Errorf("granted a term of %v, want more than 0 and at most the %v asked for", got.TTL, ttl)
@@ -43,8 +44,11 @@ func acquireStart(t *trial) {
 	want := t.lease(long)
 	for range 2 {
 		time.Sleep(20 * time.Millisecond)
-		if got := t.acquire(t.b, want); !got.Start.Equal(want.Start) {
-			t.Errorf("the term counts from %v after the instant given, want from that instant", got.Start.Sub(want.Start))
+		switch got := t.acquire(t.b, want); {
+		case got.Start.IsZero():
+			t.Fatalf("the grant has no Start, want the Start that the caller gave")
+		case !got.Start.Equal(want.Start):
+			t.Fatalf("the grant's Start is %v after the Start that the caller gave, want it unchanged", got.Start.Sub(want.Start))
 		}
 	}
 	want = t.lease(long)
@@ -60,9 +64,13 @@ func acquireStart(t *trial) {
 func acquireRepeat(t *trial) {
 	want := t.lease(long)
 	first := t.acquire(t.b, want)
+	want.Owner = first.Owner // another one, after a split vote
 	for range 3 {
-		if again := t.acquire(t.b, want); again.Token != first.Token {
-			t.Errorf("repeated: token %d, want %d as the first time", again.Token, first.Token)
+		switch again, err := t.tryAcquire(t.b, want); {
+		case err != nil:
+			t.Fatalf("Acquire by the owner that holds the key: %v, want the grant again", err)
+		case again.Token != first.Token:
+			t.Fatalf("repeated: token %d, want %d as the first time", again.Token, first.Token)
 		}
 	}
 	t.refused(t.peer)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// This file is for package selftest.
+// The functions of this file let package selftest run single cases, and change what no harness can.
 
-// IDs are the cases, in order.
+// IDs returns the ids of the cases of every backend, in the order of the table.
 func IDs() []string {
 	var ids []string
 	for _, c := range checks() {
@@ -20,11 +20,11 @@ func IDs() []string {
 // Rule returns the rule of a case.
 func Rule(id string) string { return find(id).rule }
 
-// Check runs one case against tb, which may be a recorder.
+// Check runs one case, of a backend or of a store, against tb, which may be a recorder.
 func Check(tb testing.TB, h Harness, id string) { find(id).on(tb, h.withDefaults(), new(outcome)) }
 
 func find(id string) check {
-	for _, c := range checks() {
+	for _, c := range append(storeChecks(), checks()...) {
 		if c.id == id {
 			return c
 		}
@@ -35,7 +35,7 @@ func find(id string) check {
 // Law returns the number of the law that a case is a part of.
 func Law(id string) int { return find(id).law }
 
-// NeedsFaults says that a case takes faults.
+// NeedsFaults reports whether a case needs faults of the harness.
 func NeedsFaults(id string) bool { return find(id).needs&faults != 0 }
 
 // WithStalls replaces the measurement of the machine's stalls.
@@ -87,15 +87,6 @@ func StoreRules() map[string]string {
 		rules[c.id] = c.rule
 	}
 	return rules
-}
-
-// CheckStore runs one case of a store against tb, which may be a recorder.
-func CheckStore(tb testing.TB, h Harness, id string) {
-	for _, c := range storeChecks() {
-		if c.id == id {
-			c.on(tb, h.withDefaults(), new(outcome))
-		}
-	}
 }
 
 // Flood fails a case with many long messages.

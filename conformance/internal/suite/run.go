@@ -35,9 +35,10 @@ func (r *runner) runAll(t *testing.T) {
 	if r.halted == "" {
 		r.checkHarness(t)
 	}
+	others := r.runBasics(t, r.h.cases())
 	// The groups run one after the other, so runAll returns after the last case although the cases
 	// of a group run in parallel.
-	for _, g := range groupsOf(r.h.cases()) {
+	for _, g := range groupsOf(others) {
 		if r.halted != "" {
 			r.omit(g.cases...)
 			continue

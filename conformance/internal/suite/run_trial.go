@@ -3,6 +3,7 @@ package suite
 import (
 	"context"
 	crand "crypto/rand"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -84,6 +85,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 			tb.Fatalf("Harness.Peer returned nil, want another client of the store")
 		}
 		t.peer = t.history.Record("peer", peer)
+		t.seen.TwoClients = !samePointer(raw, peer)
 	}
 	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
 	t.stall = func() time.Duration { return 0 }
@@ -97,6 +99,12 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t.startBudget()
 	h.watchdog.follow(t)
 	return t
+}
+
+// samePointer reports whether two clients are one object. Equal values of another kind may well be
+// two clients, which keep all their state in the store.
+func samePointer(a, b backend.Backend) bool {
+	return reflect.TypeOf(a).Kind() == reflect.Pointer && a == b
 }
 
 // play runs the case and cleans up. It does so in a goroutine of its own, which a failure ends, so

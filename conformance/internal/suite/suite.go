@@ -5,11 +5,11 @@
 // The id leads to the source: renew/after-expiry is listed at the top of case_renew.go, and its
 // function is renewAfterExpiry. A large group continues in files such as case_store_scan.go.
 //
-//	run*.go              schedules the cases, and repeats or abandons them
+//	run*.go              schedules the cases, the basics first, and repeats or abandons them
 //	cases.go             the order of the groups
 //	case_*.go            the cases; case_store*.go check a cas.Store
 //	steps_*.go           the steps that cases share
-//	trial*.go            one run of a case: its clients, basic calls and failures
+//	trial*.go            one run of a case: its clients, basic calls, failures and hints
 //	../layercheck        the checks of CheckLayer
 //	../history           records calls, judges their order, and draws them
 //	../report            the laws, their verdicts, and the report

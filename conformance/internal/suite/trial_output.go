@@ -32,17 +32,22 @@ func (o *output) log(format string, args ...any) {
 	}
 }
 
-// fail fails the test. The first failure prints its heading, which no other failure can overtake.
-func (o *output) fail(heading, format string, args ...any) {
+// fail fails the test. The first failure prints its heading, which no other failure can overtake,
+// and its hint unless that is empty.
+func (o *output) fail(heading, hint, format string, args ...any) {
 	o.tb.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.headed {
+	first := !o.headed
+	if first {
 		o.headed = true
 		o.tb.Errorf("%s", heading)
 	}
 	if text, ok := o.admit(format, args...); ok {
 		o.tb.Errorf("%s", text)
+	}
+	if first && hint != "" {
+		o.tb.Logf("hint: %s", hint)
 	}
 }
 

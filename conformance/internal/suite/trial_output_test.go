@@ -29,7 +29,7 @@ func TestNoFailureOvertakesTheHeading(t *testing.T) {
 	out := newOutput(slowHeading{t, lines})
 	var wg sync.WaitGroup
 	for range goroutines {
-		wg.Go(func() { out.fail("heading", "failure") })
+		wg.Go(func() { out.fail("heading", "", "failure") })
 	}
 	wg.Wait()
 	if first := <-lines; first != "heading" || len(lines) != goroutines {

@@ -44,7 +44,7 @@ func (r *referee) Errorf(format string, args ...any) {
 	if r.forgives(format, args...) {
 		return
 	}
-	r.out.fail(r.heading(r.breaks(), r.h.Seed), format, args...)
+	r.out.fail(r.heading(r.breaks(), r.h.Seed), hintFor(r.id, args), format, args...)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {

@@ -1,0 +1,171 @@
+package selftest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+)
+
+// slips are the mistakes of a first backend, in the order in which the suite should name them.
+var slips = []struct {
+	slip       mistake
+	rule, says string
+}{
+	{"returns only a token", "acquire/grant", "return its argument want"},
+	{"formats errors with %v", "exclusion/one-holder", "the text of backend.ErrHeld, but errors.Is does not find that error in it. Wrap errors with %w"},
+	{"refuses its holder", "acquire/repeat", "Acquire by the owner that holds the key"},
+	{"drops Start", "acquire/start", "the grant has no Start"},
+	{"calls every Release of a free key a loss", "release/repeat", "backend.ReleaseAnswer"},
+	{"forgets a free key's token", "tokens/over-release", "keep a key's last token"},
+	{"validates nothing", "input/key", "Lease.Validate"},
+	{"ignores its context", "cancel/dead-context", "backend.WrapError"},
+	{"returns bare errors", "errors/text", "backend.WrapError"},
+}
+
+// hasty is a backend of three verbs that has the slips from a given one on.
+type hasty struct {
+	from int
+
+	mu      sync.Mutex
+	records map[string]hastyRecord
+}
+
+type hastyRecord struct {
+	owner string
+	token backend.Token
+	end   time.Time
+}
+
+func (b *hasty) has(m mistake) bool {
+	for _, s := range slips[b.from:] {
+		if s.slip == m {
+			return true
+		}
+	}
+	return false
+}
+
+func (b *hasty) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	err := b.update(ctx, "acquire", want, func(r *hastyRecord) error {
+		switch {
+		case r.owner == "" && r.token == backend.MaxToken:
+			return errors.New("no token is left")
+		case r.owner == "":
+			r.owner = want.Owner
+			r.token++
+		case r.owner != want.Owner, b.has("refuses its holder"):
+			return backend.ErrHeld
+		}
+		r.extend(want)
+		want.Token = r.token
+		return nil
+	})
+	switch {
+	case err != nil:
+		return backend.Lease{}, err
+	case b.has("returns only a token"):
+		return backend.Lease{Token: want.Token}, nil
+	case b.has("drops Start"):
+		want.Start = time.Time{}
+	}
+	return want, nil
+}
+
+func (b *hasty) Renew(ctx context.Context, held backend.Lease) error {
+	return b.update(ctx, "renew", held, func(r *hastyRecord) error {
+		if r.owner != held.Owner {
+			return backend.ErrLost
+		}
+		r.extend(held)
+		return nil
+	})
+}
+
+func (b *hasty) Release(ctx context.Context, held backend.Lease) error {
+	return b.update(ctx, "release", held, func(r *hastyRecord) error {
+		switch {
+		case r.owner == held.Owner && b.has("forgets a free key's token"):
+			*r = hastyRecord{}
+		case r.owner == held.Owner:
+			*r = hastyRecord{token: r.token}
+		case b.has("calls every Release of a free key a loss"):
+			return backend.ErrLost
+		default:
+			return backend.ReleaseAnswer(held, r.owner != "")
+		}
+		return nil
+	})
+}
+
+func (r *hastyRecord) extend(l backend.Lease) {
+	r.token = max(r.token, l.Token)
+	if end := time.Now().Add(l.TTL); end.After(r.end) {
+		r.end = end
+	}
+}
+
+func (b *hasty) update(ctx context.Context, op string, l backend.Lease, change func(*hastyRecord) error) error {
+	if err := l.Validate(); err != nil && !b.has("validates nothing") {
+		return err
+	}
+	if err := ctx.Err(); err != nil && !b.has("ignores its context") {
+		return b.wrap(ctx, op, l.Key, err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r := b.records[l.Key]
+	if !time.Now().Before(r.end) {
+		r.owner = ""
+	}
+	if err := change(&r); err != nil {
+		return b.wrap(ctx, op, l.Key, err)
+	}
+	b.records[l.Key] = r
+	return nil
+}
+
+func (b *hasty) wrap(ctx context.Context, op, key string, err error) error {
+	switch {
+	case b.has("formats errors with %v"):
+		return fmt.Errorf("%s %s: %v", op, key, err)
+	case b.has("returns bare errors"):
+		return err
+	}
+	return backend.WrapError(ctx, op, key, "", err)
+}
+
+func hastyGuest(mended int) string { return fmt.Sprint("hasty, with slips mended: ", mended) }
+
+func init() {
+	for mended := range len(slips) + 1 {
+		guests[hastyGuest(mended)] = suite.Harness{New: func(testing.TB) backend.Backend {
+			return &hasty{from: mended, records: make(map[string]hastyRecord)}
+		}}
+	}
+}
+
+// An author who mends what the suite says, and runs it again, hears of one mistake at a time.
+func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
+	for mended, s := range slips {
+		out, passed := guest(t, hastyGuest(mended))
+		_, failure, _ := strings.Cut(out, "broken rule ")
+		failure, _, _ = strings.Cut(failure, "=== RUN")
+		if passed || strings.Count(out, "broken rule") != 1 || !strings.HasPrefix(failure, s.rule+": ") || !strings.Contains(failure, s.says) {
+			t.Errorf("a backend that %s: want one failure, of %s, that says %q\n%s", s.slip, s.rule, s.says, out)
+		}
+		basic := s.rule != "errors/text"
+		if halted := strings.Contains(reportHead(out), "mend "+s.rule+" first"); halted != basic {
+			t.Errorf("a backend that %s: the run ended at %s: %v, want %v\n%s", s.slip, s.rule, halted, basic, reportHead(out))
+		}
+	}
+	if out, passed := guest(t, hastyGuest(len(slips))); !passed {
+		t.Errorf("the mended backend fails\n%s", out)
+	}
+}

@@ -1,0 +1,49 @@
+package suite
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// basics are the cases whose rules the other cases use as tools. Each relies only on those before
+// it, so the first that fails names the mistake.
+var basics = []string{
+	"acquire/grant",
+	"release/frees",
+	"exclusion/one-holder",
+	"acquire/repeat",
+	"acquire/start",
+	"renew/foreign",
+	"release/foreign",
+	"release/repeat",
+	"release/never-granted",
+	"tokens/over-release",
+	"input/key",
+	"cancel/dead-context",
+}
+
+// runBasics runs the basic cases one at a time, and halts the run when one finds its rule broken. It
+// returns the other cases.
+func (r *runner) runBasics(t *testing.T, all []check) (others []check) {
+	for _, id := range basics {
+		c := all[slices.IndexFunc(all, func(c check) bool { return c.id == id })]
+		if r.halted != "" {
+			r.omit(c)
+			continue
+		}
+		o := newOutcome(c)
+		t.Run(c.id, func(t *testing.T) {
+			r.add(o)
+			r.runCase(t, c, o)
+		})
+		switch {
+		case o.hung:
+			r.halted = report.AfterHang
+		case o.Result == report.Broken:
+			r.halted = report.BrokenBasic(c.id)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(all), func(c check) bool { return slices.Contains(basics, c.id) })
+}

@@ -1,0 +1,95 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+)
+
+// The helpers of package backend that implement a part of the contract.
+const (
+	useValidate = "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"
+
+	useWrapError = "return every error through backend.WrapError, which names the key and keeps the kinds of errors apart"
+
+	useReleaseAnswer = "if Release does not find the key held by held.Owner, change nothing and return " +
+		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
+)
+
+// returnWant mends an Acquire that builds its result from nothing.
+const returnWant = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
+
+// hints say how a case's rule is usually mended.
+var hints = map[string]string{
+	"acquire/grant": returnWant,
+	"acquire/start": returnWant + ". The holder counts its term from Start: " +
+		"without a Start the lease is over at once, and with a later Start the holder relies on it for too long",
+	"acquire/repeat": "a caller whose reply was lost sends its Acquire again. " +
+		"If want.Owner holds the key already, grant the key again, with the token that it has",
+	"exclusion/one-holder": "while another owner holds the key, Acquire has to return an error that wraps backend.ErrHeld",
+	"renew/foreign":        "unless held.Owner holds the key, Renew has to change nothing and return an error that wraps backend.ErrLost",
+	"tokens/over-release":  "keep a key's last token when its lease ends, or take all tokens from one counter",
+	"cancel/dead-context":  "check ctx.Err() before doing anything, and " + useWrapError,
+
+	"release/foreign":       useReleaseAnswer,
+	"release/repeat":        useReleaseAnswer,
+	"release/never-granted": useReleaseAnswer,
+	"release/spares-next":   useReleaseAnswer,
+	"release/after-expiry":  useReleaseAnswer,
+	"release/after-renewal": useReleaseAnswer,
+	"release/taken":         useReleaseAnswer,
+
+	"input/key":   useValidate,
+	"input/owner": useValidate,
+	"input/ttl":   useValidate,
+	"input/token": useValidate,
+
+	"errors/kinds":     useWrapError,
+	"errors/text":      useWrapError,
+	"lost/unavailable": useWrapError,
+}
+
+// hintFor returns advice on a failure of a case, or "". args are those of the failure's message.
+func hintFor(id string, args []any) string {
+	for _, arg := range args {
+		if err, ok := arg.(error); ok && flattened(err) != "" {
+			return fmt.Sprintf("the error has the text of %s, but errors.Is does not find that error in it. "+
+				"Wrap errors with %%w instead of %%v, or with backend.WrapError", flattened(err))
+		}
+	}
+	return hints[id]
+}
+
+// sentinel is an error that callers look for with errors.Is.
+type sentinel struct {
+	name string
+	err  error
+}
+
+var sentinels = []sentinel{
+	{"backend.ErrHeld", backend.ErrHeld},
+	{"backend.ErrLost", backend.ErrLost},
+	{"backend.ErrUnavailable", backend.ErrUnavailable},
+	{"cas.ErrConflict", cas.ErrConflict},
+	{"context.Canceled", context.Canceled},
+	{"context.DeadlineExceeded", context.DeadlineExceeded},
+}
+
+// flattened returns the name of a sentinel of which err has only the text, or "". An error that wraps
+// one sentinel may hide another on purpose, as backend.WrapError does with a client library's time-out.
+func flattened(err error) string {
+	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
+		return ""
+	}
+	for _, s := range sentinels {
+		if strings.Contains(fmt.Sprint(err), s.err.Error()) {
+			return s.name
+		}
+	}
+	return ""
+}
