@@ -306,6 +306,22 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 	}
 }
 
+// The error of that outage says to revoke the token.
+func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		held := leaveLeftover(t, nodes, 0, lease("a"))
+		nodes[2].setDown(true)
+		q := quorumOf(t, nodes...)
+		left, err := q.Revoke(t.Context(), "k", held.Token)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(left + ms)
+		mustAcquire(t, q, "b")
+	})
+}
+
 // A long term on a minority is no leftover: its holder may have the node that is down.
 func TestLongTermAndAnUnavailableNodeAreHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -75,7 +75,10 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			parked = parked || r.value.parked
 		}
 	}
-	removedLeftover := parked && s.verdict() == refused
+	// The nodes that have just given up the park count with those that lack it, since none of them can
+	// renew the hold. A leftover is in the way only while other nodes are unavailable.
+	isOver := s.verdict() == refused || s.count(isOK|isLost) >= s.need
+	removedLeftover := parked && isOver
 	if s.agreed() || removedLeftover {
 		return left, nil
 	}
