@@ -70,7 +70,7 @@ func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p.code() != 76 { // after a stall the lock ends before the job
-		p.want(0, "MinHold has ended early")
+		p.want(0, "--min-hold has ended early")
 	}
 }
 

@@ -123,7 +123,7 @@ func TestNewQuorumNamesTheCommandThatDeclaresIt(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, 3)
-	p := start(t, run(at(servers...), "--patience", "0", "a", "--", "true")...)
+	p := start(t, run(at(servers...), "--verbose", "--patience", "0", "a", "--", "true")...)
 	p.want(69, "dmutex declare-new")
 	if strings.Contains(p.stderr.String(), "DeclareNew") {
 		t.Errorf("got %q, want no name from Go", &p.stderr)

@@ -55,7 +55,7 @@ func TestExitCodes(t *testing.T) {
 		"options first, no name": {append(at(s), "run", "--", "echo", "echo", "ran"), 64, "the name of the lock is missing"},
 		"options alone":          {at(s), 64, "the command is missing"},
 		"options, no such verb":  {append(at(s), "walk"), 64, `no command "walk"`},
-		"options, no such flag":  {append(at(s), "--x=secret", "run"), 64, "write the command before --x"},
+		"options, no such flag":  {append(at(s), "--x=secret", "run"), 64, "there is no option --x"},
 		"an unclear time":        {run(at(s), "-w", "1h30", "a", "--", "true"), 64, "write a time like 30 (seconds)"},
 		"a negative time":        {run(at(s), "-w", "-1s", "a", "--", "true"), 64, "can't be negative"},
 		"no command":             {run(at(s), "a", "--"), 64, "dmutex run [options] NAME -- COMMAND"},

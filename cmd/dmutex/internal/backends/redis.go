@@ -85,7 +85,7 @@ func (c redisServers) locate(err error) error {
 func parseRedis(c Config) (target, error) {
 	for i, u := range c.urls {
 		if c.certs != nil && !strings.HasPrefix(u.value, "rediss") {
-			return nil, mistake(u.origin, "the URL does not use TLS, although a certificate was given: begin it with rediss")
+			return nil, mistake(u.origin, "the URL does not use TLS, although a certificate was given: begin it with rediss, or give no certificate")
 		}
 		scheme, rest, _ := strings.Cut(u.value, "://")
 		authority := rest[:strings.IndexAny(rest+"/", "/?#")]

@@ -76,7 +76,7 @@ func s3Client(l location, c Config) (*awss3.Client, error) {
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Contains(endpoint, "@"):
 		return nil, l.mistake("the endpoint, in the URL or in AWS_ENDPOINT_URL, is not like https://host:port")
 	case u.Scheme == "http" && c.certs != nil:
-		return nil, l.mistake("the endpoint does not use TLS, although a certificate was given: begin it with https")
+		return nil, l.mistake("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")
 	}
 	pathStyle, err := l.flag("path-style", endpoint != "") // few servers have a DNS name for each bucket
 	if err != nil {

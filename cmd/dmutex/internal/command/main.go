@@ -61,7 +61,7 @@ func commandFirst(root *cli.Command, args []string) ([]string, error) {
 		} else if slices.Contains([]string{"--help", "-h", "--version", "-v"}, flag) {
 			return slices.Concat(args[:1], args[i:]), nil
 		} else if !known {
-			return nil, fmt.Errorf("write the command before %s", flag)
+			return nil, fmt.Errorf("there is no option %s", flag)
 		}
 		if takes && !hasValue {
 			i++

@@ -21,7 +21,7 @@ func storesCommand() *cli.Command {
 }
 
 // Each paragraph is one line, which the help wraps.
-const storesHelp = `In a URL, write / ? # % and @ in a name or password as %XX. A password in the URL comes first, then that of dmutex, then the store's own variable, which the command inherits. Passwords are for Redis, PostgreSQL, MySQL and etcd, and certificates for S3 too. With a certificate, TLS is required. Certificate files are read again for each new connection.
+const storesHelp = `In a URL, write / ? # % and @ in a name or password as %XX. In a shell, put a URL with ? or & in quotes. A password in the URL comes first, then that of dmutex, then the store's own variable, which the command inherits. Passwords are for Redis, PostgreSQL, MySQL and etcd, and certificates for S3 too. With a certificate, TLS is required. Certificate files are read again for each new connection.
 
 redis://HOST, unix://PATH, redis+cluster://, redis+sentinel://
 Write rediss for TLS, which --cacert and --cert need. Several URLs make a quorum: see dmutex help declare-new.
@@ -53,7 +53,7 @@ dmutex finds the cluster as kubectl does, and reads a kubeconfig's authority aga
 
 etcd://USER@HOST,HOST,HOST/PREFIX, or etcds://
 The default port is 2379, and the default prefix distmutex. The first slash is not part of the prefix: write etcd://HOST//locks for /locks. ETCDCTL_ENDPOINTS, _USER, _PASSWORD, _CACERT, _CERT, _KEY and _INSECURE_SKIP_TLS_VERIFY supply what nothing else does. A login without an answer can delay dmutex for 5s beyond -w.
-   clock-tokens=false  sets the backend's option NoClockTokens
+   clock-tokens=false  keeps tokens small; all clients need it
 
 s3://BUCKET/PREFIX
 The bucket must exist. Credentials come from the AWS SDK's chain, and AWS_CA_BUNDLE works as --cacert does. End a credential_process that reads standard input with </dev/null. After a host has died, run -n gets its lock up to 4s later than --ttl says.

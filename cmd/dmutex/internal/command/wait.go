@@ -78,7 +78,7 @@ func (r *request) log() *slog.Logger {
 	if !r.verbose {
 		return slog.New(slog.DiscardHandler)
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, nil))
+	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{ReplaceAttr: explain.Attr}))
 }
 
 // optionsFunc returns a command's options for a backend that allows a TTL of at most maxTTL. The error is an *exit.

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -40,15 +41,27 @@ func Error(err error) string {
 	}
 	// The clients of etcd and Kubernetes keep only the text of these two causes.
 	if strings.Contains(message, x509.UnknownAuthorityError{}.Error()) {
-		advice = append(advice, "name the authority with --cacert")
+		advice = append(advice, "name the authority with --cacert, but for Kubernetes in the kubeconfig, and for --move-to in the new store's config file")
 	}
 	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // it may be a token
 		message = before + "getting credentials: the kubeconfig's plugin did not print an ExecCredential"
 	}
+	message = inOperatorsWords(message)
 	if len(advice) > 0 {
 		message += " (" + strings.Join(advice, "; ") + ")"
 	}
 	return message
+}
+
+// Attr words an attribute of the library's log for an operator. It is for slog.HandlerOptions.ReplaceAttr.
+func Attr(_ []string, a slog.Attr) slog.Attr {
+	if err, ok := a.Value.Any().(error); ok {
+		return slog.String(a.Key, Error(err))
+	}
+	if a.Key == "advice" {
+		return slog.String(a.Key, inOperatorsWords(a.Value.String()))
+	}
+	return a
 }
 
 // walk visits err, and then each of its causes.
@@ -77,6 +90,7 @@ func causes(err error) []error {
 var fields = map[string]string{
 	"Key": "name of a lock", "TTL": "--ttl", "MinHold": "--min-hold", "MaxHold": "--max-hold",
 	"Semaphore": "--slots", "park": "time to keep the lock", "nodes": "list of servers",
+	"Replicas": "parameter replicas",
 }
 
 // reword returns another message for err itself if the library's is for a programmer, or else "".
@@ -122,7 +136,7 @@ func advise(err error) string {
 	}
 	switch err {
 	case redis.ErrClientCertificate:
-		return "name one with --cert and --key"
+		return "name one with --cert and --key, but for --move-to in the new store's config file"
 	case sqldb.ErrNoTable:
 		return "dmutex doctor prints the statement that creates it"
 	case sqldb.ErrSearchPath:

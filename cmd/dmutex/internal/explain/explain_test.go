@@ -38,12 +38,13 @@ func TestErrorsAreWordedByTheirTypes(t *testing.T) {
 		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7 NAME)"},
 		{
 			&backend.QuorumError{Op: "acquire", Key: "a", Need: 2, Nodes: []error{noCertificate("x"), nil, noCertificate("z")}},
-			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x: %v: refused; z: %[1]v: refused (name one with --cert and --key)`, redis.ErrClientCertificate),
+			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x: %v: refused; z: %[1]v: refused (name one with --cert and --key, but for --move-to in the new store's config file)`, redis.ErrClientCertificate),
 		},
 		{fmt.Errorf("%w: see a function: %w", sqldb.ErrNoTable, cause), sqldb.ErrNoTable.Error() + ": refused (dmutex doctor prints the statement that creates it)"},
 		{sqldb.ErrSearchPath, sqldb.ErrSearchPath.Error() + " (in the URL, write ?table=schema.name)"},
 		{fmt.Errorf("login: %w", rpctypes.ErrUserEmpty), "login: etcdserver: user name is empty (name a user in the URL or in ETCDCTL_USER)"},
-		{fmt.Errorf("grpc: %v", x509.UnknownAuthorityError{}), "grpc: x509: certificate signed by unknown authority (name the authority with --cacert)"},
+		{fmt.Errorf("grpc: %v", x509.UnknownAuthorityError{}), "grpc: x509: certificate signed by unknown authority (name the authority with --cacert, " +
+			"but for Kubernetes in the kubeconfig, and for --move-to in the new store's config file)"},
 		{moved, moved.Error() + region},
 		{malformed, malformed.Error() + region},
 		{errors.Join(cause, errors.New("hosts:\n\ta\n\t\tb")), "refused; hosts: a b"},

@@ -1,0 +1,26 @@
+package explain
+
+import "strings"
+
+// phrases has pairs: a part of the library's messages that names something of Go, and what an operator
+// reads in its place. These errors have no type by which reword could find them. A test checks the list
+// against the library's source.
+var phrases = []string{
+	// An empty replacement drops advice that no operator can follow, or that advise gives in other words.
+	", or use a goredis.ClusterClient", "",
+	"; set Options.Table to schema.name", "",
+	" (see mutex.Options.MaxInFlight)", "",
+	"; give the client the bucket's region", "",
+
+	"call DeclareNew before", "run dmutex declare-new before",
+	"set the URL or Addr to", "set the URL to",
+	"connect Options.Listen directly", "connect directly",
+	"and Options.Encryption if", "and encryption if",
+	"demands that header", "demands it",
+	"a longer MinHold or Export", "a longer --min-hold or acquire --for",
+	"an Export that failed may keep the key locked for longer than MinHold", "a failed dmutex acquire may have left the lock taken",
+	"MinHold has ended early", "--min-hold has ended early",
+	"MinHold is not confirmed", "--min-hold is not confirmed",
+}
+
+var inOperatorsWords = strings.NewReplacer(phrases...).Replace

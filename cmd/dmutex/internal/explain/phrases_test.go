@@ -1,0 +1,70 @@
+package explain
+
+import (
+	"go/scanner"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// nameFromGo matches what only a programmer can set or call.
+var nameFromGo = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
+	`\b(DeclareNew|MinHold|MaxHold|MaxTTL|MaxInFlight|NodeTimeout|Patience|Unguarded|Addr)\b`)
+
+// neverShown has parts of the messages that name something of Go and need no phrase, by the reason.
+var neverShown = []string{
+	// reword replaces them.
+	"so set one in Options.TLS", "sqldb.Schema",
+	// dmutex has no such client, layer or option.
+	"clientv3.", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
+	// dmutex refuses the input first, or deals with the situation itself.
+	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most",
+}
+
+func TestNoMessageOfTheLibraryNamesGoToAnOperator(t *testing.T) {
+	messages := libraryMessages(t)
+	for _, message := range messages {
+		exempt := slices.ContainsFunc(neverShown, func(part string) bool { return strings.Contains(message, part) })
+		if name := nameFromGo.FindString(inOperatorsWords(message)); name != "" && !exempt {
+			t.Errorf("%s names %s: add a pair to phrases, or a reason to neverShown", message, name)
+		}
+	}
+	parts := slices.Clone(neverShown)
+	for pair := range slices.Chunk(phrases, 2) {
+		parts = append(parts, pair[0])
+	}
+	for _, part := range parts {
+		if !strings.Contains(strings.Join(messages, "\n"), part) {
+			t.Errorf("no message of the library has %q", part)
+		}
+	}
+}
+
+// libraryMessages returns the string literals of several words in the packages that dmutex uses.
+func libraryMessages(t *testing.T) (all []string) {
+	collect := func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		var s scanner.Scanner
+		s.Init(token.NewFileSet().AddFile(path, -1, len(source)), source, nil, 0)
+		for _, kind, text := s.Scan(); kind != token.EOF; _, kind, text = s.Scan() {
+			if kind == token.STRING && strings.Contains(text, " ") {
+				all = append(all, text)
+			}
+		}
+		return err
+	}
+	for _, dir := range []string{"backend", "mutex", "internal/limit", "internal/wake"} {
+		if err := filepath.WalkDir(filepath.Join("../../../..", dir), collect); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return all
+}
