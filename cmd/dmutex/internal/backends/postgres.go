@@ -27,6 +27,9 @@ func parsePostgres(c Config) (target, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := l.checkSeparators(vitalToPostgres...); err != nil {
+		return nil, err
+	}
 	d, err := newDatabase(l, sqldb.PostgreSQL)
 	if err != nil {
 		return nil, err

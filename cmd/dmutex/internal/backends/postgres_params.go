@@ -28,6 +28,13 @@ var refusedByPostgres = []string{
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
 }
 
+// vitalToPostgres choose the server or the table, or secure the connection. Their misspellings need no
+// check here, since the server refuses a setting that it does not know.
+var vitalToPostgres = []string{
+	"table", "host", "hostaddr", "port", "dbname", "user", "service", "options", "search_path", "target_session_attrs",
+	"sslmode", "sslrootcert", "sslcert", "sslkey", "ssl_min_protocol_version", "channel_binding", "require_auth",
+}
+
 var tlsVersions = map[string]uint16{
 	"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13,
 }

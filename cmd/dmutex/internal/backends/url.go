@@ -23,6 +23,7 @@ type location struct {
 	hosts          string // as written, with escapes
 	path           string // without the first slash
 	params         map[string]string
+	misjoined      []string // what looks like the name of a parameter within the path or a value
 }
 
 func (l location) mistake(format string, args ...any) error {
@@ -75,6 +76,18 @@ func (c Config) checkURL() error {
 	return nil
 }
 
+// misjoinedParam matches a name and an = after a wrong separator, or after the -c of PostgreSQL's options.
+var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
+
+// noteMisjoined looks for parameters within a path or a value that still has its escapes.
+func (l *location) noteMisjoined(part string) {
+	for _, match := range misjoinedParam.FindAllStringSubmatch(part, -1) {
+		if separator, name := match[1], match[2]; !strings.HasPrefix(separator, "-c") {
+			l.misjoined = append(l.misjoined, name)
+		}
+	}
+}
+
 // parseTail parses "path?query", and removes the escapes of all parts.
 func (l *location) parseTail(tail string) error {
 	valid := true
@@ -85,6 +98,7 @@ func (l *location) parseTail(tail string) error {
 	}
 	path, query, _ := strings.Cut(tail, "?")
 	l.user, l.password, l.path, l.params = unescape(l.user), unescape(l.password), unescape(path), map[string]string{}
+	l.noteMisjoined(path)
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
 		name, value, _ := strings.Cut(pair, "=")
 		if name == "" || value == "" { // an unset variable must not select other locks
@@ -94,6 +108,7 @@ func (l *location) parseTail(tail string) error {
 			return l.mistake("the URL has the same parameter twice")
 		}
 		l.params[name] = unescape(value)
+		l.noteMisjoined(value)
 	}
 	if !valid {
 		return l.mistake("the URL has a %% that begins no valid escape: write it as %%25")
@@ -107,6 +122,21 @@ func (l location) allow(names ...string) error {
 	for name := range l.params {
 		if !slices.Contains(names, name) {
 			return l.mistake("the URL has an unknown parameter: %s takes %s", l.scheme, strings.Join(names, ", "))
+		}
+	}
+	return l.checkSeparators(names...)
+}
+
+// checkSeparators refuses each of the named parameters after a wrong separator. There it would have no
+// effect, and would change a prefix, a file's name or another value.
+func (l location) checkSeparators(names ...string) error {
+	letters := strings.NewReplacer("-", "", "_", "").Replace
+	for _, found := range l.misjoined {
+		for _, name := range names {
+			if strings.EqualFold(letters(found), letters(name)) {
+				return l.mistake("the parameter %s follows a wrong separator: write ? before the first parameter and & before "+
+					"each other one, or, if it is no parameter, write its = as %%3D", name)
+			}
 		}
 	}
 	return nil

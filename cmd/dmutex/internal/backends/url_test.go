@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -99,6 +100,91 @@ func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
 		_, err := Flags{}.Resolve(nil)
 		if _, ok := errors.AsType[*Error](err); !ok || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %v, want a mistake with %q and without the password", url, err, want)
+		}
+	}
+}
+
+// Each of these mistakes would drop a parameter, or select other locks.
+func TestNoParameterIsDroppedInSilence(t *testing.T) {
+	isolate(t, "AWS_REGION=r")
+	for _, c := range []struct{ path, other, param string }{
+		{"postgres://h/x", "application_name=app", "sslmode=require"},
+		{"postgres://h/x", "options=-c search_path=app", "table=locks"},
+		{"mysql://u@localhost/x", "socket=/s", "ssl-mode=REQUIRED"},
+		{"sqlite:locks.db", "", "table=locks"},
+		{"etcd://h/team", "", "clock-tokens=false"},
+		{"s3://bucket/team", "endpoint=https://h/", "sse=AES256"},
+		{"s3://bucket/team", "region=r", "path-style=true"},
+	} {
+		before := map[string]string{c.path: "?"} // the beginnings of the URL, and their right separators
+		if c.other != "" {
+			before[c.path+"?"+c.other] = "&"
+		}
+		for start, right := range before {
+			for _, separator := range []string{"?", "&", ";", ",", " ", "&amp;", "#"} {
+				for _, param := range []string{c.param, strings.ToUpper(c.param), strings.ReplaceAll(c.param, "-", "_")} {
+					url := start + separator + param
+					_, err := Flags{URLs: []string{url}}.Resolve(nil)
+					isRight := separator == right && param == c.param
+					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right) // see test/stores
+					if isRight && err != nil || !isRight && !serverRefuses && err == nil {
+						t.Errorf("%s: got the error %v", url, err)
+					}
+				}
+			}
+		}
+	}
+}
+
+// Each URL gets the advice, and is accepted once it has followed it.
+func TestAdviceOnURLsWorks(t *testing.T) {
+	isolate(t)
+	for _, c := range []struct{ wrong, advice, right string }{ // $1 is the recipe in the advice
+		{"etcd://", `write (\S+)`, "$1"},
+		{"mysql://h", `write (\S+)`, "$1"},
+		{"mysql://a,b/x", `write (\S+)`, "$1"},
+		{"sqlite:", `write (\S+)`, "$1"},
+		{"sqlite://locks.db", `write (\S+)`, "$1"},
+		{"file://h/a", `write (\S+),`, "$1"},
+		{"file:///a#b", `write (%..)`, "file:///a${1}b"},
+		{"file:///a;", `write it as (%..)`, "file:///a$1"},
+		{"sqlite:a#b", `write (%..)`, "sqlite:a${1}b"},
+		{"sqlite:100%", `write it as (%..)`, "sqlite:100$1"},
+		{"sqlite:a,table=b", `write its = as (%..)`, "sqlite:a,table${1}b"},
+		{"etcd://h:1/a@b", `write it as (%..)`, "etcd://h:1/a${1}b"},
+		{"s3://bucket", `add (\S+) to the URL`, "s3://bucket${1}eu-west-1"},
+		{"s3://h:9000/bucket", `write (\S+), .* as (\S+):port`, "$1$2:9000"},
+		{"postgres://h/x?gssencmode=require", `use (\w+)`, "postgres://h/x?$1=require"},
+	} {
+		_, err := Flags{URLs: []string{c.wrong}}.Resolve(nil)
+		advice := regexp.MustCompile(c.advice)
+		found := advice.FindString(fmt.Sprint(err))
+		if found == "" {
+			t.Errorf("%s: got %v, want the advice %s", c.wrong, err, c.advice)
+			continue
+		}
+		right := advice.ReplaceAllString(found, c.right)
+		if _, err := (Flags{URLs: []string{right}}).Resolve(nil); err != nil {
+			t.Errorf("%s, as advised for %s: %v", right, c.wrong, err)
+		}
+	}
+}
+
+func TestURLOfS3SetsRegionAndPathStyle(t *testing.T) {
+	isolate(t, "AWS_REGION=ours", "AWS_ENDPOINT_URL=https://all", "AWS_ENDPOINT_URL_S3=https://s3")
+	for query, want := range map[string]string{
+		"":                    "ours https://s3 true",
+		"?region=other":       "other https://s3 true",
+		"?path-style=false":   "ours https://s3 false",
+		"?endpoint=https://h": "ours https://h true",
+	} {
+		c, err := Flags{URLs: []string{"s3://bucket" + query}}.Resolve(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		o := c.target.(bucket).client.Options()
+		if got := fmt.Sprintf("%s %s %v", o.Region, *o.BaseEndpoint, o.UsePathStyle); got != want {
+			t.Errorf("%s: got %q, want %q", query, got, want)
 		}
 	}
 }

@@ -2,12 +2,16 @@ package command
 
 import (
 	"errors"
+	"fmt"
 	"net/url"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
+	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 )
 
 // outerVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
@@ -69,6 +73,29 @@ func (r *request) environment(g grant) []string {
 	}
 	return append(slices.DeleteFunc(os.Environ(), func(pair string) bool {
 		name, _, _ := strings.Cut(pair, "=")
-		return slices.Contains([]string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", outerVariable}, name)
+		return slices.Contains(jobVariables, name)
 	}), own...)
+}
+
+var (
+	// jobVariables are those that dmutex gives to a job.
+	jobVariables = []string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", outerVariable}
+
+	// settingVariables are those that a user gives to dmutex.
+	settingVariables = []string{backends.BackendVariable, backends.MoveToVariable, backends.PasswordVariable, credentialVariable}
+)
+
+// warnOfUnknownVariables names each variable that seems to be meant for dmutex, and has no effect. With a
+// misspelt one, a job can take other locks than its peers. It is no error, since a script may own the name.
+func warnOfUnknownVariables() {
+	known := slices.Concat(settingVariables, jobVariables)
+	for _, pair := range os.Environ() {
+		name, value, _ := strings.Cut(pair, "=")
+		upper := strings.ToUpper(name)
+		isRead := slices.Contains(known, upper) && os.Getenv(upper) == value // only Windows ignores the case
+		if isRead || value == "" || !strings.HasPrefix(upper, "DMUTEX_") || strings.HasPrefix(name, job.MarkPrefix) {
+			continue
+		}
+		say(fmt.Sprintf("the variable %s has no effect: rename or unset it; dmutex reads %s", name, strings.Join(settingVariables, ", ")))
+	}
 }
