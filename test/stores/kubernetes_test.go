@@ -24,6 +24,10 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 		return h.with("KUBECONFIG=" + h.write("changed", regexp.MustCompile(`\{token: .*?\}`).ReplaceAllLiteralString(string(text), user)))
 	}
 	h.at(n.URL + "?kubeconfig=" + n.Kubeconfig + "&context=test").locks()
+	h.refuses(64, "add ?kubeconfig=FILE to the URL")
+	authority := regexp.MustCompile(`certificate-authority(-data)?: [^,}\n]*`)
+	h.with("KUBECONFIG="+h.write("untrusting", authority.ReplaceAllString(string(text), "insecure-skip-tls-verify: false"))).
+		refuses(69, "for Kubernetes in the kubeconfig")
 	h.write(".kube/config", string(text))
 	h.with("KUBECONFIG=").doctor(0, "healthy +is in the cluster at "+c.Addr+", with Kubernetes v1", "healthy +gives this user all rights")
 	as("{token: "+secret+"}").refuses(69, "does not accept the credentials")

@@ -221,6 +221,8 @@ func testDoctorChecksThePrefix(t *testing.T, s *site) {
 		t.Errorf("got\n%swant no word about the only prefix", report)
 	}
 	h.at(url+"/twin").doctor(0, `AT RISK +has locks under the prefix "/twin/".* write etcd://HOST//twin,`)
+	advised := url + h.at(url+"/twin").advice(`write etcd://HOST(\S+),`)
+	h.at(advised).start("run", "-n", "a", "--", "true").want(75, "")
 
 	lease, err := concurrency.NewSession(etcdRoot(t, s), concurrency.WithTTL(int(longTerm.Seconds())))
 	must(t, err)

@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,6 +26,53 @@ func execute(t *testing.T, db *sql.DB, statements ...string) {
 			t.Fatalf("%s: %v", s, err)
 		}
 	}
+}
+
+// advice returns the recipe in the report of dmutex doctor: what the group of pattern matches.
+func (h host) advice(pattern string) string {
+	h.t.Helper()
+	p := h.start("doctor")
+	p.code()
+	found := regexp.MustCompile(pattern).FindStringSubmatch(p.stdout.String())
+	if found == nil {
+		h.t.Fatalf("got\n%s%swant the advice %s", &p.stdout, &p.stderr, pattern)
+	}
+	return found[1]
+}
+
+// The statements are those that dmutex doctor prints, and each removes its finding.
+func TestAdviceOfDoctorOnSQLWorks(t *testing.T) {
+	long(t)
+	t.Parallel()
+	follow := func(h host, db *sql.DB, pattern, rest string) {
+		h.t.Helper()
+		execute(h.t, db, h.advice(pattern)+rest)
+	}
+	t.Run("PostgreSQL", func(t *testing.T) {
+		t.Parallel()
+		pg := sqltest.PostgreSQL(t, "fsync=on")
+		db, h := pg.Open(t), newHost(t, "postgres://app@"+pg.Addr+"/postgres")
+		execute(t, db, "CREATE USER app", "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+		follow(h, db, "run (CREATE TABLE .*)", "")
+		execute(t, db, "ALTER TABLE distmutex_locks SET UNLOGGED", "CREATE SCHEMA other", "CREATE TABLE other.distmutex_locks (LIKE distmutex_locks)")
+		follow(h, db, "(GRANT .*)", " TO app")
+		follow(h, db, "(ALTER TABLE .*)", "")
+		h = h.at("postgres://app@" + pg.Addr + "/postgres" + h.advice("give all hosts (.*)"))
+		h.doctor(0, "healthy +keeps its locks over a crash", "healthy +a lock was taken")
+		if report := h.ask("doctor"); strings.Contains(report, "give all hosts") {
+			t.Errorf("got\n%swant no more advice on the table", report)
+		}
+	})
+	t.Run("MySQL", func(t *testing.T) {
+		t.Parallel()
+		s := sqltest.MySQL(t, "--log-bin=binlog", "--server-id=1", "--sync-binlog=0")
+		db, h := s.Open(t), newHost(t, "mysql://root@"+s.Addr+"/app")
+		execute(t, db, "CREATE TABLE distmutex_locks (name varbinary(200) PRIMARY KEY, version blob, record blob) ENGINE=MyISAM")
+		follow(h, db, "(ALTER TABLE .*)", "")
+		follow(h, db, "(SET GLOBAL innodb_flush.*)", "")
+		follow(h, db, "(SET GLOBAL sync_binlog.*)", "")
+		h.doctor(0, "healthy +keeps its locks over a crash", "healthy +a lock was taken")
+	})
 }
 
 func TestPostgreSQLCredentials(t *testing.T) {
@@ -46,6 +95,10 @@ func TestPostgreSQLCredentials(t *testing.T) {
 	h.with("PGPASSWORD="+secret).doctor(69, "BROKEN +can't be used: .*28P01.*PGPASSWORD")
 	h.write(".pgpass", "*:*:*:app:"+password+"\n")
 	h.locks()
+	h.at("postgres://app@" + pg.Addr + "/postgres?connect_timeout=60&sslmode=require").locks()
+	for _, misspelt := range []string{"ssl-mode=require", "SSLMode=require", "tabel=locks", "sslmode=require&amp;table=locks"} {
+		h.at("postgres://app@"+pg.Addr+"/postgres?"+misspelt).refuses(69, "unrecognized configuration parameter")
+	}
 
 	h = h.at("postgres://certified@" + pg.Addr + "/postgres")
 	h.locks(certs.flags()...)
@@ -141,6 +194,7 @@ func TestMySQLCredentials(t *testing.T) {
 	var dir string
 	must(t, db.QueryRow("SELECT @@datadir").Scan(&dir))
 	h.at("mysql://root@/app?socket=" + filepath.Join(dir, "socket")).locks()
+	h.at("mysql://root@/app?allowCleartextPasswords=true&rejectReadOnly=true").with("MYSQL_UNIX_PORT=" + filepath.Join(dir, "socket")).locks()
 	outlastsRestart(h.at("mysql://root@"+s.Addr+"/app"), s.Kill, func() { s.Restart(t) })
 }
 
