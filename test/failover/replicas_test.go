@@ -74,5 +74,7 @@ func TestReplicasAreRefusedWhereTheyCannotWork(t *testing.T) {
 			_, err := redis.Open(t.Context(), nil, url+"&read_timeout=30s")
 			wantError(t, err, reason)
 		}
+		do(t, s[0], "acl", "setuser", "default", "+wait")
+		check(t, try(t, openNew(t, urlOf(s[0])+"?replicas=2&max_ttl=10m"), "k"))
 	})
 }

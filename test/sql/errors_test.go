@@ -115,7 +115,8 @@ func testMySQLErrors(t *testing.T, d *database) {
 		t.Errorf("%v has the password", err)
 	}
 	must(t, d.try(t, d.dsn, o))
-	needsAction(t, d.try(t, d.dsn+"&autocommit=0", o), "autocommit")
+	needsAction(t, d.try(t, d.dsn+"&autocommit=0", o), "add autocommit=1")
+	must(t, d.try(t, d.dsn+"&autocommit=0&autocommit=1", o))
 
 	for _, user := range []string{"app@localhost", "app@'127.0.0.1'"} {
 		execute(t, db, "CREATE USER "+user+" IDENTIFIED BY 'hunter2'", "GRANT SELECT ON "+o.Table+" TO "+user)
