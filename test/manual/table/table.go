@@ -35,7 +35,7 @@ func (s Store) Swap(ctx context.Context, key, version string, data []byte) (stri
 	next := rand.Text()
 	tag, err := s.Pool.Exec(ctx, query, []byte(key), data, next, version)
 	if err == nil && tag.RowsAffected() == 0 {
-		return "", cas.ErrConflict
+		return "", cas.Conflict(false) // false: pgx never sends a statement twice
 	}
 	return next, mark(err)
 }
