@@ -15,7 +15,7 @@ func accept(ctx context.Context, s *mutex.Session, queue chan<- string, order st
 	if err != nil {
 		return err
 	}
-	defer h.Unlock(ctx) // needed after Export too
+	defer h.Unlock(ctx) // needed after Export too, but then leaves the key locked
 	// ... check the order
 
 	text, _, err := h.Export(ctx, 20*time.Second) // as long as the message may take
