@@ -1,5 +1,7 @@
 // Package backend is the contract between distmutex and a store of locks. A program that only takes
-// locks passes a [Backend] to package mutex, and needs nothing else from here but [Wrap], which adds middleware.
+// locks passes a [Backend] to package mutex, and needs nothing else from here but [Wrap], which adds middleware:
+//
+//	locks, err := mutex.NewSession(backend.Wrap(b, retry.Middleware(policy), tel.Middleware), nil)
 //
 // # Writing a backend
 //
@@ -9,7 +11,7 @@
 //	Renew(ctx context.Context, held Lease) error
 //	Release(ctx context.Context, held Lease) error
 //
-// The example below is a whole backend. It uses only these names:
+// The package's example, which is also in doc/backends.md, is a whole backend. It uses only these names:
 //
 //   - [Backend] states what each method has to do.
 //   - A [Lease] says which key is wanted, by whom and for how long. Each method begins with [Lease.Validate].
@@ -35,7 +37,7 @@
 // [ErrHeld], [ErrLost] and an [*InvalidError] are definite answers ([IsDefinite]). After any other
 // error the outcome is unknown, and the caller repeats the call or releases the lease.
 //
-// If your server has an error that passes by itself, such as "starting up", mark it with [Unavailable].
+// If your server has a temporary error, such as "starting up", mark it with [Unavailable].
 // Lock waits for the end of such an outage, and gives up at any other error. If the server has no room left,
 // wrap [ErrFull].
 //

@@ -8,6 +8,8 @@
 //		return save(ctx, balance, token)
 //	})
 //
+// After Hold, the handle's method Token returns the token. After Lock, call m.Current().Token().
+//
 // The resource stores the largest token as durably as its data, and refuses a write with a smaller
 // token. It must compare and write in one atomic step. In SQL:
 //

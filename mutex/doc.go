@@ -5,6 +5,7 @@
 //   - [NewSession] creates the [Session] of a process, on any backend and with optional [Options].
 //   - [Session.Mutex] returns the lock for a key. The lock is a [*Leased], and implements the
 //     interface [Mutex]: Lock, TryLock and Unlock, each with a context.
+//   - [Leased.Do] runs a function under the lock, and cancels its context if the lock is lost.
 //   - [Locker] turns a lock into a sync.Locker.
 //   - [ErrHeld] says that somebody else holds the lock, and [ErrLost] that the caller has lost it.
 //
@@ -40,13 +41,13 @@
 // A process that is paused between a check and a write notices none of this. A resource is safe from
 // such a late write only if it refuses old tokens: see package fencing.
 //
-// # Other kinds of lock
+// # Other ways to lock
 //
 //   - [Leased.TryDo] runs a job on one host of many.
 //   - [Leased.Lead] elects a leader.
 //   - [Session.RWMutex] admits many readers or one writer, and [RWLocker] gives that lock the
 //     methods of sync.RWMutex.
-//   - [Session.All] locks several keys.
+//   - [Session.All] locks several keys. It returns a [Group], whose handle is a [*Holds].
 //   - [Session.Semaphore] admits n callers at once.
 //   - [Leased.With] gives one lock options of its own.
 //
@@ -80,6 +81,7 @@
 //
 //   - [Session.Inspect], [Session.List] and [Session.Revoke] are for tools that operate locks.
 //   - [Hold.Export], [Session.Import] and [Credential] pass a lock to another process.
+//   - [FromContext] returns the handle within Do, and [TryLocker] is a sync.Locker with TryLock.
 //   - [Observer], [Event] and [Op] are for instrumentation, such as package telemetry.
 //   - [Reporter], [Leased.WithDefaults] and [Leased.ForLeader] are for libraries that build on a lock.
 package mutex

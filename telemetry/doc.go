@@ -7,10 +7,13 @@
 //	...
 //	locks, err := mutex.NewSession(backend.Wrap(b, tel.Middleware, telemetry.Log(nil)), nil)
 //
+// Spans and metrics are recorded only once the program has installed an OpenTelemetry SDK. Log needs
+// no SDK. It writes losses as errors or warnings, and ordinary locks and releases at the debug level.
+//
 // The session finds these layers in its backend and sends them its events, so you need not connect
 // anything else. If you also use retry.Middleware, list it first, so that each retry has its own span.
 //
-// [Instrumentation.OnNode] and [LogNode] are for specialists who watch the single nodes of a quorum.
+// [Instrumentation.OnNode] and [LogNode] are for specialists who watch each node of a quorum.
 // The rest of this comment is a reference of the spans and metrics.
 //
 // # Spans

@@ -1,12 +1,24 @@
 // Package cas makes a complete backend from any store that can read a record with its version,
 // and write the record if the version is unchanged (compare and swap).
 //
-// A [Store] has two methods. From them, [New] provides leases, tokens, a queue of waiters, and
-// Inspect, Describe, Revoke, Transfer and Park. A store can offer more:
+// Most authors need only these names:
+//
+//   - [Store] has the two methods that you write: Get returns an [Entry], and Swap writes a record.
+//   - [Conflict] makes the error of a Swap that finds another version. If you can't know whether
+//     the write was sent twice, return [ErrConflict] instead.
+//   - [New] makes the backend, with leases, tokens, readers and a queue of waiters.
+//
+// For example (doc/backends.md has a whole Store):
+//
+//	b, err := cas.New(store, nil)
+//	...
+//	locks, err := mutex.NewSession(b, nil)
+//
+// A store can offer more:
 //
 //	Watcher                  waiters are woken; without it they poll
 //	Scanner or Pager         List
-//	Deleter or BatchDeleter  with one of those, unused records are removed
+//	Deleter or BatchDeleter  unused records are removed; needs a Scanner or Pager too
 //	EntrySwapper             most grants of a free key need no read
 //
 // Package conformance checks a store against the rules in these comments.
@@ -14,9 +26,14 @@
 // Lock and Unlock of a free key take three requests together, or two with an EntrySwapper. A
 // renewal takes two, and a refused TryLock one.
 //
-// The clocks of clients need not agree. A term ends when the store's clock has passed its end,
-// or when a client has seen the same term for its whole length. So a store whose clock leaps
-// ahead ends terms early, and a store that loses a write can lose a lock.
+// The clocks of clients need not agree. A lease ends when the store's clock has passed its end,
+// or when a client has seen no renewal for its whole TTL, which these comments call its term. So a
+// store whose clock leaps ahead ends leases early, and a store that loses a write can lose a lock.
+//
+// # For specialists
+//
+// [Page], [PageQuery] and [MaxCursor] are for a [Pager], and [Turn] is for a [Watcher]. [Foreign],
+// [Term] and [TermOf] are for a store that shares its records with another protocol.
 package cas
 
 import (

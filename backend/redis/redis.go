@@ -19,19 +19,29 @@
 //
 // For several independent servers, use [OpenQuorum] or [NewQuorum]. All four take [Options].
 //
-// # What is stored
-//
-// A lock is an ordinary string with an expiry, stored at the key itself. Its value is the owner,
-// prefixed with a mark while there are no waiters. It therefore excludes, and is excluded by, every
-// client that follows the Redis documentation's "Distributed locks with Redis", in any language.
-// doc/dev/wire.md lists what else is stored on the server.
-//
 // # Restarts and failovers
 //
-// A lock on one server is only as reliable as that server. A restart without its data, a failover
-// to a replica or an evicted key ends a hold without the holder noticing, and only a resource that
-// checks tokens is safe then. Options.Quarantine guards against restarts and failovers, and
-// a [Quorum] stores each lease on a majority of several servers.
+// A lock on one server is only as reliable as that server. After a restart without its data, a
+// failover or an eviction, a second process can get the lock. The first holder finds out at its next
+// renewal at the earliest, and until then only a resource that checks tokens is safe.
+// Options.Quarantine guards against restarts and failovers, and a [Quorum] stores each lease on a
+// majority of several servers.
+//
+// With either remedy, a server that has just started grants no lock for 32 s. To spare new servers
+// that wait, call [Quorum.DeclareNew] or [Backend.DeclareNew] when you set them up, and never at each
+// start of your program.
+//
+// # What is stored
+//
+// A lock is an ordinary string with an expiry, stored at the key itself. So it excludes, and is
+// excluded by, every client that follows the Redis documentation's "Distributed locks with Redis",
+// in any language.
+//
+// # For specialists
+//
+// [Closer] is the type that Open returns: a [Backend] for one URL, and a [Quorum] for several.
+// [Tokens] is a source of tokens for fencing.Middleware. [Deployment] and [QuarantineError] are for
+// tools that examine servers.
 package redis
 
 // To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
