@@ -11,7 +11,7 @@ import (
 )
 
 var locks = sync.OnceValues(func() (*mutex.Session, error) { // one for all calls of an instance
-	b := memory.New(nil) // here it would be redis.Open
+	b := memory.New(nil) // in production, use redis.Open
 	return mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Second, Patience: 2 * time.Second})
 })
 

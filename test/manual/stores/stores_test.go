@@ -82,7 +82,7 @@ func listening(db *sql.DB, directURL string) (*cas.Backend, error) {
 	return b, err
 }
 
-// fenced runs write in a transaction, unless a later holder of the lock has done so already.
+// fenced runs write in a transaction, unless a later holder of the lock has already written.
 func fenced(ctx context.Context, db *sql.DB, lock string, write func(*sql.Tx) error) error {
 	token, _ := fencing.FromContext(ctx)
 	tx, err := db.BeginTx(ctx, nil)
