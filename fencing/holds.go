@@ -45,12 +45,13 @@ func (hs *holds) known(l backend.Lease) (Token, bool) {
 }
 
 // raised returns the renewal by which the Acquire l raises its hold's token without shortening its
-// term. It returns false if no hold is known, or if l asks for no larger token.
+// term. It returns false if no hold is known, or if l asks for no larger token. It does so for a reader
+// too, since a Renew does not say whether the lease is shared.
 func (hs *holds) raised(l backend.Lease) (backend.Lease, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	h := hs.m[holdID{l.Key, l.Owner}]
-	if h == nil || l.Token <= h.token {
+	if h == nil || l.Token <= h.token || l.Reader {
 		return l, false
 	}
 	l.Start, l.TTL = time.Now(), max(l.TTL, h.term)

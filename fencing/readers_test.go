@@ -42,3 +42,14 @@ func TestReadersTokenIsAboveTheLastWriters(t *testing.T) {
 		}
 	})
 }
+
+func TestAReaderThatAsksForALargerTokenStillShares(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := fencing.Middleware(fencing.NewCounter(0))(memory.New(nil))
+		again := wantToRead("a")
+		again.Token = acquire(t, b, again).Token + 1
+		if got := acquire(t, b, again); !got.Shared || got.Token < again.Token {
+			t.Errorf("got Shared %v and token %d, want a shared lease with at least %d", got.Shared, got.Token, again.Token)
+		}
+	})
+}
