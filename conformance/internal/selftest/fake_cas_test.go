@@ -140,6 +140,12 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 		if old, ok := s.cache[key]; ok && s.mistake == "has a cache" {
 			e.Data, e.Version = old.Data, old.Version
 		}
+		if own, ok := s.cache["written "+key]; ok && s.mistake == "caches its own writes" && e.Version != "" {
+			e.Data, e.Version = own.Data, own.Version
+		}
+		if s.mistake == "has one buffer for each key" {
+			e.Data = append(s.cache[key].Data[:0], e.Data...)
+		}
 		s.cache[key] = e
 	})
 	switch after := time.Now(); s.mistake {
@@ -195,7 +201,13 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 			if n, _ := strconv.Atoi(version); s.mistake == "counts versions from one" {
 				next = strconv.Itoa(n + 1)
 			}
+			if old := s.rows[key].Data; s.mistake == "keeps the end of a longer record" && len(old) > len(data) {
+				data = slices.Concat(data, old[len(data):])
+			}
 			s.rows[key] = cas.Entry{Data: data, Version: next}
+			if s.mistake == "caches its own writes" {
+				s.cache["written "+key] = s.rows[key]
+			}
 		}
 	}
 	if s.mistake == "holds a mutex during Scan" { // a bubble allows no sleep under a mutex

@@ -50,6 +50,7 @@ var storeMistakes = map[string][]mistake{
 	"store/scan-stops":     {"Scan goes on after an error", "Scan hides the error of visit"},
 	"store/scan-reentrant": {"holds its connection during Scan", "holds a mutex during Scan"},
 	"store/scan-limit":     {"Scan has no time limit"},
+	"store/model":          {"has one buffer for each key", "keeps the end of a longer record", "caches its own writes"},
 	"store/page-owned":     {"Page filters too much"},
 	"store/scan-all":       {"Scan reads one page", "Page counts an offset", "Page has cursors of one client", "Page has long cursors"},
 }
@@ -117,7 +118,7 @@ func TestRunOfABrokenStore(t *testing.T) {
 		"returns the database's error for a duplicate":                {"duplicate key", "broken rule"},
 		"returns the database's error for a duplicate and New checks": {"duplicate key", "ErrConflict", "nothing was checked"},
 		"has a Check that fails":                                      {"forbidden"},
-		"Delete reports no conflict": {"broken rule", "on selftest_test.casPager: the contract is BROKEN",
+		"Delete reports no conflict": {"broken rule store/delete-version", "on selftest_test.casPager: the contract is BROKEN",
 			"store        github.com/distmutex/distmutex/conformance/internal/selftest unreleased"},
 	} {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestRunOfABrokenStore$")

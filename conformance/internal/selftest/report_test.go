@@ -172,7 +172,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
 			"KEPT          1 exclusion        No two holds of one key overlap",
-			"14 of 20 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
+			"15 of 21 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
 			"ELSEWHERE     6 loss in time",

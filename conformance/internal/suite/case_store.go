@@ -46,6 +46,9 @@ func storeChecks() []check {
 		ofStore("store/scan-reentrant", 8, "The visit function of a Scan may call the store.", scanning, storeScanReentrant),
 		ofStore("store/scan-limit", 8, "Scan limits its own requests, so it returns although the store does not answer.", scanning|pausing, storeScanLimit),
 		ofStore("store/page-owned", 1, "With Owned, Page leaves out only the records of free keys.", paging, storePageOwned),
+
+		ofStore("store/model", 1, "In random sequences of calls, the contract allows every answer, and no answer changes later.", 0, storeModel),
+
 		// This one is last, since its records slow down the scans of a store that can't delete them.
 		ofStore("store/scan-all", 10, "Scan and Page reach every record however many there are, while those before are deleted, and another client can use a cursor.", enumerating, storeScanAll),
 	}

@@ -8,7 +8,7 @@ func checks() []check {
 		termChecks, // first: if no term ends, the other cases that need that are skipped
 		exclusionChecks, keysChecks, ownersChecks, acquireChecks, renewChecks, releaseChecks, tokensChecks,
 		raiseChecks, inputChecks, errorsChecks, cancelChecks, waitChecks, queueChecks, historyChecks, inspectChecks,
-		revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
+		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
 		minorityChecks, forgetChecks, clockChecks,
 		longestChecks, // last: a clock that is weeks ahead ends all other leases

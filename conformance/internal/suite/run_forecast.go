@@ -121,6 +121,7 @@ var longWaits = map[string]time.Duration{
 	"store/scan-limit":    5 * time.Second,
 	"term/default":        defaultTerm,
 	"term/lasts":          2 * time.Second,
+	"model/leases":        6 * time.Second,
 	"history/lapses":      3 * time.Second,
 	"history/long":        2 * time.Second,
 	"share/writer-waits":  2 * time.Second,
@@ -131,6 +132,7 @@ var longWaits = map[string]time.Duration{
 var manyCalls = map[string]int{
 	"store/delete-atomic":   80,
 	"store/entry-writes":    500,
+	"store/model":           250,
 	"store/keys":            150,
 	"keys/any-bytes":        240,
 	"keys/apart":            240,

@@ -12,6 +12,7 @@
 //	trial*.go            one run of a case: its clients, basic calls, failures and hints
 //	../layercheck        the checks of CheckLayer
 //	../history           records calls, judges their order, and draws them
+//	../model             compares random sequences of calls with models of the contract
 //	../report            the laws, their verdicts, and the report
 //	../stall             detects stalls of the machine
 //	../oddkeys           keys that are easy to confuse

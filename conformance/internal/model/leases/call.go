@@ -1,0 +1,172 @@
+package leases
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// Client is one client of the backend.
+type Client struct {
+	Basic    backend.Backend // for Acquire, Renew and Release
+	Optional *backend.Stack  // for the other calls
+}
+
+type verb string
+
+const (
+	acquireVerb  verb = "Acquire"
+	renewVerb    verb = "Renew"
+	releaseVerb  verb = "Release"
+	parkVerb     verb = "Park"
+	transferVerb verb = "Transfer"
+	revokeVerb   verb = "Revoke"
+	inspectVerb  verb = "Inspect"
+)
+
+// call is one call of the backend, and its answer.
+type call struct {
+	verb    verb
+	client  Client
+	by      *hold // the caller, the new owner of a Transfer, or the target of a Revoke
+	lease   backend.Lease
+	batched bool
+	park    time.Duration
+
+	from      *hold // of a Transfer
+	fromLease backend.Lease
+
+	asked, answered time.Time
+	err             error
+	got             backend.Lease
+	results         []backend.Result // of a batch
+	left            time.Duration    // of a Revoke
+	seen            backend.Inspection
+}
+
+// errChangedInput stands for the answer of a call that has written to its caller's memory.
+var errChangedInput = errors.New("AcquireBatch has changed the slice of leases that it was given")
+
+func (c *call) isOptional() bool {
+	return c.verb != acquireVerb && c.verb != renewVerb && c.verb != releaseVerb
+}
+
+// send makes the call.
+func (c *call) send(ctx context.Context) {
+	c.asked = time.Now()
+	switch c.verb {
+	case acquireVerb:
+		c.batched = c.batched && c.sendBatch(ctx)
+		if !c.batched {
+			c.got, c.err = c.client.Basic.Acquire(ctx, c.lease)
+		}
+	case renewVerb:
+		c.err = c.client.Basic.Renew(ctx, c.lease)
+	case releaseVerb:
+		c.err = c.client.Basic.Release(ctx, c.lease)
+	case parkVerb:
+		c.err = c.client.Optional.Park(ctx, c.lease, c.park, backend.Holder{Label: c.by.name})
+	case transferVerb:
+		c.got, c.err = c.client.Optional.Transfer(ctx, c.fromLease, c.lease)
+	case revokeVerb:
+		c.left, c.err = c.client.Optional.Revoke(ctx, c.lease.Key, c.lease.Token)
+	case inspectVerb:
+		c.seen, c.err = c.client.Optional.Inspect(ctx, c.lease.Key)
+	}
+	c.answered = time.Now()
+}
+
+// sendBatch sends an Acquire as a batch, and reports whether the backend took it. Afterwards it
+// clears the slice, as a caller that uses it again would.
+func (c *call) sendBatch(ctx context.Context) bool {
+	wants := []backend.Lease{c.lease}
+	defer clear(wants)
+	c.results, c.err = c.client.Optional.AcquireBatch(ctx, wants)
+	switch {
+	case errors.Is(c.err, errors.ErrUnsupported):
+		return false
+	case wants[0] != c.lease:
+		c.err = errChangedInput
+	case c.err == nil && len(c.results) != 1:
+		c.err = fmt.Errorf("AcquireBatch returns %d results for one lease", len(c.results))
+	case c.err == nil:
+		c.got, c.err = c.results[0].Lease, c.results[0].Err
+	}
+	return true
+}
+
+// started returns the lease of the call, with the moment of the call if it has no Start.
+func (c *call) started() backend.Lease {
+	l := c.lease
+	if l.Start.IsZero() {
+		l.Start = c.asked
+	}
+	return l
+}
+
+// granted returns the grant as its owner uses it.
+func (c *call) granted() backend.Lease {
+	l := c.got
+	l.Reader = c.lease.Reader
+	if l.Start.IsZero() {
+		l.Start = c.asked
+	}
+	return l
+}
+
+// String describes the call and its answer.
+func (c *call) String() string {
+	return strings.ReplaceAll(c.question()+": "+c.answer(), c.lease.Key, "KEY")
+}
+
+func (c *call) question() string {
+	switch c.verb {
+	case inspectVerb:
+		return "Inspect"
+	case revokeVerb:
+		return fmt.Sprintf("Revoke of token %d", c.lease.Token)
+	case parkVerb:
+		return fmt.Sprintf("Park by %s for %v", c.by.name, c.park)
+	case transferVerb:
+		return fmt.Sprintf("Transfer from %s to %s for %v", c.from.name, c.by.name, c.lease.TTL)
+	}
+	text := fmt.Sprintf("%s by %s", c.verb, c.by.name)
+	if c.verb != releaseVerb {
+		text += fmt.Sprintf(" for %v", c.lease.TTL)
+	}
+	if c.lease.Token != 0 {
+		text += fmt.Sprintf(", with token %d", c.lease.Token)
+	}
+	if c.lease.Start.IsZero() {
+		text += ", without Start"
+	} else if ago := c.asked.Sub(c.lease.Start).Round(10 * time.Millisecond); ago > 0 && c.verb == acquireVerb {
+		text += fmt.Sprintf(", started %v ago", ago)
+	}
+	if c.lease.Reader {
+		text += ", as a reader"
+	}
+	if c.batched {
+		text += ", in a batch"
+	}
+	return text
+}
+
+func (c *call) answer() string {
+	switch {
+	case c.err != nil:
+		return fmt.Sprintf("%.300s", c.err)
+	case c.got.Shared:
+		return fmt.Sprintf("shared for %v, token %d", c.got.TTL, c.got.Token)
+	case c.verb == acquireVerb, c.verb == transferVerb:
+		return fmt.Sprintf("granted for %v, token %d", c.got.TTL, c.got.Token)
+	case c.verb == revokeVerb:
+		return fmt.Sprintf("%v left", c.left)
+	case c.verb == inspectVerb:
+		return fmt.Sprintf("%+v", c.seen)
+	}
+	return "nil"
+}

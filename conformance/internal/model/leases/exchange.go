@@ -1,0 +1,142 @@
+package leases
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/model"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// exchange makes the call of a step, and stops the sequence at a fault.
+func (p *player) exchange(s Step, c *call) {
+	p.settle(func() *model.Fault { return p.repeat(s, c) })
+}
+
+// settle calls try until it returns no passing fault. One that lasts for stall.Soon counts.
+func (p *player) settle(try func() *model.Fault) {
+	f := try()
+	for pause, slept := 10*time.Millisecond, time.Duration(0); f != nil && f.Passing && slept < stall.Soon; pause *= 4 {
+		if !sleep.For(p.ctx, pause) {
+			return
+		}
+		slept += pause
+		f = try()
+	}
+	if f != nil {
+		p.log.Fault = f
+		p.stopped = true
+	}
+}
+
+// repeat makes a call once or twice, as the step says.
+func (p *player) repeat(s Step, c *call) *model.Fault {
+	switch s.repeat {
+	case model.WithSameContext:
+		return p.withOneContext(*c, 2)
+	case model.WithNewContext:
+		if f := p.withOneContext(*c, 1); f != nil {
+			return f
+		}
+	}
+	return p.withOneContext(*c, 1)
+}
+
+// withOneContext makes a call a number of times with one context, which it then cancels.
+func (p *player) withOneContext(template call, times int) *model.Fault {
+	ctx, cancel := model.CallContext(p.ctx)
+	defer cancel()
+	var receipt backend.Receipt
+	var promised time.Time // to the caller of a Release
+	if template.verb == releaseVerb {
+		ctx, receipt = backend.WithReceipt(ctx)
+		if !template.by.revoked {
+			promised = template.by.promised()
+		}
+	}
+	for n := 0; n < times && !p.stopped; n++ {
+		c := template
+		if f := p.ask(ctx, &c, n > 0); f != nil {
+			return f
+		}
+	}
+	if receipt.Gone() && time.Now().Before(promised) {
+		return model.Faultf(model.Errors, "%s held the key, but the receipt of its Release says that the lease was gone, so Unlock reports a loss that "+
+			"has not happened; call backend.BeginRelease once in every Release, before anything is sent", template.by.name)
+	}
+	return nil
+}
+
+// ask makes a call, and has the model judge its answer.
+func (p *player) ask(ctx context.Context, c *call, sameContext bool) *model.Fault {
+	c.send(ctx)
+	if errors.Is(c.err, errors.ErrUnsupported) && c.isOptional() {
+		return nil
+	}
+	p.latency = c.answered.Sub(c.asked)
+	p.record(c, sameContext)
+	answered := c.err == nil || backend.IsDefinite(c.err)
+	switch {
+	case c.err == errChangedInput:
+		return model.Faultf(model.Input, "the caller still uses that slice; copy it")
+	case p.declinesTerm(c):
+		p.state.mayHaveRenewed(c)
+		return nil
+	case !answered:
+		return p.giveUp(ctx, c)
+	}
+	p.log.Judged++
+	f := p.state.judge(c)
+	if f == nil {
+		p.adopt(c)
+	}
+	return f
+}
+
+// declinesTerm reports whether c is a Renew that has failed for a new term, which the contract allows.
+func (p *player) declinesTerm(c *call) bool {
+	failed := c.verb == renewVerb && c.err != nil && !errors.Is(c.err, backend.ErrLost)
+	return failed && (!c.by.granted || c.lease.TTL != p.ownerOf(c.by).lease.TTL)
+}
+
+// giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call
+// keeps failing, although there is no outage and most of its term is left.
+func (p *player) giveUp(ctx context.Context, c *call) *model.Fault {
+	p.stopped = true
+	hasTerm := c.verb == acquireVerb || c.verb == renewVerb || c.verb == transferVerb || c.verb == parkVerb
+	halfOver := c.started().Start.Add(c.lease.TTL / 2)
+	for range 3 {
+		time.Sleep(10 * time.Millisecond)
+		c.send(ctx)
+		p.record(c, true)
+		excused := errors.Is(c.err, backend.ErrUnavailable) || errors.Is(c.err, backend.ErrPostponed) || ctx.Err() != nil
+		if c.err == nil || backend.IsDefinite(c.err) || excused || hasTerm && c.answered.After(halfOver) {
+			return nil
+		}
+	}
+	return model.Faultf(model.Errors, "the call is valid and keeps failing, want an answer")
+}
+
+// record logs a call, and keeps each part of its answer that refers to memory.
+func (p *player) record(c *call, sameContext bool) {
+	text := c.String()
+	if sameContext {
+		text = "with the same context, " + text
+	}
+	p.log.Add(c.asked, text)
+	p.log.KeepError(c.err)
+	got, results, holder := c.got, c.results, c.seen.Holder
+	if got != (backend.Lease{}) {
+		p.log.Keep("lease", func() string { return fmt.Sprint(got.Key, " ", got.Owner, " ", got.Ticket) })
+	}
+	if results != nil {
+		p.log.Keep("result", func() string { return fmt.Sprint(results) })
+	}
+	if holder != nil {
+		p.log.Keep("Holder", func() string { return fmt.Sprint(*holder) })
+	}
+}

@@ -1,0 +1,306 @@
+package leases
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/model"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// Config describes the backend, and how much time a sequence may spend.
+type Config struct {
+	Limits
+	Client, Peer Client
+	KeyPrefix    string
+
+	ShortestTerm time.Duration
+	LongestTerm  time.Duration // the backend's largest
+	LongestPause time.Duration // a step that would wait longer does not wait
+}
+
+// owner is a caller, with the lease that it knows of.
+type owner struct {
+	*hold
+	client  Client
+	lease   backend.Lease // of its last grant or renewal, or else of its attempt
+	retired bool          // it may not acquire any more
+}
+
+// player plays one sequence.
+type player struct {
+	Config
+	ctx   context.Context
+	key   string
+	log   *model.Log
+	state state
+
+	owners  []*owner
+	latest  *owner        // of the last grant
+	latency time.Duration // of the last call
+	stopped bool          // by a fault, or by a call whose outcome is unknown
+}
+
+// Play plays the steps on a new key, and releases what they have left.
+func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
+	p := &player{Config: c, ctx: ctx, key: c.KeyPrefix + rand.Text()[:10], log: model.NewLog(), state: state{Limits: c.Limits}}
+	for _, s := range steps {
+		if p.stopped || ctx.Err() != nil {
+			break
+		}
+		p.log.Steps++
+		p.play(s)
+	}
+	p.cleanUp()
+	p.log.Review()
+	return p.log
+}
+
+func (p *player) play(s Step) {
+	if s.action == challenge {
+		p.awaitPromisedEnd(s)
+	}
+	if s.action == acquire || s.action == challenge {
+		p.acquire(s)
+		return
+	}
+	if p.latest == nil {
+		return
+	}
+	o := p.latest
+	if s.who > 0 {
+		o = p.owners[s.who%len(p.owners)]
+	}
+	switch s.action {
+	case reacquire:
+		p.reacquire(o, s)
+	case renew:
+		p.renew(o, s)
+	case release, abandon:
+		p.release(o, s)
+	case park:
+		p.park(o, s)
+	case transfer:
+		p.transfer(o, s)
+	case revoke:
+		p.revoke(o, s)
+	case inspect:
+		p.exchange(s, &call{verb: inspectVerb, client: p.clientOf(s), lease: backend.Lease{Key: p.key}})
+	case pause:
+		p.sleep(partOf(time.Until(p.latestOf((*hold).promised)), s))
+	case lapse:
+		p.sleep(time.Until(p.latestOf((*hold).promised)) + partOf(p.latest.lease.TTL, s))
+	case outlast:
+		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.over })) + time.Millisecond)
+	}
+}
+
+func (p *player) sleep(d time.Duration) {
+	if d <= p.LongestPause {
+		sleep.For(p.ctx, d)
+	}
+}
+
+func partOf(d time.Duration, s Step) time.Duration { return time.Duration(s.part * float64(d)) }
+
+func (p *player) latestOf(end func(*hold) time.Time) time.Time {
+	latest := time.Now()
+	for _, h := range p.state.holds {
+		latest = later(latest, end(h))
+	}
+	return latest
+}
+
+// awaitPromisedEnd sleeps until a call can just return before the key may be free.
+func (p *player) awaitPromisedEnd(s Step) {
+	if p.latest != nil {
+		lead := partOf(p.latest.lease.TTL, s) + 2*p.latency + time.Millisecond
+		p.sleep(time.Until(p.latestOf((*hold).promised)) - lead)
+	}
+}
+
+func (p *player) clientOf(s Step) Client {
+	if s.peer {
+		return p.Peer
+	}
+	return p.Client
+}
+
+// newOwner returns an owner with a lease that starts now.
+func (p *player) newOwner(s Step) *owner {
+	n := len(p.owners)
+	h := &hold{name: string(rune('A' + n%26)), secret: rand.Text()}
+	if n >= 26 {
+		h.name += fmt.Sprint(n / 26)
+	}
+	if s.peer {
+		h.name += " (peer)"
+	}
+	term := min(cmp.Or(s.term, p.ShortestTerm), p.LongestTerm)
+	o := &owner{hold: h, client: p.clientOf(s), lease: backend.Lease{Key: p.key, Owner: h.secret, TTL: term, Start: time.Now()}}
+	p.owners = append(p.owners, o)
+	p.state.holds = append(p.state.holds, h)
+	return o
+}
+
+// call returns a call with the owner's lease, and the step's term if it has one.
+func (p *player) call(v verb, o *owner, s Step) *call {
+	c := &call{verb: v, client: o.client, by: o.hold, lease: o.lease, batched: s.batched && v == acquireVerb}
+	if v == acquireVerb || v == renewVerb {
+		c.lease.TTL = min(p.termOf(o, s), p.LongestTerm)
+	}
+	return c
+}
+
+// termOf returns the term or park that a step asks for.
+func (p *player) termOf(o *owner, s Step) time.Duration {
+	if rest := time.Until(o.promised()); s.shorter > 0 && rest > p.ShortestTerm {
+		shorter := time.Duration(float64(rest) * (1 - s.shorter))
+		return max(shorter.Truncate(time.Millisecond), p.ShortestTerm)
+	}
+	return cmp.Or(s.term, o.lease.TTL)
+}
+
+// floor returns the token with which a step calls Acquire.
+func (p *player) floor(s Step) backend.Token {
+	if p.Unfenced || s.token == usualToken {
+		return 0
+	}
+	offset := map[tokenChoice]backend.Token{olderToken: -1, nextToken: 1, farToken: 1000}[s.token]
+	return max(p.state.highest(nil)+offset, 0)
+}
+
+func (p *player) acquire(s Step) {
+	p.settle(func() *model.Fault { // a refused owner is spent, so each try has a new one
+		o := p.newOwner(s)
+		o.lease.Reader = s.reader
+		if s.start == startedEarlier {
+			o.lease.Start = o.lease.Start.Add(-o.lease.TTL / 5)
+		}
+		c := p.call(acquireVerb, o, s)
+		c.lease.Token = p.floor(s)
+		if s.start == noStart {
+			c.lease.Start = time.Time{}
+		}
+		return p.repeat(s, c)
+	})
+}
+
+func (p *player) reacquire(o *owner, s Step) {
+	if !o.granted || o.retired || o.refused {
+		return
+	}
+	c := p.call(acquireVerb, o, s)
+	c.lease.Token = p.floor(s)
+	c.lease.Shared = false
+	// The Start stays, and a backend may refuse a grant that would hardly be valid any more.
+	if time.Until(c.lease.Until()) < p.ShortestTerm/2 {
+		c.lease.TTL += time.Since(c.lease.Start).Truncate(time.Millisecond)
+	}
+	forgotten := o.revoked && time.Until(o.promised()) < stall.Soon // a store need not remember that for ever
+	if c.lease.TTL <= p.LongestTerm && !forgotten {
+		p.exchange(s, c)
+	}
+}
+
+func (p *player) renew(o *owner, s Step) {
+	c := p.call(renewVerb, o, s)
+	c.lease.Token = p.heldToken(o, s)
+	// A Renew for another term may fail, and then nobody would know whether it has asserted a token.
+	if s.token >= nextToken && !o.shared && c.lease.TTL == o.lease.TTL {
+		c.lease.Token = p.floor(s)
+	}
+	c.lease.Start = time.Now()
+	if s.start == noStart {
+		c.lease.Start = time.Time{}
+	}
+	p.exchange(s, c)
+}
+
+// heldToken returns the token with which a step names its hold. It is the owner that counts, so that
+// may be the token from before a raise or, if the owner never had the key, the holder's.
+func (p *player) heldToken(o *owner, s Step) backend.Token {
+	switch {
+	case s.action == abandon:
+		return 0
+	case !o.granted:
+		return p.latest.lease.Token
+	case s.token == olderToken && !o.shared:
+		return o.first
+	}
+	return o.lease.Token
+}
+
+func (p *player) release(o *owner, s Step) {
+	c := p.call(releaseVerb, o, s)
+	c.lease.Token = p.heldToken(o, s)
+	o.retired = true
+	p.exchange(s, c)
+}
+
+func (p *player) park(o *owner, s Step) {
+	if o.lease.Reader {
+		return
+	}
+	c := p.call(parkVerb, o, s)
+	c.lease.Start = time.Now()
+	c.park = p.termOf(o, s)
+	p.exchange(s, c)
+}
+
+func (p *player) transfer(from *owner, s Step) {
+	if from.lease.Reader || !p.clientOf(s).Optional.CanTransfer() {
+		return
+	}
+	c := p.call(transferVerb, p.newOwner(s), s)
+	c.from = from.hold
+	c.fromLease = from.lease
+	from.retired = true
+	p.exchange(s, c)
+}
+
+func (p *player) revoke(o *owner, s Step) {
+	if p.Unfenced || !o.granted || o.least != o.most {
+		return
+	}
+	c := p.call(revokeVerb, o, s)
+	c.client = p.clientOf(s)
+	c.lease.Token = o.most
+	p.exchange(s, c)
+}
+
+func (p *player) ownerOf(h *hold) *owner { return p.owners[slices.Index(p.state.holds, h)] }
+
+// adopt gives the caller of c the lease that c has granted or renewed.
+func (p *player) adopt(c *call) {
+	switch {
+	case c.err != nil:
+	case c.verb == renewVerb:
+		o := p.ownerOf(c.by)
+		o.lease = c.started()
+		o.lease.Token = o.most
+	case c.verb == acquireVerb, c.verb == transferVerb:
+		o := p.ownerOf(c.by)
+		o.lease = c.granted()
+		p.latest = o
+	}
+}
+
+// cleanUp releases what may still be locked, since others may use the store too.
+func (p *player) cleanUp() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), stall.Soon)
+	defer cancel()
+	for _, o := range p.owners {
+		unanswered := !o.granted && !o.refused
+		if unanswered || time.Now().Before(o.over) {
+			o.lease.Token = 0
+			_ = o.client.Basic.Release(ctx, o.lease) // or else it ends with its term
+		}
+	}
+}

@@ -1,0 +1,196 @@
+// Package leases compares a backend with a model of the contract of package backend.
+//
+// A sequence makes one call at a time, on a key of its own. The model knows two times of each hold:
+// until when it was promised, and by when it has to be over. Between the two, the hold may or may not
+// exist. A call counts as early only if it returned before a time, and as late only if it began after
+// a time, so no stall of the machine can make a correct answer look wrong.
+//
+//	steps.go    the random steps
+//	player.go   turns steps into calls
+//	exchange.go repeats calls, and has their answers judged and kept
+//	call.go     makes one call, and describes it
+//	model.go    the state of the key, and the rules of Acquire, Renew and Release
+//	optional.go the rules of Park, Transfer, Revoke and Inspect
+//
+// Wait is left out, since a queue of waiters may refuse any call.
+package leases
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/model"
+)
+
+type action int
+
+const (
+	acquire   action = iota // by a new owner
+	challenge               // acquire, shortly before the promised end
+	reacquire               // by an owner that was granted the key
+	renew
+	release
+	abandon // release without a token
+	park
+	transfer
+	revoke
+	inspect
+	pause   // for a part of the time until the promised end
+	lapse   // pause until shortly after the promised end
+	outlast // pause until every hold has to be over
+)
+
+// tokenChoice is the token of a call, compared with the largest that the caller knows.
+type tokenChoice int
+
+const (
+	usualToken tokenChoice = iota // no floor in Acquire, and otherwise the token of the lease
+	olderToken
+	sameToken
+	nextToken
+	farToken
+)
+
+// startChoice is the Start of a call.
+type startChoice int
+
+const (
+	startsNow startChoice = iota
+	noStart
+	startedEarlier
+)
+
+// Step is one call or pause. The zero value of each option is the usual call. The player skips a
+// step that the contract forbids at that point, or that the backend does not offer.
+type Step struct {
+	action  action
+	who     int           // zero is the owner of the last grant; other numbers choose among all owners
+	peer    bool          // a new owner uses the second client
+	term    time.Duration // zero is the owner's last term, or the shortest for a new owner
+	part    float64       // the length of a pause, or the part of the last term by which a challenge is early or a lapse late
+	shorter float64       // replaces term by one that ends this part of the promised time earlier
+	token   tokenChoice
+	start   startChoice
+	reader  bool
+	batched bool
+	repeat  model.Repeat
+}
+
+// Simplify returns the variants of s that lack one option.
+func Simplify(s Step) []Step {
+	return model.Without(s,
+		func(s *Step) { s.repeat = model.Once },
+		func(s *Step) { s.who = 0 },
+		func(s *Step) { s.term = 0 },
+		func(s *Step) { s.shorter = 0 },
+		func(s *Step) { s.token = usualToken },
+		func(s *Step) { s.start = startsNow },
+		func(s *Step) { s.reader = false },
+		func(s *Step) { s.batched = false },
+		func(s *Step) { s.peer = false },
+	)
+}
+
+// Generate returns a random sequence.
+func (c Config) Generate(r *rand.Rand) []Step {
+	const length = 28
+	g := generator{Config: c, Rand: r}
+	g.chooseMix()
+	steps := []Step{g.step(acquire)}
+	for len(steps) < length {
+		next := model.OneOf(r, g.actions...)
+		if endsHold(steps[len(steps)-1].action) && r.IntN(2) == 0 {
+			next = acquire
+		}
+		if r.IntN(2) == 0 {
+			steps = append(steps, g.step(pause))
+		}
+		steps = append(steps, g.step(next))
+		if beginsTerm(next) && r.IntN(3) == 0 {
+			steps = append(steps, g.step(challenge))
+		}
+	}
+	return append(steps, g.step(challenge), g.step(outlast), g.step(acquire))
+}
+
+func beginsTerm(a action) bool {
+	return slices.Contains([]action{acquire, reacquire, renew, park, transfer}, a)
+}
+
+func endsHold(a action) bool {
+	return slices.Contains([]action{release, abandon, lapse, outlast}, a)
+}
+
+// generator makes the steps of one sequence.
+type generator struct {
+	Config
+	*rand.Rand
+	actions []action
+	readers bool
+}
+
+// chooseMix leaves some actions out and makes others frequent, so that long runs of one call occur too
+// (A. Groce and others, "Swarm testing", 2012).
+func (g *generator) chooseMix() {
+	g.actions = []action{acquire, reacquire, renew, renew, release}
+	further := []action{acquire, reacquire, renew, release, abandon, lapse, outlast, inspect}
+	switch g.IntN(4) {
+	case 0:
+		g.readers = true
+	case 1:
+		g.actions = append(g.actions, park, park)
+		further = append(further, park, transfer, revoke)
+	}
+	for _, a := range further {
+		g.actions = append(g.actions, slices.Repeat([]action{a}, model.OneOf(g.Rand, 0, 0, 1, 1, 4))...)
+	}
+}
+
+func (g *generator) step(a action) Step {
+	s := Step{
+		action:  a,
+		who:     model.OneOf(g.Rand, 0, 0, 0, 1+g.IntN(100)),
+		peer:    g.IntN(2) == 0,
+		reader:  g.readers && g.IntN(3) > 0,
+		batched: g.IntN(6) == 0,
+		repeat:  model.RandomRepeat(g.Rand),
+	}
+	if g.IntN(3) == 0 {
+		s.token = model.OneOf(g.Rand, olderToken, sameToken, nextToken, farToken)
+	}
+	if g.IntN(4) == 0 {
+		s.start = model.OneOf(g.Rand, noStart, startedEarlier)
+	}
+	if keepsTerm := (a == renew || a == reacquire) && g.IntN(2) == 0; !keepsTerm {
+		s.term = g.term()
+	}
+	switch a {
+	case reacquire, renew, park:
+		s.shorter = model.OneOf(g.Rand, 0, 0, g.between(0.01, 0.9))
+	case pause:
+		s.part = model.OneOf(g.Rand, g.between(0.002, 0.2), g.Float64(), g.Float64())
+	case challenge:
+		s.part = model.OneOf(g.Rand, 0, 0, g.between(0.001, 0.2))
+	case lapse:
+		s.part = g.between(0.005, 0.5)
+	}
+	return s
+}
+
+// term returns a term that can pass within a pause or, now and then, a long one.
+func (g *generator) term() time.Duration {
+	longest := g.LongestPause / 2
+	if g.IntN(6) == 0 {
+		longest = max(longest, 20*time.Second)
+	}
+	term := time.Duration(g.between(float64(g.ShortestTerm), float64(max(longest, g.ShortestTerm))))
+	unit := model.OneOf(g.Rand, time.Millisecond, time.Millisecond, time.Second)
+	return max(term.Truncate(unit), g.ShortestTerm)
+}
+
+// between returns a number from low to high, with each order of magnitude equally likely.
+func (g *generator) between(low, high float64) float64 {
+	return low * math.Pow(high/low, g.Float64())
+}

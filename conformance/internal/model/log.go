@@ -1,0 +1,113 @@
+package model
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Fault is an answer that the contract does not allow.
+type Fault struct {
+	Law  int
+	Text string
+
+	// Passing says that a request which is still on its way may explain the answer, as on a quorum.
+	// The fault counts only if the same call keeps getting that answer.
+	Passing bool
+
+	TwoHolders bool // no stall of any machine explains that
+}
+
+// Faultf returns a fault that nothing can explain.
+func Faultf(law int, format string, args ...any) *Fault {
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...)}
+}
+
+// Passingf returns a fault that counts only if it lasts.
+func Passingf(law int, format string, args ...any) *Fault {
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Passing: true}
+}
+
+// The laws that the models know, by their numbers in the report.
+const (
+	Exclusion  = 1
+	Validity   = 2
+	Ownership  = 3
+	Repetition = 4
+	Tokens     = 5
+	NoOrphans  = 10
+	Errors     = 12
+	Input      = 15
+	Sharing    = 16
+)
+
+// Log is the record of one sequence. One goroutine writes it.
+type Log struct {
+	Steps  int    // that were begun
+	Judged int    // answers
+	Fault  *Fault // nil if there was none
+
+	began time.Time
+	calls []loggedCall
+	kept  []keptValue
+}
+
+type loggedCall struct {
+	at    time.Time
+	text  string
+	times int
+}
+
+type keptValue struct {
+	call  int // from 1
+	what  string
+	first string
+	look  func() string
+}
+
+// NewLog returns the log of a sequence that begins now.
+func NewLog() *Log { return &Log{began: time.Now()} }
+
+// Add records a call that began at a time, with its answer.
+func (l *Log) Add(at time.Time, text string) {
+	if last := len(l.calls) - 1; last >= 0 && l.calls[last].text == text {
+		l.calls[last].times++
+		return
+	}
+	l.calls = append(l.calls, loggedCall{at, text, 1})
+}
+
+// Keep notes what look returns for a part of the last call's answer. Review looks again.
+func (l *Log) Keep(what string, look func() string) {
+	l.kept = append(l.kept, keptValue{len(l.calls), what, look(), look})
+}
+
+// KeepError is Keep for an error, which may be nil.
+func (l *Log) KeepError(err error) {
+	if err != nil {
+		l.Keep("error", err.Error)
+	}
+}
+
+// Review sets Fault if there is none yet, and a kept value has changed since its call returned.
+func (l *Log) Review() {
+	for _, k := range l.kept {
+		if now := k.look(); now != k.first && l.Fault == nil {
+			l.Fault = Faultf(Errors, "the %s of call %d has changed after the call returned, as if its memory was used again: it was %.200q, and is now %.200q",
+				k.what, k.call, k.first, now)
+		}
+	}
+}
+
+// String lists the calls, each with the time from the start of the sequence.
+func (l *Log) String() string {
+	var text strings.Builder
+	for i, c := range l.calls {
+		fmt.Fprintf(&text, "%3d. at %-9v %s", i+1, c.at.Sub(l.began).Round(time.Millisecond), c.text)
+		if c.times > 1 {
+			fmt.Fprintf(&text, " (%d times)", c.times)
+		}
+		text.WriteByte('\n')
+	}
+	return strings.TrimSuffix(text.String(), "\n")
+}

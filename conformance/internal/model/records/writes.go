@@ -1,0 +1,195 @@
+package records
+
+import (
+	"bytes"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/model"
+)
+
+// maxPadding keeps a record below cas.MaxRecord.
+const maxPadding = cas.MaxRecord - 1000
+
+// newParts returns a record that no other call writes, without its tokens. It is valid, since a store
+// may read it, and other clients may share the store.
+func newParts(s Step) [][]byte {
+	head := fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text())
+	tail := "}"
+	if s.padding > 0 {
+		tail = `,"retired":["` + strings.Repeat("x", s.padding) + `"]}`
+	}
+	if !s.owned && s.action != swapEntry {
+		return [][]byte{head, []byte(tail)}
+	}
+	return [][]byte{
+		head,
+		fmt.Appendf(nil, `,"owner":%q,"first":`, rand.Text()[:22]),
+		fmt.Appendf(nil, `,"term":{"stamp":%q,"length_ms":1000,"ends_us":%d}%s`, rand.Text(), time.Now().Add(time.Second).UnixMicro(), tail),
+	}
+}
+
+// newRecord returns a record whose token is the present time, so that no sweep removes it yet.
+func newRecord(s Step) string {
+	return string(bytes.Join(newParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
+}
+
+// swap does not overwrite its data afterwards: the backend never does, so a store may keep the slice.
+func (p *player) swap(q request, r *record, version, data string) *model.Fault {
+	const tries = 4 // a store may refuse a write that collides with those of other keys
+	matches := version == r.version
+	for range tries {
+		asked := time.Now()
+		passed := []byte(data)
+		next, err := q.store.Swap(q.ctx, r.key, version, passed)
+		question := fmt.Sprintf("Swap of %s from version %.40q to %d bytes", r.name, version, len(data))
+		if ok, f := p.answered(q, asked, question, fmt.Sprintf("version %.40q", next), err); !ok {
+			return f
+		}
+		if string(passed) != data {
+			return model.Faultf(model.Input, "Swap has changed the data that it was given")
+		}
+		p.log.Keep("data", func() string { return string(passed) })
+		p.log.Keep("version", func() string { return strings.Clone(next) })
+		switch {
+		case err == nil && next == r.version && data == r.data: // the store has recognized a copy
+			return nil
+		case err == nil && !matches && !mayCreate(q.store, r):
+			return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
+		case err == nil:
+			return r.write(strings.Clone(next), data)
+		case !matches && !mayCreate(q.store, r):
+			return nil
+		}
+		// The write may have met its own copy.
+		e, ok, f := p.read(q, r)
+		switch {
+		case !ok:
+			return f
+		case e.Version != "" && string(e.Data) == data:
+			return r.write(e.Version, data)
+		case !matches:
+			return nil
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return model.Faultf(model.Exclusion, "%s has that version and nobody else writes it, want no conflict", r.name)
+}
+
+// mayCreate reports whether a Swap may succeed whatever its version is.
+func mayCreate(s cas.Store, r *record) bool {
+	_, deletes := s.(cas.Deleter)
+	_, deletesBatches := s.(cas.BatchDeleter)
+	return r.version == "" && !deletes && !deletesBatches
+}
+
+// swapEntry needs a reading of the store's clock from an earlier Get.
+func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.Fault {
+	swapper, ok := q.store.(cas.EntrySwapper)
+	if !ok || len(p.clock) == 0 || p.clock[0].earliest.IsZero() {
+		return nil
+	}
+	old.Earliest = p.clock[0].earliest.Add(-time.Second)
+	old.Latest = p.clock[0].latest.Add(time.Hour)
+	matches := old.Version == r.version && string(old.Data) == r.data
+	if old.Version == "" {
+		old.Data = nil
+		matches = r.version == ""
+	}
+	parts := newParts(s)
+	passed := slices.Clone(parts)
+	asked := time.Now()
+	written, err := swapper.SwapEntry(q.ctx, r.key, old, passed)
+	question := fmt.Sprintf("SwapEntry of %s from version %.40q", r.name, old.Version)
+	if ok, f := p.answered(q, asked, question, describe(written), err); !ok {
+		return f
+	}
+	if err != nil { // allowed in any case of doubt, and the write may have met its own copy
+		e, ok, f := p.read(q, r)
+		if !ok {
+			return f
+		}
+		if !matches || !isJoined(e.Data, parts) {
+			return r.judgeEntry(e)
+		}
+		written = e
+	}
+	p.keep(written)
+	switch {
+	case !matches:
+		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
+	case !isJoined(written.Data, parts):
+		return model.Faultf(model.Input, "the Data are %.200q, want the parts joined by one time", written.Data)
+	}
+	clear(passed)
+	return r.write(written.Version, string(written.Data))
+}
+
+// isJoined reports whether data consists of the parts, with the same number between each two.
+func isJoined(data []byte, parts [][]byte) bool {
+	rest, _ := bytes.CutPrefix(data, parts[0])
+	number, _, _ := bytes.Cut(rest, parts[1])
+	_, err := strconv.ParseInt(string(number), 10, 64)
+	return err == nil && bytes.Equal(data, bytes.Join(parts, number))
+}
+
+func (p *player) remove(q request, r *record, version string) *model.Fault {
+	deleter, ok := q.store.(cas.Deleter)
+	if !ok || version == "" {
+		return nil
+	}
+	asked := time.Now()
+	err := deleter.Delete(q.ctx, r.key, version)
+	if ok, f := p.answered(q, asked, fmt.Sprintf("Delete of %s with version %.40q", r.name, version), "nil", err); !ok {
+		return f
+	}
+	switch {
+	case r.version == "": // either answer will do
+	case version != r.version && err == nil:
+		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
+	case version == r.version:
+		r.remove()
+		if err != nil { // it may have met its own copy
+			return p.get(q, r)
+		}
+	}
+	return nil
+}
+
+// removeBatch clears its map afterwards, as a caller that uses it again would.
+func (p *player) removeBatch(q request, versions map[*record]string) *model.Fault {
+	passed := make(map[string]string)
+	question := "DeleteBatch"
+	var matching []*record
+	for _, r := range p.records {
+		if version := versions[r]; version != "" {
+			passed[r.key] = version
+			question += fmt.Sprintf(" of %s with version %.40q", r.name, version)
+			if version == r.version {
+				matching = append(matching, r)
+			}
+		}
+	}
+	deleter, ok := q.store.(cas.BatchDeleter)
+	if !ok || len(passed) == 0 {
+		return nil
+	}
+	asked := time.Now()
+	deleted, err := deleter.DeleteBatch(q.ctx, passed)
+	if ok, f := p.answered(q, asked, question, fmt.Sprintf("%d removed", deleted), err); !ok {
+		return f
+	}
+	clear(passed)
+	if err != nil || deleted > len(matching) { // a request that arrives twice counts fewer
+		return model.Faultf(model.NoOrphans, "want %d removed, and no error", len(matching))
+	}
+	for _, r := range matching {
+		r.remove()
+	}
+	return nil
+}

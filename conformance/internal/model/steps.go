@@ -1,0 +1,45 @@
+package model
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// Repeat says whether a step makes its call a second time.
+type Repeat int
+
+const (
+	Once Repeat = iota
+	WithNewContext
+	WithSameContext
+)
+
+// RandomRepeat repeats every third call.
+func RandomRepeat(r *rand.Rand) Repeat {
+	return OneOf(r, Once, Once, Once, Once, WithNewContext, WithSameContext)
+}
+
+// OneOf returns one of the values.
+func OneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
+
+// Without returns the variants of step that each of the edits makes, if the edit changes anything.
+func Without[S comparable](step S, edits ...func(*S)) (variants []S) {
+	for _, edit := range edits {
+		variant := step
+		edit(&variant)
+		if variant != step {
+			variants = append(variants, variant)
+		}
+	}
+	return variants
+}
+
+// callLimit is the time after which a call's context ends.
+const callLimit = 10 * time.Second
+
+// CallContext returns the context for a call, which has the values of ctx but outlasts it. The caller
+// cancels it when the call has returned, so that nothing that has to last can depend on it.
+func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), callLimit)
+}

@@ -1,0 +1,142 @@
+package selftest_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+const modelCase = "model/leases"
+
+// skipsEarlyRenewals writes nothing while more than half of the term is left.
+func skipsEarlyRenewals(f *faulty) {
+	f.renew = func(ctx context.Context, held backend.Lease) error {
+		seen, err := f.Backend.Inspect(ctx, held.Key)
+		early := err == nil && !seen.Revoked && seen.Token == held.Token && seen.Left > held.TTL/2 && seen.Left < held.TTL
+		if early && !held.Reader && f.latest(held.Key).Owner == held.Owner {
+			return nil
+		}
+		return f.Backend.Renew(ctx, held)
+	}
+}
+
+var modelFaults = []planted{
+	{fault: "a Renew that skips early writes", id: modelCase, plant: skipsEarlyRenewals},
+	{fault: "a refusal with the holder's secret", id: modelCase, plant: func(f *faulty) {
+		f.refused(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
+			return backend.Lease{Key: want.Key, Owner: f.latest(want.Key).Owner}, err
+		})
+	}},
+	{fault: "a receipt that is begun only for a free key", id: modelCase, plant: func(f *faulty) {
+		f.release = func(ctx context.Context, held backend.Lease) error {
+			if seen, _ := f.Backend.Inspect(ctx, held.Key); seen.Held {
+				ctx = valueless{ctx}
+			}
+			return f.Backend.Release(ctx, held)
+		}
+	}},
+	{fault: "a lease that ends with the context of its Acquire", id: modelCase, plant: func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			got, err := f.Backend.Acquire(ctx, want)
+			if err == nil {
+				context.AfterFunc(ctx, func() { _ = f.Backend.Release(context.Background(), got) })
+			}
+			return got, err
+		}
+	}},
+	{fault: "one error value for all refusals of a key", id: modelCase, plant: func(f *faulty) {
+		var byKey sync.Map
+		f.refused(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
+			shared, _ := byKey.LoadOrStore(want.Key, new(backend.Error))
+			*shared.(*backend.Error) = backend.Error{Op: "acquire", Key: want.Key, Node: time.Now().String(), Err: backend.ErrHeld}
+			return backend.Lease{}, shared.(*backend.Error)
+		})
+	}},
+	{fault: "a batch that writes to the caller's leases", id: modelCase, plant: func(f *faulty) {
+		batch := f.batch
+		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+			defer func() { wants[0].Token++ }()
+			return batch(ctx, wants)
+		}
+	}},
+}
+
+func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
+	for seed := range uint64(effort.Rounds(20)) {
+		h := harness(skipsEarlyRenewals)
+		h.Seed = seed + 1
+		out := record(t, h, modelCase).String()
+		calls := regexp.MustCompile(`(?m)^ +\d+\. at \S+ +(\w+) by`).FindAllStringSubmatch(out, -1)
+		renews := strings.Contains(out, "Renew by") && strings.Contains(out, "part of law 1, exclusion")
+		if len(calls) < 3 || len(calls) > 5 || !renews {
+			t.Errorf("seed %d: want a grant, a Renew and a rival's grant, and hardly any other call:\n%s", h.Seed, out)
+		}
+	}
+}
+
+// Each of these backends uses a freedom that the contract leaves.
+func TestTheModelAllowsWhatTheContractAllows(t *testing.T) {
+	effort.Full(t, "the model on unusual backends")
+	const fixed = 700 * time.Millisecond
+	stalling := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		pause := func() { time.Sleep(time.Duration(rand.N(5)/4) * rand.N(2*time.Second)) }
+		pause()
+		defer pause()
+		return c.Next(ctx)
+	})
+	stalls := harness(nil)
+	stalls.New = func(t testing.TB) backend.Backend { return stalling(newMemory(t)) }
+	late := harness(func(f *faulty) {
+		f.termOf(func(ttl time.Duration) time.Duration { return ttl + ttl/4 + 5*time.Second })
+	})
+	late.Late = 5 * time.Second
+	clockless := twoSteps(flaw{clockless: true, poll: 20 * time.Millisecond})
+	clockless.ObservedExpiry = true
+	for name, h := range map[string]suite.Harness{
+		"stalls before and after calls": stalls,
+		"frees keys late":               late,
+		"has no tokens":                 {Around: stalls.Around, New: newUnfenced, Unfenced: true},
+		"has no clock":                  clockless,
+		"takes only short terms":        {Around: stalls.Around, New: newModest},
+		"is a cas store":                casHarness(""),
+		"is a cas store without clock":  withObservedExpiry(casHarness("has no clock")),
+		"grants shorter, fixed terms": harness(func(f *faulty) {
+			f.asked(func(want backend.Lease) backend.Lease {
+				want.TTL = min(want.TTL, fixed)
+				return want
+			}, func(_, got backend.Lease) backend.Lease { return got })
+			f.renew = func(ctx context.Context, held backend.Lease) error {
+				if held.TTL > fixed {
+					return errors.New("the term is fixed")
+				}
+				return f.Backend.Renew(ctx, held)
+			}
+			f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+				to.TTL = min(to.TTL, fixed)
+				return f.Backend.Transfer(ctx, from, to)
+			}
+		}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range effort.Rounds(10) {
+				if r := record(t, h, modelCase); r.failed || r.skipped {
+					t.Fatal(r)
+				}
+			}
+		})
+	}
+}
+
+func withObservedExpiry(h suite.Harness) suite.Harness {
+	h.ObservedExpiry = true
+	return h
+}

@@ -1,0 +1,64 @@
+package suite
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/conformance/internal/history"
+	"github.com/distmutex/distmutex/conformance/internal/model"
+)
+
+// searchSize bounds a search. It ends with its last sequence or with its time, however slow the store is.
+type searchSize struct {
+	sequences, workers int
+	time               time.Duration
+}
+
+// busyLimit is the real time after which a search in virtual time begins no more sequences.
+const busyLimit = 3 * time.Second
+
+// compareWithModel plays random sequences. If one fails, it takes some more time to shrink it, and
+// prints its calls.
+func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) {
+	t.Helper()
+	search.Workers = size.workers
+	play := search.Play
+	realEnd := t.h.watchdog.elapsed() + busyLimit
+	search.Play = func(ctx context.Context, steps []S) *model.Log {
+		defer t.loadCalls.Add(1)
+		if t.virtual && t.h.watchdog.elapsed() > realEnd {
+			steps = nil
+		}
+		return play(ctx, steps)
+	}
+
+	ctx, cancel := searchContext(t, size.time)
+	defer cancel()
+	judged, failure := search.Run(ctx, size.sequences)
+	if failure == nil && judged == 0 {
+		t.notChecked("no call was answered in time")
+	}
+	if failure == nil {
+		return
+	}
+
+	t.law = failure.Log.Fault.Law
+	if failure.Log.Fault.TwoHolders {
+		t.found = new(history.Violation)
+	}
+	if !t.excused() {
+		ctx, cancel := searchContext(t, 2*size.time)
+		defer cancel()
+		realEnd = t.h.watchdog.elapsed() + 5*busyLimit
+		failure = search.Shrink(ctx, failure)
+	}
+	t.Fatalf("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
+}
+
+// searchContext returns a context that ends after limit. In virtual time it outlasts the trial's budget.
+func searchContext(t *trial, limit time.Duration) (context.Context, context.CancelFunc) {
+	if t.virtual {
+		return context.WithTimeout(context.WithoutCancel(t.ctx), limit)
+	}
+	return context.WithTimeout(t.ctx, limit)
+}
