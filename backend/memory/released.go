@@ -41,11 +41,14 @@ func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) 
 	b.refuse(s, attempt{l.Key, l.Owner}, release{now, until}, now)
 }
 
+// refuse adds r to what is remembered of an attempt. So the Release of an owner does not lift the refusal
+// that a Revoke or a Transfer has left.
 func (b *Backend) refuse(s *shard, a attempt, r release, now time.Duration) {
 	if s.released == nil {
 		s.released = make(map[attempt]release)
 	}
-	s.released[a] = r
+	old := s.released[a]
+	s.released[a] = release{at: max(old.at, r.at), until: max(old.until, r.until)}
 	b.sweepAt(s, r.until, now)
 }
 

@@ -62,6 +62,50 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	}
 }
 
+// A node of a quorum misses a request, and the other nodes decide the token.
+func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
+	for name, before := range map[string]func(t *testing.T, b *memory.Backend, held backend.Lease){
+		"the first request": func(*testing.T, *memory.Backend, backend.Lease) {},
+		"a raise":           func(t *testing.T, b *memory.Backend, _ backend.Lease) { acquire(t, b, want("k", "late")) },
+		"a raise, and a renewal follows": func(t *testing.T, b *memory.Backend, held backend.Lease) {
+			acquire(t, b, want("k", "late"))
+			if err := b.Renew(t.Context(), held); err != nil {
+				t.Fatalf("Renew: %v", err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := memory.New(nil)
+				held := want("k", "late")
+				held.Token = 1000
+				before(t, b, held)
+				if err := b.Release(t.Context(), held); err != nil {
+					t.Fatalf("Release: %v", err)
+				}
+				if _, err := b.Acquire(t.Context(), held); !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("the late Acquire: %v, want ErrHeld", err)
+				}
+			})
+		})
+	}
+}
+
+func TestReleaseDoesNotLiftTheRefusalOfATransferredOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := memory.New(nil)
+		from := acquire(t, b, want("k", "from"))
+		to, err := b.Transfer(t.Context(), from, want("k", "to"))
+		if err = errors.Join(err, b.Release(t.Context(), to), b.Release(t.Context(), from)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Millisecond)
+		if _, err := b.Acquire(t.Context(), want("k", "from")); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("got %v, want ErrHeld", err)
+		}
+	})
+}
+
 // What is remembered of those who were released ends with their terms.
 func TestReleasedOwnersAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
