@@ -4,5 +4,5 @@ package move
 func (b *Backend) SpentOwners() int {
 	b.spent.mu.Lock()
 	defer b.spent.mu.Unlock()
-	return len(b.spent.failures)
+	return len(b.spent.notes)
 }

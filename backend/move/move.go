@@ -30,7 +30,9 @@ import (
 type Backend struct {
 	sides   [2]side
 	wasDown [2]atomic.Bool // in the last survey
-	spent   *spentOwners
+
+	spent    *attemptNotes[failure] // the attempts that had an undo without an answer
+	acquired *attemptNotes[int]     // the store in which a Transfer may have acquired the key
 }
 
 // side is one of the stores.
@@ -63,7 +65,7 @@ func New(from, to backend.Backend) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
 	sides := [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
-	return &Backend{sides: sides, spent: new(spentOwners)}, nil
+	return &Backend{sides: sides, spent: new(attemptNotes[failure]), acquired: new(attemptNotes[int])}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or

@@ -10,7 +10,8 @@ import (
 var errInTheWay = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
 
 // Transfer implements [backend.Transferrer]. It also takes over a lease from a process that uses only
-// one of the stores, and then acquires the key in the other.
+// one of the stores, after it has acquired the key in the other. While another owner has the key there,
+// the error is ErrUnavailable, and the lease stays as it is.
 //
 // The reverse leaves something behind: if such a process takes over a lease of both stores, the key
 // stays parked in the store that it does not use, until the Export ends or the key is revoked.
@@ -41,59 +42,88 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 	if f := b.spent.find(to); f != nil {
 		return b.undo(ctx, to, *f)
 	}
-
-	// A Transfer that fails spends its new owner, so look first for a store that lacks the lease.
-	seen, errs := b.inspect(ctx, to.Key)
-	if err := worst(errs); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+	lacking, err := b.lackingStore(ctx, from, to)
+	if err != nil {
 		return backend.Lease{}, err
 	}
-	lacks := func(i int) bool { return errs[i] == nil && lacksLease(seen, i) }
 
+	// The Acquire comes first, since its failure leaves the exported lease as it is.
 	var got [2]backend.Lease
-	var err error
-	for i, s := range b.sides { // the old store decides between two importers
-		if lacks(i) {
+	if lacking != noStore {
+		if got[lacking], err = b.acquireForTransfer(ctx, lacking, to); err != nil {
+			return backend.Lease{}, err
+		}
+	}
+	for i, s := range b.sides { // the first store that is asked decides between two importers
+		if i == lacking {
 			continue
 		}
 		got[i], err = s.Transfer(ctx, from, to)
-		switch {
-		case err == nil:
-		case i == 0:
-			return backend.Lease{}, err
-		case errors.Is(err, backend.ErrLost): // the lease has just ended there, or it is another's
-			return b.undo(ctx, to, failure{err: err, other: b.sides[0], granted: !lacks(0)})
-		default:
-			return backend.Lease{}, sent{err}
-		}
-	}
-	for i, s := range b.sides {
-		if !lacks(i) {
+		if err == nil {
 			continue
 		}
-		if got[i], err = s.Acquire(ctx, to); err != nil {
-			return backend.Lease{}, notHeld(ctx, to.Key, err)
+		if i == oldStore && lacking == noStore {
+			return backend.Lease{}, err // this call has not touched the other store
 		}
+		return b.undo(ctx, to, failure{err: err, other: b.sides[1-i], granted: true})
 	}
 	return b.agree(ctx, to, got)
 }
 
-// lacksLease reports whether only the other store can have the exported lease. A lease of both looks
-// the same in both. If the stores differ, the old one shows a process that the new one is about to
-// refuse, or an importer that has not yet asked the new one.
-func lacksLease(seen [2]backend.Inspection, i int) bool {
-	old := seen[0]
-	next := seen[1]
-	onlyNewIsParked := next.Parked && !old.Parked
-	tokensDiffer := old.Token != next.Token && min(old.Token, next.Token) != 0
-	showsAnother := i == 0 && (onlyNewIsParked || tokensDiffer)
-	return seen[1-i].Held && (!seen[i].Held || showsAnother)
+// lackingStore returns the store that does not have the exported lease, or noStore if both may have it. A
+// Transfer can't find that out, since its failure spends the new owner.
+func (b *Backend) lackingStore(ctx context.Context, from, to backend.Lease) (int, error) {
+	// A store takes a Transfer to its holder for a repeated one, and agrees. So a repeated call must not send
+	// one to the store in which it has acquired the key, or a lease that has ended could be imported.
+	if store := b.acquired.find(to); store != nil {
+		return *store, nil
+	}
+	seen, errs := b.inspect(ctx, to.Key)
+	switch err := worst(errs); {
+	case errors.Is(err, errors.ErrUnsupported):
+		return noStore, nil
+	case err != nil:
+		return noStore, err
+	}
+	inOld := likeness(seen[oldStore], from)
+	inNew := likeness(seen[newStore], from)
+	switch {
+	case inOld < inNew:
+		return oldStore, nil
+	case inNew < inOld:
+		return newStore, nil
+	}
+	return noStore, nil
 }
 
-// notHeld returns the error of a Transfer that has one store, and whose Acquire in the other has failed.
-// The caller repeats the call or releases.
-func notHeld(ctx context.Context, key string, err error) error {
-	if errors.Is(err, backend.ErrHeld) {
-		return backend.WrapError(ctx, "transfer", key, "", errInTheWay)
+// likeness rates how much a store's holder looks like the exported lease. A lease of both stores looks
+// the same in both. The token says most, but stores that count their tokens can give it to a rival too.
+func likeness(seen backend.Inspection, exported backend.Lease) int {
+	if !seen.Held {
+		return 0
 	}
-	return sent{err}
+	points := 1
+	tokenIsUnknown := seen.Token == 0 || exported.Token == 0
+	if tokenIsUnknown || seen.Token == exported.Token {
+		points += 2
+	}
+	if seen.Parked {
+		points++
+	}
+	return points
+}
+
+// acquireForTransfer acquires the key in the store that lacks the exported lease. After an error the
+// caller of Transfer repeats the call or releases.
+func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.Lease) (backend.Lease, error) {
+	b.acquired.add(to, store)
+	got, err := b.sides[store].Acquire(ctx, to)
+	switch {
+	case errors.Is(err, backend.ErrHeld):
+		b.acquired.remove(to) // the holder may be another importer, so the next call looks again
+		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errInTheWay)
+	case err != nil:
+		return backend.Lease{}, sent{err}
+	}
+	return got, nil
 }

@@ -1,0 +1,47 @@
+package move
+
+import (
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// attemptNotes keeps a note about an attempt for the calls that repeat it. The zero value is empty.
+type attemptNotes[T any] struct {
+	mu    sync.Mutex
+	notes map[attempt]*T
+}
+
+type attempt struct{ key, owner string }
+
+// add keeps the note for a term. A repeated call keeps its Start, so a later grant has no validity.
+func (s *attemptNotes[T]) add(l backend.Lease, note T) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.notes == nil {
+		s.notes = make(map[attempt]*T)
+	}
+	a := attempt{l.Key, l.Owner}
+	s.notes[a] = &note
+	time.AfterFunc(l.TTL, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.notes[a] == &note { // or else it was added again
+			delete(s.notes, a)
+		}
+	})
+}
+
+// find returns the note about l's attempt, or nil.
+func (s *attemptNotes[T]) find(l backend.Lease) *T {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.notes[attempt{l.Key, l.Owner}]
+}
+
+func (s *attemptNotes[T]) remove(l backend.Lease) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.notes, attempt{l.Key, l.Owner})
+}
