@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -18,7 +17,7 @@ import (
 //	    raise          asks the nodes that granted less than the largest token again, with that as the floor
 //	                   (not for a shared lease, which needs only a majority)
 //	  end              returns the grant, or releases what was granted and says why (leftover.go)
-//	repair             a moment after a grant, asks the nodes that have refused it again (repair.go)
+//	repair             a moment after a grant, gives the lease to the nodes that lack it (repair.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
 // refusal (quarantine.go). A Redis node finds that out in backend/redis/guarded.go.
@@ -33,8 +32,9 @@ import (
 // A majority of the configured nodes has stored the token. Any later majority shares a node with
 // that one, and this node grants a larger token.
 //
-// A node that has refused a lease which a majority granted is asked again after 100 ms, and up to twice
-// more, unless the lease is released, parked or transferred first.
+// If a node has refused or missed a lease that a majority granted, the quorum renews the lease early: after
+// 100 ms, or when the node answers again. Like any renewal, that gives the node the lease, but it does not
+// prolong the term. There are up to three tries, until the lease is released, parked or transferred.
 //
 // A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
 // on a token: each has stored that of the lease, or a larger one.
@@ -108,6 +108,7 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
+		b.noteMiss(i, err)
 		b.votes.cast(i, backend.Lease{}, err)
 		return
 	}
@@ -139,8 +140,8 @@ func (b *ballot) trySend(nr nodeRequest) bool {
 // askAlone sends a request for one lease, and casts the node's vote.
 func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
 	got, err := nr.acquire(b.ctx, l, b.call)
-	if errors.Is(err, backend.ErrHeld) {
-		b.noteRefusal(nr.index)
+	if err != nil {
+		b.noteMiss(nr.index, err)
 	}
 	nr.done()
 	b.votes.cast(nr.index, got, err)

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -17,6 +18,7 @@ type ballot struct {
 	ticket string        // the caller's
 	votes  *votes[backend.Lease]
 	held   backend.Lease // the grant; set before the round is won
+	missed atomic.Bool   // a node has failed or refused; any goroutine may set it
 	voteCount
 }
 
@@ -72,9 +74,11 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 
 	got := b.lease(b.want)
 	b.held = got
-	b.votes.close(true)
 	b.call.noteGrant(got)
-	b.planRepairs()
+	b.votes.close(true)
+	if b.missed.Load() {
+		b.q.repairs.plan(b.ctx, b.call, got)
+	}
 	got.Ticket = b.ticket
 	return got, nil
 }

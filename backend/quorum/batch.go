@@ -133,8 +133,8 @@ func (s *batch) send(ctx context.Context, all []part) {
 		} else {
 			r.Err = forKey(wants[i].Key, err)
 		}
-		if errors.Is(r.Err, backend.ErrHeld) {
-			x.ballot.noteRefusal(nr.index)
+		if r.Err != nil {
+			x.ballot.noteMiss(nr.index, r.Err)
 		}
 		x.to.done()
 		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)

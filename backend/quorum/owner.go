@@ -27,11 +27,14 @@ type ownerState struct {
 	shared  bool          // it was a shared one
 	ends    time.Time     // the end of that grant, or of one that the caller may have without knowing
 
+	askedUntil time.Time // the latest end of any term that an Acquire or a Renew has asked for
+
 	description *description // the last that a majority has stored
 
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
 
-	repairsCancelled bool // no timer repairs a node any more
+	repair           *repair // nil if none is planned or running
+	repairsCancelled bool    // only the caller's renewals repair nodes from now on
 
 	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
 	complete bool      // the state began with the owner's first call, so nodes covers all requests
@@ -41,15 +44,15 @@ type ownerState struct {
 // ownerOnNode is the state of an owner on one node. If the state is not complete, the node
 // may have granted the lease whatever this says.
 type ownerOnNode struct {
-	requests   int           // that may have reached the node, other than releases
-	unanswered int           // how many of them were sent since its last answer
-	holds      bool          // its last answer was that the owner has the lease
-	refusedIn  *call         // the call whose Acquire was the last request, if the node has refused it
-	released   bool          // the owner was released on this node, while the hold goes on elsewhere
-	promise    promise       // the one that ends last
-	described  *description  // the last that the node has stored, unless it has lost the lease since
-	repair     *time.Timer   // of the last repair that was planned after a refusal
-	last       chan struct{} // closed when the last request is done; nil if it is
+	requests    int           // that may have reached the node, other than releases
+	unanswered  int           // how many of them were sent since its last answer
+	holds       bool          // its last answer was that the owner has the lease
+	refusedIn   *call         // the call whose Acquire was the last request, if the node has refused it
+	released    bool          // the owner was released on this node, while the hold goes on elsewhere
+	promise     promise       // the one that ends last
+	described   *description  // the last that the node has stored, unless it has lost the lease since
+	repairTries int           // early renewals for this node since its last promise
+	last        chan struct{} // closed when the last request is done; nil if it is
 }
 
 // owner returns the state of an owner, and creates it if there is none.
@@ -132,7 +135,9 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	defer c.order.mu.Unlock()
 	s := c.owner
 	before = *s
-	again = time.Now().Before(s.ends)
+	now := time.Now()
+	again = now.Before(s.ends)
+	s.askedUntil = latest(s.askedUntil, now.Add(want.TTL))
 
 	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
 	if isNew && firstSeen {
@@ -147,6 +152,13 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 		s.extend(ends)
 	}
 	return before, again
+}
+
+// noteRenewal records that a renewal is requested. It must come before its requests are queued.
+func (c *call) noteRenewal(held backend.Lease) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.askedUntil = latest(c.owner.askedUntil, time.Now().Add(held.TTL))
 }
 
 // noteGrant records that the caller is told of its lease. A renewal may assert a smaller token than
@@ -170,6 +182,7 @@ func (c *call) notePromise(node int, p promise) {
 	defer c.order.mu.Unlock()
 	if n := &c.owner.nodes[node]; p.until.After(n.promise.until) {
 		n.promise = p
+		n.repairTries = 0
 	}
 }
 
@@ -240,10 +253,12 @@ func (c *call) keepParked(until time.Time) {
 // ownerView is a snapshot of an owner on one node.
 type ownerView struct {
 	ownerOnNode
-	askedAt, parkEnds time.Time
-	isReleased        bool // nothing but a release is to be sent to the node
-	isUntouched       bool // no request has reached the node
-	granted           bool // the caller was told of a grant
+	askedAt, askedUntil time.Time
+	ends, parkEnds      time.Time
+	token               backend.Token
+	isReleased          bool // nothing but a release is to be sent to the node
+	isUntouched         bool // no request has reached the node
+	granted             bool // the caller was told of a grant
 }
 
 // on returns the owner's state on a node.
@@ -254,7 +269,10 @@ func (c *call) on(node int) ownerView {
 	return ownerView{
 		ownerOnNode: s.nodes[node],
 		askedAt:     s.askedAt,
+		askedUntil:  s.askedUntil,
+		ends:        s.ends,
 		parkEnds:    s.parkEnds,
+		token:       s.token,
 		isReleased:  s.isReleased(node),
 		isUntouched: s.isUntouched(node),
 		granted:     s.granted,
@@ -294,48 +312,50 @@ func (c *call) noteRefusal(node int) {
 	c.owner.nodes[node].refusedIn = c
 }
 
-// refusingNodes returns the nodes whose last answer was to refuse an Acquire of this call.
-func (c *call) refusingNodes() (nodes []int) {
+// adoptRepair makes r the owner's repair. It reports false if the owner has one, or wants none any more.
+func (c *call) adoptRepair(r *repair) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	for i := range c.owner.nodes {
-		if c.owner.nodes[i].refusedIn == c {
-			nodes = append(nodes, i)
-		}
+	s := c.owner
+	if s.repair != nil || s.repairsCancelled {
+		return false
 	}
-	return nodes
+	s.repair = r
+	return true
 }
 
-// needsRepair reports whether the lease is still wanted on a node that has never backed it.
-func (c *call) needsRepair(node int) bool {
+// setRepairTimer has f called after d, unless r is cancelled first.
+func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	return c.owner.needsRepair(node)
-}
-
-func (s *ownerState) needsRepair(node int) bool {
-	return !s.repairsCancelled && s.nodes[node].promise.until.IsZero()
-}
-
-// setRepairTimer has repair called after d, if the node needs it. It replaces an earlier timer.
-func (c *call) setRepairTimer(node int, d time.Duration, repair func()) {
-	c.order.mu.Lock()
-	defer c.order.mu.Unlock()
-	if c.owner.needsRepair(node) {
-		n := &c.owner.nodes[node]
-		n.stopRepairTimer()
-		n.repair = time.AfterFunc(d, repair)
+	if c.owner.repair == r {
+		r.timer = time.AfterFunc(d, f)
 	}
 }
 
-func (n *ownerOnNode) stopRepairTimer() {
-	if n.repair != nil {
-		n.repair.Stop()
-		n.repair = nil
+// noteRepairTry counts an early renewal for the nodes. It returns the least number that any of them has had.
+func (c *call) noteRepairTry(nodes []int) (least int) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	least = repairTries
+	for _, i := range nodes {
+		n := &c.owner.nodes[i]
+		n.repairTries++
+		least = min(least, n.repairTries)
+	}
+	return least
+}
+
+// endRepair makes room for another repair.
+func (c *call) endRepair(r *repair) {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	if c.owner.repair == r {
+		c.owner.repair = nil
 	}
 }
 
-// cancelRepairs stops the owner's planned repairs, and prevents further ones. Renewals still repair.
+// cancelRepairs stops the owner's repair, and prevents further ones. The caller's renewals still repair.
 func (o *order) cancelRepairs(owner string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -346,8 +366,14 @@ func (o *order) cancelRepairs(owner string) {
 
 func (s *ownerState) cancelRepairs() {
 	s.repairsCancelled = true
-	for i := range s.nodes {
-		s.nodes[i].stopRepairTimer()
+	r := s.repair
+	if r == nil {
+		return
+	}
+	s.repair = nil
+	r.cancel()
+	if r.timer != nil {
+		r.timer.Stop()
 	}
 }
 

@@ -66,6 +66,7 @@ type Backend struct {
 	opts      Options
 
 	order    order
+	repairs  repairs
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // of the first Close
 
@@ -110,6 +111,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	}
 	q := &Backend{majority: len(nodes)/2 + 1, createdAt: time.Now(), opts: opts}
 	q.order = order{nodes: len(nodes), keys: make(map[string]*keyOrder), owners: make(map[string]*ownerState)}
+	q.repairs.q = q
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}

@@ -19,12 +19,14 @@ func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	held = held.Started()
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
+	c.noteRenewal(held)
 	ask := func(nr nodeRequest) error { return nr.renew(ctx, c, held) }
 	restore := func(nr nodeRequest) { nr.restore(ctx, c, held) }
 	err := q.extend(ctx, "renew", c, ask, restore)
 	switch {
 	case err == nil:
 		c.noteGrant(held)
+		q.repairs.plan(ctx, c, held)
 	case errors.Is(err, backend.ErrLost):
 		q.order.cancelRepairs(held.Owner)
 	}

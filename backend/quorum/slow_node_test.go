@@ -147,6 +147,7 @@ func TestRefillOfANodeThatWasNotAskedIsReleased(t *testing.T) {
 			got = mustAcquire(t, q, fmt.Sprint(i))
 			time.Sleep(3 * ms) // so all nodes are asked that are not set aside
 		}
+		time.Sleep(got.TTL / 2) // after that there is no early renewal
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
 		if c[0].held() != "" {

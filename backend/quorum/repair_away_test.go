@@ -1,0 +1,301 @@
+package quorum_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// absence is the way in which a node is away.
+type absence int32
+
+const (
+	present absence = iota
+	refusing
+	dropping   // requests are lost, so only their time-out ends them
+	outOfSpace // it renews, and grants nothing
+)
+
+// awayNode is a memory backend that is a millisecond away, and counts its requests.
+type awayNode struct {
+	store    *memory.Backend
+	absence  atomic.Int32
+	requests atomic.Int64
+
+	mu             sync.Mutex
+	inFlight, peak int
+}
+
+func (n *awayNode) set(a absence) { n.absence.Store(int32(a)) }
+
+func (n *awayNode) addInFlight(d int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.inFlight += d
+	n.peak = max(n.peak, n.inFlight)
+}
+
+// takePeak returns the most requests that were in flight since the last call.
+func (n *awayNode) takePeak() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	peak := n.peak
+	n.peak = 0
+	return peak
+}
+
+func (n *awayNode) around(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	n.requests.Add(1)
+	n.addInFlight(1)
+	defer n.addInFlight(-1)
+	time.Sleep(ms)
+	switch a := absence(n.absence.Load()); {
+	case a == dropping:
+		<-ctx.Done()
+		return backend.Reply{}, ctx.Err()
+	case a == refusing, a == outOfSpace && c.Op == backend.OpAcquire:
+		return backend.Reply{}, backend.ErrUnavailable
+	}
+	return c.Next(ctx)
+}
+
+func (n *awayNode) sees(t *testing.T, key string) backend.Inspection {
+	seen, err := n.store.Inspect(t.Context(), key)
+	wantOutcome(t, err, nil)
+	return seen
+}
+
+func newAwayQuorum(t *testing.T) (*quorum.Backend, [3]*awayNode) {
+	var nodes [3]*awayNode
+	var members []backend.Backend
+	for i := range nodes {
+		nodes[i] = &awayNode{store: memory.New(nil)}
+		members = append(members, backend.NewLayer(backend.Hooks{Around: nodes[i].around})(nodes[i].store))
+	}
+	q, err := quorum.New(members, nil)
+	wantOutcome(t, err, nil)
+	t.Cleanup(func() { _ = q.Close(context.Background()) })
+	return q, nodes
+}
+
+// acquireMany takes the keys "0", "1" and so on, one after another.
+func acquireMany(t *testing.T, q *quorum.Backend, n int) (all []backend.Lease) {
+	for i := range n {
+		want := lease(fmt.Sprint("owner ", i))
+		want.Key = fmt.Sprint(i)
+		held, err := q.Acquire(t.Context(), want)
+		wantOutcome(t, err, nil)
+		all = append(all, held)
+	}
+	return all
+}
+
+func TestHoldsOutliveOneSickNodeAfterAnother(t *testing.T) {
+	for name, c := range map[string]struct {
+		absence absence
+		gap     time.Duration // between the return of one node and the death of the next
+	}{
+		"connections are refused": {refusing, 300 * ms},
+		"requests are lost":       {dropping, 1200 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q, nodes := newAwayQuorum(t)
+				s, err := mutex.NewSession(q, nil)
+				wantOutcome(t, err, nil)
+				defer s.Close(t.Context())
+
+				nodes[2].set(c.absence)
+				var holds []*mutex.Hold
+				for i := range 30 {
+					h, err := s.Mutex(fmt.Sprint(i)).Hold(t.Context())
+					wantOutcome(t, err, nil)
+					holds = append(holds, h)
+					time.Sleep(15 * ms)
+				}
+				nodes[2].set(present)
+				time.Sleep(c.gap)
+				nodes[0].set(refusing)
+				time.Sleep(30 * time.Second)
+				for _, h := range holds {
+					wantOutcome(t, h.Unlock(t.Context()), nil)
+				}
+			})
+		})
+	}
+}
+
+func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
+	for missed, wantEarly := range map[int]int64{1: 0, 2: 1, 4: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			q, nodes := newAwayQuorum(t)
+			held := mustAcquire(t, q, "a")
+			for range missed {
+				time.Sleep(held.TTL / 3)
+				nodes[2].set(refusing)
+				held.Start = time.Now()
+				wantOutcome(t, q.Renew(t.Context(), held), nil)
+			}
+			time.Sleep(time.Second)
+			before := nodes[0].requests.Load()
+			nodes[2].set(present)
+			time.Sleep(300 * ms)
+
+			if left := nodes[2].sees(t, "k").Left; left < held.TTL/3 {
+				t.Errorf("%d missed renewals: the node has the lease for %v, which is not until the next one", missed, left)
+			}
+			if got := nodes[0].requests.Load() - before; got > wantEarly {
+				t.Errorf("%d missed renewals: got %d early ones, want at most %d", missed, got, wantEarly)
+			}
+		})
+	}
+}
+
+// The holder loses one of its two nodes, and a rival has the lock for a moment.
+func TestRepairDoesNotHideALoss(t *testing.T) {
+	for _, why := range []string{"the third node was away", "a loser had the third node"} {
+		t.Run(why, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q, nodes := newAwayQuorum(t)
+				if why == "the third node was away" {
+					nodes[2].set(refusing)
+				} else {
+					_, err := nodes[2].store.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "loser", TTL: 10 * ms})
+					wantOutcome(t, err, nil)
+				}
+				held := mustAcquire(t, q, "a")
+				time.Sleep(20 * ms)
+				wantOutcome(t, nodes[0].store.Release(t.Context(), held), nil)
+				nodes[2].set(present)
+				wantOutcome(t, q.Release(t.Context(), mustAcquire(t, q, "rival")), nil)
+
+				time.Sleep(2 * time.Second)
+				held.Start = time.Now()
+				wantOutcome(t, q.Renew(t.Context(), held), backend.ErrLost)
+			})
+		})
+	}
+}
+
+func TestEarlyRenewalDoesNotProlongTheTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newAwayQuorum(t)
+		nodes[2].set(refusing)
+		held := mustAcquire(t, q, "a")
+		time.Sleep(3 * time.Second)
+		nodes[2].set(present)
+		time.Sleep(time.Second)
+		want := held.TTL - time.Since(held.Start)
+		for i, n := range nodes {
+			if got := n.sees(t, "k").Left; got < want || got > want+3*ms {
+				t.Errorf("node %d has the lease for %v, want %v", i, got, want)
+			}
+		}
+	})
+}
+
+// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 0 is slow, so the
+// caller's renewal is unconfirmed when an early one begins, at one of these moments.
+func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
+	for renewsAfter := 10 * ms; renewsAfter < 400*ms; renewsAfter += 10 * ms {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			var ends []time.Time // that the renewals on node 0 ask for
+			c := newCluster(0, 0, 0)
+			c[2].giveTo("loser", time.Hour)
+			q := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+				if node != 0 || op != "renew" {
+					return fate{there: ms}
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				ends = append(ends, l.Start.Add(l.TTL))
+				return fate{there: 50 * ms}
+			})
+			held := mustAcquire(t, q, "a")
+			time.Sleep(renewsAfter)
+			held.Start = time.Now()
+			wantOutcome(t, q.Renew(t.Context(), held), nil)
+			time.Sleep(2 * time.Second)
+
+			mu.Lock()
+			defer mu.Unlock()
+			if len(ends) < 2 || !slices.IsSortedFunc(ends, time.Time.Compare) {
+				t.Errorf("with a renewal after %v, the terms end at %v; want early renewals that shorten none", renewsAfter, ends)
+			}
+		})
+	}
+}
+
+func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
+	const leases = 500
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newAwayQuorum(t)
+		nodes[2].set(refusing)
+		all := acquireMany(t, q, leases)
+		pings := nodes[2].requests.Load()
+		time.Sleep(2 * time.Second)
+		pings = nodes[2].requests.Load() - pings
+		if early := nodes[0].requests.Load() - leases; early != 0 || pings > 17 {
+			t.Errorf("got %d early renewals and %d pings while the node was away, want none and eight a second", early, pings)
+		}
+
+		nodes[0].takePeak()
+		nodes[2].set(present)
+		time.Sleep(300 * ms)
+		if early, peak := nodes[0].requests.Load()-leases, nodes[0].takePeak(); early != leases || peak > 32 {
+			t.Errorf("got %d early renewals, %d at a time; want %d, and at most 32", early, peak, leases)
+		}
+		for _, held := range all {
+			if !nodes[2].sees(t, held.Key).Held {
+				t.Fatalf("the node lacks the key %s", held.Key)
+			}
+		}
+	})
+}
+
+func TestNodeThatGrantsNothingCostsThreeEarlyRenewalsInAll(t *testing.T) {
+	const renewals = 10
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newAwayQuorum(t)
+		nodes[2].set(outOfSpace)
+		held := mustAcquire(t, q, "a")
+		for range renewals {
+			time.Sleep(held.TTL / 3)
+			held.Start = time.Now()
+			wantOutcome(t, q.Renew(t.Context(), held), nil)
+		}
+		if early := nodes[0].requests.Load() - 1 - renewals; early != 3 {
+			t.Errorf("got %d early renewals, want 3", early)
+		}
+	})
+}
+
+func TestRepairsThatWaitEndWithTheirLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, nodes := newAwayQuorum(t)
+		nodes[2].set(refusing)
+		all := acquireMany(t, q, 10)
+		time.Sleep(time.Second)
+		for _, held := range all[:5] { // the others expire
+			wantOutcome(t, q.Release(t.Context(), held), nil)
+		}
+		time.Sleep(10 * time.Second)
+		before := nodes[0].requests.Load()
+		nodes[2].set(present)
+		time.Sleep(25 * time.Hour) // an owner with an unanswered request is remembered for a day
+		if sent, kept := nodes[0].requests.Load()-before, q.Remembered(); sent != 0 || kept != 0 {
+			t.Errorf("got %d requests and %d things remembered, want none", sent, kept)
+		}
+	})
+}
