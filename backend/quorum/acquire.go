@@ -27,7 +27,8 @@ import (
 // Acquire asks the nodes for the lease. If a majority answered and too few of them granted it,
 // Acquire releases those grants and returns ErrHeld. If too few answered, it returns a
 // *backend.QuorumError that is not ErrHeld. A node that refuses because of a leftover (see Inspect)
-// counts as unavailable, provided that its refusal says how long the key stays locked.
+// counts as unavailable, provided that its refusal says how long the key stays locked. A node whose
+// refusal is a [backend.RepeatedError] is released too, since it may still grant a copy of the request.
 //
 // A majority of the configured nodes has stored the token. Any later majority shares a node with
 // that one, and this node grants a larger token.

@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -96,7 +97,7 @@ func (b *ballot) holderToken() backend.Token {
 }
 
 // fail returns the error of an attempt that has not succeeded. ErrHeld is definite, so the attempt is
-// then released wherever it was not refused.
+// then released wherever it may have left something.
 func (b *ballot) fail(v verdict) error {
 	failure := b.votes.failure()
 	failure.Verdict = nil // an Acquire never fails with ErrLost
@@ -111,8 +112,12 @@ func (b *ballot) fail(v verdict) error {
 	if failure.Verdict != nil {
 		spent := b.want
 		spent.Ticket = "" // the caller keeps its place in the queue
-		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !b.replies[n.index].has(isHeld) })
+		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !leavesNothing(b.replies[n.index].err) })
 		b.q.releaseInBackground(b.ctx, b.call, spent, mayHaveGranted)
 	}
 	return failure
 }
+
+// leavesNothing reports whether a node's answer to an Acquire needs no release. If the node has refused a
+// request that was sent again, it may still grant the other copy.
+func leavesNothing(err error) bool { return errors.Is(err, backend.ErrHeld) && !sentAgain(err) }

@@ -204,7 +204,9 @@ func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx con
 func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 	switch {
 	case sent && isAnswer(err):
-		c.noteAnswer(nr.index)
+		if !sentAgain(err) { // or else a copy is still unanswered
+			c.noteAnswer(nr.index)
+		}
 		c.noteHolds(nr.index, err == nil)
 	case !sent || backend.Unsent(err):
 		c.undoSend(nr.index)

@@ -58,7 +58,7 @@ type repairs struct {
 
 // noteMiss records that a node has not granted the lease, which may happen after the ballot was won.
 func (b *ballot) noteMiss(node int, err error) {
-	if errors.Is(err, backend.ErrHeld) {
+	if leavesNothing(err) {
 		b.call.noteRefusal(node)
 	}
 	b.missed.Store(true)

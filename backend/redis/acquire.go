@@ -8,6 +8,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Acquire makes one attempt, in one round trip. With Options.Plain it takes a second round trip if
@@ -46,9 +47,8 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		want.Shared = r.shared
 		return want, nil
 	}
-	b.undoStrayAcquire(want)
 	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token, Shared: r.shared}
-	return seen, b.wrap(ctx, "acquire", want.Key, b.heldError(ctx, want.Key, r))
+	return seen, b.wrap(ctx, "acquire", want.Key, b.refuse(want, b.heldError(ctx, want.Key, r)))
 }
 
 func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
@@ -105,17 +105,25 @@ func (r reply) withProposal(want backend.Lease) reply {
 	return r
 }
 
-// undoStrayAcquire cleans up after a refused attempt. A duplicate of its request may still be
-// granted, and callers do not release what was refused.
-func (b *Backend) undoStrayAcquire(want backend.Lease) {
-	if !b.server.owners.state(want).strayAcquire {
-		b.server.owners.drop(want)
-		return
+// refuse ends an attempt that the server has refused, and returns its error. A duplicate of the request may
+// still be granted, and callers do not release what was refused. So refuse releases it.
+//
+// A quorum may win the lease on its other nodes, and the tombstone of that release would keep the lease from
+// this one. So its node only says that the request was sent again, and the quorum releases it when it is time.
+func (b *Backend) refuse(want backend.Lease, refusal error) error {
+	owners := &b.server.owners
+	if !owners.state(want).strayAcquire {
+		owners.drop(want)
+		return refusal
+	}
+	owners.update(want, func(s *ownerState) { s.ticket = "" }) // without a ticket, its entry in the queue stays
+	if b.inQuorum {
+		return errmask.Repeated(refusal)
 	}
 	want.Token = 0
-	want.Ticket = "" // without a ticket, its entry in the queue stays
-	b.server.owners.update(want, func(s *ownerState) { s.ticket = "" })
+	want.Ticket = ""
 	b.releaseInBackground(want)
+	return refusal
 }
 
 // errNoExpiry is for a key that another program wrote, since locks expire.

@@ -89,6 +89,7 @@ func nodesOf(clients []goredis.UniversalClient, o *Options) ([]*Backend, error) 
 			return nil, &backend.InvalidError{Field: "clients", Reason: fmt.Sprintf("has %s twice, at %d and %d", b.Name(), first, i)}
 		}
 		seen[b.Name()] = i
+		b.inQuorum = true
 		nodes = append(nodes, b)
 	}
 	return nodes, nil

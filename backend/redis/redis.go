@@ -197,6 +197,7 @@ type Backend struct {
 	server   *server
 	protocol protocol
 	guard    *guard.Guard // nil if the server is never quarantined
+	inQuorum bool         // it is a node of NewQuorum, and gets no other calls
 	log      *slog.Logger
 	checked  atomic.Bool // whether the server may lose locks; the result is logged
 	warned   atomic.Bool // a key without an expiry has been logged

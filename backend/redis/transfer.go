@@ -32,8 +32,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	case err != nil:
 		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, err)
 	case r.outcome != succeeded:
-		b.undoStrayAcquire(to)
-		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, backend.ErrLost)
+		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, b.refuse(to, backend.ErrLost))
 	}
 	to.Token = r.token
 	to.First = r.token

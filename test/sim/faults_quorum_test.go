@@ -79,7 +79,7 @@ var releases = []fault{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},
 	}},
 	{"only what was granted is released", sim.Quiet, 300, []edit{
-		{quorumPkg, "return !b.replies[n.index].has(isHeld)", "return b.replies[n.index].has(isOK)"},
+		{quorumPkg, "return !leavesNothing(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
 	}},
 	{"a release overtakes its acquire", sim.Quiet, 300, []edit{
 		{quorumPkg, "<-before", ""},
