@@ -67,10 +67,11 @@ func TestEnvironmentSaysWhereTheLocksAre(t *testing.T) {
 func TestMisspeltSettingsAreNamed(t *testing.T) {
 	t.Parallel()
 	url := "file://" + t.TempDir()
-	for _, name := range []string{"DMUTEX_MOVETO", "dmutex_move_to", "DMUTEX_CACERT"} {
+	for _, name := range []string{"DMUTEX_MOVETO", "dmutex_move_to"} {
 		startIn(t, []string{"PATH=/bin", name + "=x"}, "run", "--backend", url, "a", "--", "true").want(0, name+" has no effect")
 	}
-	// The variables that dmutex gives to a job are no mistakes.
+	// A script's own variables are no mistakes, nor are those that dmutex gives to a job.
+	startIn(t, []string{"PATH=/bin", "DMUTEX_OPTIONS=-n"}, "run", "--backend", url, "a", "--", "true").want(0, "")
 	start(t, "run", "--backend", url, "--slots", "2", "a", "--", program, "run", "--backend", url, "b", "--", "true").want(0, "")
 	start(t, "run", "--config", writeConfig(t, "backend = "+url+"\nmoveto = "+url, 0o600), "a", "--", "true").want(64, "unknown setting")
 }

@@ -11,7 +11,6 @@ import (
 	"syscall"
 
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
-	"github.com/distmutex/distmutex/cmd/dmutex/internal/job"
 )
 
 // outerVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
@@ -73,29 +72,21 @@ func (r *request) environment(g grant) []string {
 	}
 	return append(slices.DeleteFunc(os.Environ(), func(pair string) bool {
 		name, _, _ := strings.Cut(pair, "=")
-		return slices.Contains(jobVariables, name)
+		return slices.Contains([]string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", outerVariable}, name)
 	}), own...)
 }
 
-var (
-	// jobVariables are those that dmutex gives to a job.
-	jobVariables = []string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", outerVariable}
-
-	// settingVariables are those that a user gives to dmutex.
-	settingVariables = []string{backends.BackendVariable, backends.MoveToVariable, backends.PasswordVariable, credentialVariable}
-)
-
-// warnOfUnknownVariables names each variable that seems to be meant for dmutex, and has no effect. With a
-// misspelt one, a job can take other locks than its peers. It is no error, since a script may own the name.
-func warnOfUnknownVariables() {
-	known := slices.Concat(settingVariables, jobVariables)
+// warnOfMisspeltVariables names each variable that differs from one of dmutex only in case or underscores.
+// With such a mistake, a job can take other locks than its peers. Other names may belong to the user's script.
+func warnOfMisspeltVariables() {
+	letters := func(name string) string { return strings.ToUpper(strings.ReplaceAll(name, "_", "")) }
 	for _, pair := range os.Environ() {
 		name, value, _ := strings.Cut(pair, "=")
-		upper := strings.ToUpper(name)
-		isRead := slices.Contains(known, upper) && os.Getenv(upper) == value // only Windows ignores the case
-		if isRead || value == "" || !strings.HasPrefix(upper, "DMUTEX_") || strings.HasPrefix(name, job.MarkPrefix) {
-			continue
+		for _, meant := range []string{backends.BackendVariable, backends.MoveToVariable, backends.PasswordVariable} {
+			isRead := os.Getenv(meant) == value // Windows ignores the case
+			if letters(name) == letters(meant) && !isRead {
+				say(fmt.Sprintf("the variable %s has no effect: write %s", name, meant))
+			}
 		}
-		say(fmt.Sprintf("the variable %s has no effect: rename or unset it; dmutex reads %s", name, strings.Join(settingVariables, ", ")))
 	}
 }

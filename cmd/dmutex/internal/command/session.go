@@ -23,7 +23,7 @@ type session struct {
 }
 
 func resolve(f backends.Flags) (backends.Config, error) {
-	warnOfUnknownVariables()
+	warnOfMisspeltVariables()
 	config, err := f.Resolve(say)
 	if err != nil {
 		return config, &exit{code: codeUsage, err: err}

@@ -12,9 +12,6 @@ import (
 	"syscall"
 )
 
-// MarkPrefix begins the name of the variable by which the processes of a job are found.
-const MarkPrefix = "DMUTEX_JOB_"
-
 // End is how a command ended.
 type End struct {
 	Code   int            // its exit code, or 128 and the signal's number

@@ -70,7 +70,7 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 		j.tree.Shared = j.home
 	}
 	// The name differs from that of an outer dmutex, whose mark has to stay.
-	j.tree.Mark = fmt.Sprintf("%s%d=%d", MarkPrefix, os.Getpid(), monotonic())
+	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonic())
 	env = append(slices.Clip(env), j.tree.Mark)
 	// This process may be killed or stopped before it can tell the guard the command's PID.
 	j.tree.Starting = true
