@@ -3,7 +3,6 @@ package quorum_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -69,6 +68,10 @@ func (n *awayNode) around(ctx context.Context, c backend.Call) (backend.Reply, e
 	return c.Next(ctx)
 }
 
+func (n *awayNode) backend() backend.Backend {
+	return backend.NewLayer(backend.Hooks{Around: n.around})(n.store)
+}
+
 func (n *awayNode) sees(t *testing.T, key string) backend.Inspection {
 	seen, err := n.store.Inspect(t.Context(), key)
 	wantOutcome(t, err, nil)
@@ -80,7 +83,7 @@ func newAwayQuorum(t *testing.T) (*quorum.Backend, [3]*awayNode) {
 	var members []backend.Backend
 	for i := range nodes {
 		nodes[i] = &awayNode{store: memory.New(nil)}
-		members = append(members, backend.NewLayer(backend.Hooks{Around: nodes[i].around})(nodes[i].store))
+		members = append(members, nodes[i].backend())
 	}
 	q, err := quorum.New(members, nil)
 	wantOutcome(t, err, nil)
@@ -204,34 +207,33 @@ func TestEarlyRenewalDoesNotProlongTheTerm(t *testing.T) {
 	})
 }
 
-// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 0 is slow, so the
-// caller's renewal is unconfirmed when an early one begins, at one of these moments.
+// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 2 misses the caller's
+// renewal, and answers a ping while the slow node 0 has not yet confirmed that renewal.
 func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
-	for renewsAfter := 10 * ms; renewsAfter < 400*ms; renewsAfter += 10 * ms {
+	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms { // of the pings
 		synctest.Test(t, func(t *testing.T) {
-			var mu sync.Mutex
 			var ends []time.Time // that the renewals on node 0 ask for
-			c := newCluster(0, 0, 0)
-			c[2].giveTo("loser", time.Hour)
-			q := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
-				if node != 0 || op != "renew" {
-					return fate{there: ms}
+			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) fate {
+				if op != "renew" {
+					return fate{}
 				}
-				mu.Lock()
-				defer mu.Unlock()
 				ends = append(ends, l.Start.Add(l.TTL))
-				return fate{there: 50 * ms}
+				return fate{there: 100 * ms}
 			})
+			last := &awayNode{store: memory.New(nil)}
+			q, err := quorum.New([]backend.Backend{slow, memory.New(nil), last.backend()}, nil)
+			wantOutcome(t, err, nil)
+			last.set(refusing)
 			held := mustAcquire(t, q, "a")
-			time.Sleep(renewsAfter)
+			time.Sleep(time.Second + phase)
+			time.AfterFunc(5*ms, func() { last.set(present) })
 			held.Start = time.Now()
 			wantOutcome(t, q.Renew(t.Context(), held), nil)
-			time.Sleep(2 * time.Second)
+			time.Sleep(time.Second)
+			wantOutcome(t, q.Close(t.Context()), nil)
 
-			mu.Lock()
-			defer mu.Unlock()
-			if len(ends) < 2 || !slices.IsSortedFunc(ends, time.Time.Compare) {
-				t.Errorf("with a renewal after %v, the terms end at %v; want early renewals that shorten none", renewsAfter, ends)
+			if len(ends) != 2 || ends[1].Before(ends[0]) {
+				t.Errorf("the terms end at %v, want the caller's and one that is no shorter", ends)
 			}
 		})
 	}
