@@ -83,6 +83,7 @@ func TestClusterAsOneNode(t *testing.T) {
 			runsUnguarded(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), "several servers")
 			runsUnguarded(t, defaultClient(t, c.Owner("unguarded").Addr), "")
 		})
+		t.Run("OnePrefix", func(t *testing.T) { onePrefixOnACluster(t, c) })
 		t.Run("OpenSlot", func(t *testing.T) { holdsOutlastAnOpenSlot(t, c) })
 		t.Run("MovesASlot", func(t *testing.T) { movesASlot(t, c) })
 		t.Run("MovesASlotAtonce", func(t *testing.T) { movesASlotAtonce(t, c) })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -168,7 +169,7 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 	}
 	var did *goredis.Cmd
 	_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
-		did = p.Do(ctx, command...)
+		did = p.Do(ctx, slices.Clone(command)...) // a hook may change it in place, and the caller repeats it
 		return nil
 	})
 	if err == nil && did.Val() == int64(1) {

@@ -69,7 +69,7 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 		return t.drawPlainly(ctx, key, floor)
 	}
 	keys := []string{sourceKey(key)}
-	text, err := sourceScript.Run(ctx, t.client, keys, int64(floor), counterLife.Milliseconds()).Text()
+	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), counterLife.Milliseconds()).Text()
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"):
 		token, err := t.drawPlainly(ctx, key, floor)

@@ -90,6 +90,7 @@ func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
 // Do sends commands in order, and returns when each has its reply or an error of its own.
 // When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
 // read any more. On the dedicated connection it gives the error of ctx to each command instead.
+// Commands that have their replies or errors may be sent again.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(cmds, nil)
@@ -139,7 +140,7 @@ func hasProvider(client goredis.UniversalClient) bool {
 func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	_, err := Await(ctx, c, func(ctx context.Context) (none struct{}, err error) {
 		defer c.flushIfSlow(cmds).Stop()
-		execute(ctx, c.Redis, cmds, false)
+		c.execute(ctx, cmds, false)
 		c.reloadSlots(cmds)
 		return none, nil
 	})

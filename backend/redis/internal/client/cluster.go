@@ -51,7 +51,7 @@ func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipeli
 			cmds[i] = unrepeated{cmd}
 		}
 	}
-	execute(ctx, c.Redis, cmds, pipelined)
+	c.execute(ctx, cmds, pipelined)
 	c.reloadSlots(cmds)
 }
 

@@ -121,6 +121,7 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	}
 	if len(cmds) == 1 && !pipelined {
 		_ = client.Process(ctx, cmds[0])
+		_ = cmds[0].Err() // waits for the reply, which an AsyncAutoPipeline does not
 		return
 	}
 	pipe := client.Pipeline()

@@ -1,0 +1,111 @@
+package redis_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// prefixHook is a hook that puts itself before the keys of commands and scripts. Like the hooks of programs,
+// it changes the arguments in place.
+type prefixHook string
+
+func (p prefixHook) rename(cmds ...goredis.Cmder) {
+	for _, cmd := range cmds {
+		var keys []any
+		switch args := cmd.Args(); cmd.Name() {
+		case "eval", "evalsha":
+			keys = args[3 : 3+args[2].(int)]
+		case "get", "set", "del", "delex", "delifeq", "pttl", "pexpire", "watch":
+			keys = args[1:2]
+		}
+		for i := range keys {
+			keys[i] = string(p) + keys[i].(string)
+		}
+	}
+}
+
+func (prefixHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (p prefixHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		p.rename(cmd)
+		return next(ctx, cmd)
+	}
+}
+
+func (p prefixHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		p.rename(cmds...)
+		return next(ctx, cmds)
+	}
+}
+
+// refusingHook is a hook that gives a server's error to a request instead of sending it. Add it after other hooks,
+// so that they see the request first.
+type refusingHook struct{ next atomic.Pointer[plannedError] }
+
+type plannedError struct{ command, reply string }
+
+func (r *plannedError) Error() string { return r.reply }
+func (*plannedError) RedisError()     {}
+
+// refuseNext makes the next request with a command of that name fail, with all of its pipeline.
+func (r *refusingHook) refuseNext(command, reply string) { r.next.Store(&plannedError{command, reply}) }
+
+// done reports whether that request has come.
+func (r *refusingHook) done() bool { return r.next.Load() == nil }
+
+func (r *refusingHook) refuse(cmds ...goredis.Cmder) error {
+	next := r.next.Load()
+	for _, cmd := range cmds {
+		if next != nil && cmd.Name() == next.command && r.next.CompareAndSwap(next, nil) {
+			for _, cmd := range cmds {
+				cmd.SetErr(next)
+			}
+			return next
+		}
+	}
+	return nil
+}
+
+func (*refusingHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (r *refusingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		if err := r.refuse(cmd); err != nil {
+			return err
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func (r *refusingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		if err := r.refuse(cmds...); err != nil {
+			return err
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// hookedRing returns a Ring of one server, whose shard has a prefixHook and a refusingHook. The Ring runs these
+// hooks again for each retry.
+func hookedRing(t *testing.T, s *redistest.Server) (*goredis.Ring, *refusingHook) {
+	refuser := new(refusingHook)
+	ring := goredis.NewRing(&goredis.RingOptions{
+		Addrs: map[string]string{"one": s.Addr}, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+		NewClient: func(o *goredis.Options) *goredis.Client {
+			shard := goredis.NewClient(o)
+			shard.AddHook(prefixHook("app:"))
+			shard.AddHook(refuser)
+			return shard
+		},
+	})
+	t.Cleanup(func() { ring.Close() })
+	return ring, refuser
+}

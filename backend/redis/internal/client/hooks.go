@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// execute sends commands through the whole client, and so through the program's hooks. Those may change
+// the arguments in place, for example to put a prefix before each key. Such a change must happen once,
+// however often a command is sent. So execute leaves the arguments as it found them, and a caller may
+// send the same commands again.
+func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
+	if c.owned { // it has no hooks
+		execute(ctx, c.Redis, cmds, pipelined)
+		return
+	}
+	defer restoreArgs(cmds, saveArgs(cmds))
+	execute(ctx, c.Redis, c.pinAll(cmds), pipelined)
+}
+
+// pinAll protects commands with keys where go-redis itself may run hooks again. The others keep their
+// types, which a cluster needs to combine the replies of its nodes.
+func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
+	if c.one != nil { // it retries below its hooks
+		return cmds
+	}
+	all := slices.Clone(cmds)
+	for i, cmd := range all {
+		if firstKey(cmd.Args()) != "" {
+			all[i] = pin(cmd)
+		}
+	}
+	return all
+}
+
+// saveArgs returns the arguments of all commands, one after another.
+func saveArgs(cmds []goredis.Cmder) []any {
+	n := 0
+	for _, cmd := range cmds {
+		n += len(cmd.Args())
+	}
+	saved := make([]any, 0, n)
+	for _, cmd := range cmds {
+		saved = append(saved, cmd.Args()...)
+	}
+	return saved
+}
+
+// restoreArgs writes only to commands that have changed, since a hook may still be logging the others.
+// All arguments of ours are comparable.
+func restoreArgs(cmds []goredis.Cmder, saved []any) {
+	for _, cmd := range cmds {
+		args := cmd.Args()
+		if !slices.Equal(args, saved[:len(args)]) {
+			copy(args, saved)
+		}
+		saved = saved[len(args):]
+	}
+}
