@@ -32,8 +32,8 @@ var (
 	ErrLockNotHeld = errors.New("redislock: lock not held")
 )
 
-// RedisClient is a client of go-redis 9, or anything else that runs scripts. Only waiters with a
-// Client or Ring are woken; they share one more connection for that.
+// RedisClient is a client of go-redis 9, or anything else that runs scripts. Waiters are woken if it is
+// a Client, its AutoPipeliner or a Ring, or embeds one of those. They share one more connection for that.
 type RedisClient interface {
 	goredis.Scripter
 }

@@ -110,7 +110,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		base := scripted{server: b.server, guard: g}
 		b.guard = g
 		b.protocol = base
-		if queues && b.server.Single() {
+		if queues && b.server.Below == client.Direct {
 			b.protocol = ticketQueue{base}
 		}
 		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox // so that a ticket has the same text in all queues

@@ -44,8 +44,10 @@ func TestReleaseWakesAWaiter(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		addrs := redistest.Addrs(redistest.Start(t, f, 2))
 		for kind, client := range map[string]goredis.UniversalClient{
-			"server": goredis.NewClient(&goredis.Options{Addr: addrs[0]}),
-			"ring":   goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": addrs[0], "b": addrs[1]}}),
+			"wrapper":      struct{ *goredis.Client }{redistest.NewClient(t, addrs[0])},
+			"AutoPipeline": must(redistest.NewClient(t, addrs[0]).AutoPipeline()),
+			"server":       goredis.NewClient(&goredis.Options{Addr: addrs[0]}),
+			"ring":         goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": addrs[0], "b": addrs[1]}}),
 		} {
 			t.Run(kind, func(t *testing.T) {
 				defer client.Close()
@@ -148,7 +150,7 @@ func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
 	})
 }
 
-// A cluster forwards each message to all nodes. A program's wrapper hides that its client leads to a cluster.
+// A cluster forwards each message to all nodes. A wrapper or an AutoPipeliner may lead to one too.
 func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 	t.Parallel()
 	type wrapper struct{ goredis.UniversalClient }
@@ -159,7 +161,7 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 		primaries := redistest.StartCluster(t, f, 3, 0).Masters
 		cluster := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(primaries)})
 		defer cluster.Close()
-		for _, client := range []goredis.UniversalClient{cluster, wrapper{cluster}} {
+		for _, client := range []goredis.UniversalClient{cluster, wrapper{cluster}, must(cluster.AutoPipeline())} {
 			for name, p := range map[string]process{
 				"redsync":   withMutex(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
 				"redislock": withObtain(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: randomPause{}}),

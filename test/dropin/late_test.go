@@ -12,8 +12,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// polling is a client of a type that the adapter does not know, so it makes no early tries.
-type polling struct{ *goredis.Client }
+// polling hides its client in an unexported field, so the adapter makes no early tries.
+type polling struct{ hidden }
+
+type hidden interface{ goredis.UniversalClient }
 
 // lockBehindProxy keeps back the first request of a Lock that contains match. Another holds the key for the
 // first try. After that try the key is freed, and afterFirstTry gets the function that delivers the request.

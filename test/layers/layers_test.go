@@ -123,7 +123,7 @@ var commonLibraries = []string{"golang.org/x/sync", "github.com/cenkalti/backoff
 // confinedLibraries has the only folders that may link each other library of the root module. So a
 // program gets no client that it does not use, and an adapter does not import its framework.
 var confinedLibraries = map[string][]string{
-	"github.com/redis/go-redis/v9":      {"backend/redis", "internal/wake", "adapters/redsync", "adapters/redislock", "adapters/internal/plainlock"},
+	"github.com/redis/go-redis/v9":      {"backend/redis", "internal/redisclient", "internal/wake", "adapters/redsync", "adapters/redislock", "adapters/internal/plainlock"},
 	"go.opentelemetry.io/otel":          {"telemetry"},
 	"go.uber.org/goleak":                {"conformance"},
 	"github.com/anishathalye/porcupine": {"conformance"},

@@ -7,6 +7,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/distmutex/distmutex/internal/redisclient"
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
@@ -61,13 +62,17 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 // subscribe does that, since any other may lead to a cluster.
 func Announces(server goredis.Scripter, key string) bool { return subscribable(server, key) != nil }
 
-// subscribable returns the client that hears of the releases of key, or nil. It accepts only the
-// types of go-redis: a program's mock or wrapper does not expect calls that the original never made.
-// It leaves out a cluster, which forwards each message to all nodes.
+// subscribable returns the client that hears of the releases of key, or nil. That is always a client
+// of go-redis, and never the program's mock or wrapper, which does not expect calls that the original never
+// made. It leaves out a cluster, which forwards each message to all nodes.
 func subscribable(server goredis.Scripter, key string) goredis.UniversalClient {
-	switch c := server.(type) {
+	switch c := redisclient.Below(server).(type) {
 	case *goredis.Client:
 		return c
+	case *goredis.AutoPipeliner:
+		if _, single := redisclient.Address(c); single {
+			return c
+		}
 	case *goredis.Ring: // its servers don't forward messages to each other
 		if shard, err := c.GetShardClientForKey(key); err == nil {
 			return shard

@@ -21,12 +21,16 @@ type Client struct {
 	Topology Topology
 	Wrapped  bool // New got another type around the client of go-redis
 
+	// Below is the topology of the client of go-redis that Redis is or wraps. It says only how waiters
+	// queue and where they subscribe. Requests go through the wrapper, which may change or redirect them.
+	Below Topology
+
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
-	// At most one of these is Redis, and the others are nil.
-	one     *goredis.Client
-	cluster *goredis.ClusterClient
-	ring    *goredis.Ring
+	// At most one of these is set.
+	one     *goredis.Client        // is Redis
+	cluster *goredis.ClusterClient // is Redis, or below it
+	ring    *goredis.Ring          // is Redis, or below it
 
 	only      *Node      // nil unless there is one primary
 	pipelines *pipeliner // of that node

@@ -52,11 +52,19 @@ const maxShards = 2048
 // Route returns the node that has a key, as far as the client knows, and never blocks. It returns
 // nil for an Opaque client, for a cluster before its first reply, and for a Ring that is down.
 func (c *Client) Route(key string) *Node {
+	if c.Topology == Opaque {
+		return nil
+	}
+	return c.routeBelow(key)
+}
+
+// routeBelow is Route, but also finds the shards of a wrapped cluster or Ring.
+func (c *Client) routeBelow(key string) *Node {
 	var server *goredis.Client
 	switch {
-	case c.Topology == Cluster && c.accepted.Load(): // until then, go-redis may have to fetch the slots
+	case c.Below == Cluster && c.accepted.Load(): // until then, go-redis may have to fetch the slots
 		server, _ = c.cluster.MasterForKey(context.Background(), key)
-	case c.Topology == Ring:
+	case c.Below == Ring:
 		server, _ = c.ring.GetShardClientForKey(key)
 	}
 	if server == nil {
@@ -119,9 +127,9 @@ func firstKey(args []any) (key string) {
 // Subscriber returns the subscriber at a key's primary, where PUBLISH counts it. That is all, the
 // subscriber of the whole client, or for a shard one with the same settings.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
-	n := c.Route(key)
+	n := c.routeBelow(key)
 	switch {
-	case n == nil && c.Topology == Ring:
+	case n == nil && c.Below == Ring:
 		return nil, errRingDown // its Subscribe would panic
 	case n == c.only:
 		return all, nil

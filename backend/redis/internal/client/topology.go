@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/redisclient"
 )
 
 // Topology says how a go-redis client finds the server of a key. Exclusion must not depend on it:
@@ -37,26 +39,51 @@ func (c *Client) classify(client goredis.UniversalClient) {
 		c.classify(r.Client)
 		c.Name = r.name
 		c.Wrapped = true
+		return
 	case *goredis.Client:
 		c.one = r
 		c.Name = r.Options().Addr
-		c.Topology = Direct
-		if c.Name == failoverAddr {
-			c.Topology = Sentinels
-		}
 	case *goredis.ClusterClient:
-		c.cluster = r
 		c.Name = strings.Join(r.Options().Addrs, ",")
-		c.Topology = Cluster
-		c.NoteCluster()
 	case *goredis.Ring:
-		c.ring = r
 		c.Name = strings.Join(slices.Sorted(maps.Values(r.Options().Addrs)), ",")
-		c.Topology = Ring
 	default:
 		c.Name = "redis"
 		c.Wrapped = true
 	}
+	c.classifyBelow(redisclient.Below(client))
+	if !c.Wrapped {
+		c.Topology = c.Below
+	}
+}
+
+// classifyBelow sets what the client of go-redis tells that c.Redis is or wraps.
+func (c *Client) classifyBelow(client goredis.UniversalClient) {
+	switch r := client.(type) {
+	case *goredis.Client:
+		c.Below = topologyAt(r.Options().Addr)
+	case *goredis.ClusterClient:
+		c.cluster = r
+		c.Below = Cluster
+		c.NoteCluster()
+	case *goredis.Ring:
+		c.ring = r
+		c.Below = Ring
+	case *goredis.AutoPipeliner:
+		if addr, single := redisclient.Address(r); single {
+			c.Below = topologyAt(addr)
+		} else {
+			c.NoteCluster() // whose nodes it does not show
+		}
+	}
+}
+
+// topologyAt returns the topology of a *goredis.Client with that address.
+func topologyAt(addr string) Topology {
+	if addr == failoverAddr {
+		return Sentinels
+	}
+	return Direct
 }
 
 // Single reports whether there is one address, which is the Name.
