@@ -62,7 +62,7 @@ func (s *server) declareNew(ctx context.Context) error {
 		return err
 	}
 	defer s.Done()
-	infos, err := s.primaryInfos(ctx) // first, so that a restart from here on is not declared new
+	infos, err := s.primaryInfos(ctx, "all") // first, so that a restart from here on is not declared new
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,9 @@ func (s *server) declareNew(ctx context.Context) error {
 		if err := s.checkReplicas(info.OnlineReplicas(), info.InCluster()); err != nil {
 			return err
 		}
-		fmt.Fprintln(&lines, s.tenureName(info.Field("master_replid")), 0)
+		name := s.tenureName(info.Field("master_replid"))
+		fmt.Fprintln(&lines, name+"/elections", info.Calls("replicaof")+info.Calls("slaveof"))
+		fmt.Fprintln(&lines, name, 0)
 	}
 	if err := s.awaitPrimaries(ctx, checkEmpty); err != nil {
 		return err
@@ -95,11 +97,11 @@ func checkEmpty(ctx context.Context, primary goredis.Cmdable) error {
 }
 
 // primaryInfos returns each primary's reply to INFO.
-func (s *server) primaryInfos(ctx context.Context) ([]guard.Info, error) {
+func (s *server) primaryInfos(ctx context.Context, sections ...string) ([]guard.Info, error) {
 	var mu sync.Mutex
 	var infos []guard.Info
 	err := s.awaitPrimaries(ctx, func(ctx context.Context, primary goredis.Cmdable) error {
-		text, err := primary.Info(ctx).Result()
+		text, err := primary.Info(ctx, sections...).Result()
 		mu.Lock()
 		defer mu.Unlock()
 		infos = append(infos, guard.Info(text))

@@ -1,9 +1,13 @@
 package redis
 
 // This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. Its
-// replication ID identifies it, since each restart and promotion changes that. A script that can begin
-// a hold runs only in a tenure that the client knows to be older than the quarantine. The script itself
-// compares the ID, so no retry or redirection can come between the check and the grant.
+// replication ID identifies it, since each restart and promotion changes that, together with its count
+// of elections. A primary that was replaced while it was frozen, and is then elected again, keeps its ID
+// although it has missed another's tenure. But it counts the REPLICAOF NO ONE by which it is elected.
+//
+// A script that can begin a hold runs only in a tenure that the client knows to be older than the
+// quarantine. The script itself compares the tenure, so no retry or redirection can come between the
+// check and the grant.
 
 import (
 	"context"
@@ -25,16 +29,20 @@ var tenuresKey = sidePrefix("tenures")
 // tenure is what lua/lib/tenure.lua says of a primary.
 type tenure struct {
 	id        string
+	elections int
 	minAge    time.Duration // by its uptime
 	replicas  int
 	inCluster bool
 }
 
+// String returns the form in which lua/lib/tenure.lua compares tenures.
+func (t tenure) String() string { return fmt.Sprintf("%s %d", t.id, t.elections) }
+
 func isOtherTenure(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "TENURE ") }
 
 func parseTenure(refusal error) (t tenure, err error) {
 	var uptime uint32
-	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &uptime, &t.replicas, &t.inCluster); err != nil {
+	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %d %t", &t.id, &t.elections, &uptime, &t.replicas, &t.inCluster); err != nil {
 		return t, fmt.Errorf("%w: a malformed description of the primary", errReply)
 	}
 	t.minAge = (time.Duration(uptime) - 1) * time.Second // the uptime is a difference of whole seconds
@@ -65,20 +73,20 @@ func (s *server) runInTenure(ctx context.Context, script script, keys []string, 
 		if err := s.checkAge(ctx, t); err != nil {
 			return reply{}, err
 		}
-		trusted = t.id
+		trusted = t.String()
 		if node := s.Route(keys[0]); node != nil {
-			node.Tenure.Store(&t.id)
+			node.Tenure.Store(new(trusted))
 		}
 	}
 	return reply{}, guard.ErrUnsettled
 }
 
-// trustedTenure returns the ID that a key's primary is likely to have, among those whose quarantine is
-// over, or "". An ID is never used again, so a wrong guess only costs requests.
+// trustedTenure returns the tenure that a key's primary is likely to be in, among those whose quarantine
+// is over, or "". A wrong guess only costs requests.
 func (s *server) trustedTenure(key string) string {
 	if node := s.Route(key); node != nil {
-		if id := node.Tenure.Load(); id != nil {
-			return *id
+		if trusted := node.Tenure.Load(); trusted != nil {
+			return *trusted
 		}
 	}
 	return ""
@@ -93,7 +101,7 @@ func (s *server) checkAge(ctx context.Context, t tenure) error {
 	if s.replicas > 0 {
 		t.minAge = 0 // the uptime does not say since when it has them
 	}
-	recorded, err := s.runScript(ctx, tenureAgeScript, []string{tenuresKey}, &secret{}, s.tenureName(t.id))
+	recorded, err := s.runScript(ctx, tenureAgeScript, []string{tenuresKey}, &secret{}, s.tenureName(t.id), t.elections)
 	if err != nil {
 		return explainTenuresKey(err)
 	}
@@ -102,7 +110,7 @@ func (s *server) checkAge(ctx context.Context, t tenure) error {
 		return nil
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
-	s.quarantine.noteAside(t.id, why)
+	s.quarantine.noteAside(t.String(), why)
 	return why
 }
 

@@ -73,6 +73,46 @@ func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
 	})
 }
 
+// Sentinels may elect a primary that they replaced while it was frozen. It keeps its replication ID.
+func TestPrimaryThatIsElectedAgainIsQuarantined(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		for _, command := range []string{"slaveof", "replicaof"} {
+			used, idle := start(t, f, 1)[0], start(t, f, 1)[0]
+			b := openNew(t, urlOf(used)+long)
+			held := acquire(t, b, lease(b, "k"))
+			do(t, used, command, "no", "one")
+			for verb, err := range attempts(t, b, held) {
+				wantQuarantine(t, verb, err)
+			}
+			check(t, b.Renew(t.Context(), held))
+			wantQuarantine(t, "Acquire of a later client", try(t, open(t, urlOf(used)+long), "later"))
+
+			b = openNew(t, urlOf(idle)+long)
+			do(t, idle, command, "no", "one")
+			wantQuarantine(t, "the first Acquire after DeclareNew", try(t, b, "k"))
+		}
+	})
+}
+
+func TestOnlyANewElectionBeginsAQuarantine(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 1)[0]
+		promote(t, s)
+		b := openNew(t, urlOf(s)+long)
+		check(t, try(t, b, "after DeclareNew"))
+
+		endQuarantine(t, s) // as an earlier release records a tenure, without its elections
+		b = open(t, urlOf(s)+long)
+		check(t, try(t, b, "after an upgrade"))
+
+		do(t, s, "config", "resetstat")
+		check(t, try(t, b, "after the count was reset"))
+
+		promote(t, s) // the count is what it was at first
+		wantQuarantine(t, "Acquire", try(t, b, "after an election"))
+	})
+}
+
 func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		s := start(t, f, 1)[0]

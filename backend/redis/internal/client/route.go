@@ -16,7 +16,7 @@ type Node struct {
 	Native    atomic.Pointer[NativeDelete] // nil: not known
 	Detecting atomic.Bool                  // a request that finds out is in progress
 
-	Tenure atomic.Pointer[string] // the last replication ID here whose quarantine was over
+	Tenure atomic.Pointer[string] // the last tenure here whose quarantine was over
 
 	pipelines  *pipeliner
 	subscriber *wake.Subscriber          // of a shard; nil until it is needed; under shards.mu

@@ -28,6 +28,12 @@ func (i Info) Field(name string) string {
 	return ""
 }
 
+// Calls returns how often the server has run a command, by the section commandstats.
+func (i Info) Calls(command string) (n int) {
+	_, _ = fmt.Sscanf(i.Field("cmdstat_"+command), "calls=%d", &n) // a command that never ran has no line
+	return n
+}
+
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 

@@ -1,16 +1,22 @@
 -- Begins a script that may grant a lock, for a client with Options.Quarantine. See tenure.go.
 --
--- The last of ARGV is a replication ID whose quarantine is over, or empty. A primary with another ID
--- changes nothing, and returns the error
+-- The last of ARGV is a tenure whose quarantine is over, as "id elections", or empty. A primary in
+-- another tenure changes nothing, and returns the error
 --
---   TENURE id seconds replicas cluster
+--   TENURE id elections seconds replicas cluster
 --
---   seconds   its uptime if it has been a primary all the time, else 0
---   replicas  how many are online
---   cluster   1 on a node of a cluster, else 0
+--   id         its replication ID
+--   elections  how often it has run REPLICAOF, or SLAVEOF as sentinels call it
+--   seconds    its uptime if it has been a primary all the time, else 0
+--   replicas   how many are online
+--   cluster    1 on a node of a cluster, else 0
 do
   local function has(text, part)
     return string.find(text, part, 1, true)
+  end
+  local function after(text, label, pattern) -- or 0
+    local _, last = has(text, label)
+    return last and string.match(text, pattern, last + 1) or 0
   end
   local info = redis.pcall('INFO', 'replication')
   if type(info) ~= 'string' or not has(info, 'master_replid:') then
@@ -19,7 +25,10 @@ do
   if not has(info, 'role:master') then -- a replica shows the ID of its primary
     return redis.error_reply('READONLY this server is a replica')
   end
-  if not has(info, 'master_replid:' .. ARGV[#ARGV] .. '\r') then
+  local commands = redis.call('INFO', 'commandstats')
+  local elections = after(commands, 'cmdstat_replicaof:calls=', '^%d+') + after(commands, 'cmdstat_slaveof:calls=', '^%d+')
+  local tenure = after(info, 'master_replid:', '^%x*') .. ' ' .. elections
+  if tenure ~= ARGV[#ARGV] then
     local memory = redis.call('INFO', 'memory')
     if string.find(memory, '\nmaxmemory:[1-9]') and not has(memory, 'maxmemory_policy:noeviction') then
       return redis.error_reply('ERR a quarantine does not notice evicted locks: set maxmemory-policy noeviction')
@@ -27,16 +36,13 @@ do
     local cluster = has(redis.call('INFO', 'cluster'), 'cluster_enabled:1')
 
     -- A promotion sets the second offset. But if the server had no copy yet, its first replica erases
-    -- that. Only the count of commands shows the promotion then, and in a cluster nothing does.
-    local commands = redis.call('INFO', 'commandstats')
-    local mayBePromoted = not has(info, 'second_repl_offset:-1')
-      or has(commands, 'cmdstat_replicaof') or has(commands, 'cmdstat_slaveof')
+    -- that. Only the count of elections shows the promotion then, and in a cluster nothing does.
+    local mayBePromoted = not has(info, 'second_repl_offset:-1') or elections > 0
       or cluster and has(info, 'repl_backlog_active:1')
     local seconds = not mayBePromoted and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)') or 0
 
-    local id = string.match(info, 'master_replid:(%x*)')
     local _, replicas = string.gsub(info, 'state=online', '')
-    return redis.error_reply(table.concat({'TENURE', id, seconds, replicas, cluster and 1 or 0}, ' '))
+    return redis.error_reply(table.concat({'TENURE', tenure, seconds, replicas, cluster and 1 or 0}, ' '))
   end
 end
 
