@@ -2,7 +2,8 @@
  * One key on a primary and its replicas, with two clients. README.md maps each step to the code.
  *
  * Any replica may be promoted at any moment, however stale it is, and the old primary goes on until it
- * is told to follow. Each request may reach any primary. Attempts, promotions and restarts have no bound.
+ * is told to follow, or is elected again. Meanwhile it is frozen; with TWO_PRIMARIES, each request may reach
+ * any primary. Attempts, promotions and restarts have no bound.
  */
 
 #ifndef SERVERS
@@ -55,7 +56,7 @@ typedef Client {
 Server server[SERVERS];
 Client client[2];
 
-byte newest;      /* the server that was promoted last */
+byte newest;      /* the server that was promoted or elected last */
 byte lastStored;  /* the set of servers whose counter has the last hold's token */
 byte lastAhead;   /* the ticks until every clock has passed that token */
 byte i, j;        /* for loops; zero between steps */
@@ -79,9 +80,15 @@ bool exclusion = true, tokensRise = true, noHoldAfterPromotion = true;
 #define IS_PRIMARY(k) (server[k].leader == k)
 #define FOLLOWS(r, k) (r < SERVERS && r != k && server[r % SERVERS].leader == k && !server[r % SERVERS].unlinked)
 #define LINKED(k)     (FOLLOWS(0, k) + FOLLOWS(1, k) + FOLLOWS(2, k) + FOLLOWS(3, k))
-#define WRITABLE      (IS_PRIMARY(s) && (LINKED(s) >= MIN_REPLICAS || here.lag))
+#define WRITABLE      (IS_PRIMARY(s) && AWAKE && (LINKED(s) >= MIN_REPLICAS || here.lag))
 #define QUARANTINED   (here.unmet || here.quarantine)
 #define IDLE          (!me.valid && !me.waiting)
+
+#ifdef TWO_PRIMARIES
+#define AWAKE true
+#else
+#define AWAKE (s == newest)
+#endif
 
 /* How many replicas have to confirm the client's request. */
 #if defined(WAIT_IF_LINKED)
@@ -211,11 +218,8 @@ inline replicate() {
 	fi
 }
 
-/* A change of role, or a restart, ends the connections of server n, and with them each WAIT. */
-inline setLeader(n, next) {
-	for (i : 0 .. SERVERS - 1) {
-		server[i].unlinked = server[i].unlinked || server[i].leader == n
-	}
+/* The connections of clients to server n end, and with them each WAIT. */
+inline disconnectClients(n) {
 	for (i : 0 .. 1) {
 		if
 		:: client[i].waiting && client[i].primary == n && client[i].valid -> dropRequest(i)
@@ -223,6 +227,14 @@ inline setLeader(n, next) {
 		:: else
 		fi
 	}
+}
+
+/* A change of role, or a restart, ends all connections of server n. */
+inline setLeader(n, next) {
+	for (i : 0 .. SERVERS - 1) {
+		server[i].unlinked = server[i].unlinked || server[i].leader == n
+	}
+	disconnectClients(n);
 	server[n].leader = next;
 	server[n].unlinked = !IS_PRIMARY(n);
 	server[n].unmet = IS_PRIMARY(n);
@@ -232,12 +244,25 @@ inline setLeader(n, next) {
 
 inline promote() {
 	printf("server %d is promoted\n", s);
-#ifndef TWO_PRIMARIES
-	setLeader(newest, s);
-#endif
 	setLeader(s, s);
 #ifdef PROMOTION_UNNOTICED
 	here.unmet = false;
+#endif
+	newest = s
+}
+
+/*
+ * A replaced primary that was never told to follow keeps its replication ID, its data and its replicas.
+ * Sentinels send it REPLICAOF NO ONE and CLIENT KILL in one transaction.
+ */
+inline electAgain() {
+	printf("server %d is elected again\n", s);
+#ifndef ELECTION_KEEPS_CLIENTS
+	disconnectClients(s);
+#endif
+#ifndef ELECTION_UNNOTICED
+	here.unmet = true;
+	here.quarantine = 0;
 #endif
 	newest = s
 }
@@ -304,6 +329,7 @@ active [2 * SERVERS] proctype steps() {
 
 	SERVER_STEP(!IS_PRIMARY(s) && IS_PRIMARY(here.leader), replicate())
 	SERVER_STEP(!IS_PRIMARY(s), promote())
+	SERVER_STEP(IS_PRIMARY(s) && s != newest, electAgain())
 	FOLLOW_STEP(0)
 	FOLLOW_STEP(1)
 	FOLLOW_STEP(2)

@@ -115,6 +115,7 @@ var settings = []setting{
 		{"restarts from older files", "OLDER_FILES", none},
 		{"a promoted server goes by its uptime", "PROMOTION_UNNOTICED IGNORE_TOKENS", exclusion},
 		{"a hand-over counts as a grant", "HAND_OVER_COUNTS IGNORE_TOKENS", exclusion},
+		{"limit: a replaced primary returns without REPLICAOF NO ONE", "ELECTION_UNNOTICED IGNORE_TOKENS", exclusion},
 		{"limit: two primaries", "TWO_PRIMARIES IGNORE_TOKENS", exclusion},
 	}},
 	{"failover with min-replicas-to-write", "failover.pml", "TWO_PRIMARIES MIN_REPLICAS=1", []variant{
@@ -129,8 +130,10 @@ var settings = []setting{
 		{"grants do not wait", "GRANTS_DONT_WAIT IGNORE_TOKENS", exclusion},
 		{"renewals do not wait", "RENEWALS_DONT_WAIT IGNORE_TOKENS", exclusion},
 		{"a primary without replicas does not wait", "WAIT_IF_LINKED IGNORE_TOKENS", exclusion},
+		{"a second election is not noticed", "ELECTION_UNNOTICED IGNORE_TOKENS", exclusion},
 		{"a promoted server can grant", "CHECK_RECOVERY", noHoldAfterPromotion},
 		{"limit: half of the servers confirm", "SERVERS=4 NO_RESTARTS IGNORE_TOKENS", exclusion},
+		{"limit: a second election without CLIENT KILL", "ELECTION_KEEPS_CLIENTS IGNORE_TOKENS", exclusion},
 		{"limit: a replica goes back to a replaced primary", "GOES_BACK IGNORE_TOKENS", exclusion},
 	}},
 }
