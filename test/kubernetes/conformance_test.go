@@ -25,7 +25,7 @@ func testConformance(t *testing.T, c cluster) {
 	lists := c.NewNamespace(t, "lists") // List reads every Lease, and the other cases leave many
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		namespace := c.Namespace
-		if strings.Contains(t.Name(), "/list/") {
+		if strings.Contains(t.Name(), "/list") {
 			namespace = lists
 		}
 		config := rest.CopyConfig(namespace.Config)

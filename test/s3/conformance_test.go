@@ -30,7 +30,7 @@ func TestConformance(t *testing.T) {
 		})
 		// One machine answers, so there is no skew, which would only prolong the cases.
 		o := &s3.Options{Timeout: 10 * time.Second, Skew: time.Nanosecond}
-		if strings.Contains(t.Name(), "/list/") { // List may read every object, and the other cases leave many
+		if strings.Contains(t.Name(), "/list") { // List may read every object, and the other cases leave many
 			o.Prefix = "lists"
 		}
 		b := open(t, client, o)

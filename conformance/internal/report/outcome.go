@@ -86,8 +86,9 @@ type Observations struct {
 	HandOver   time.Duration // from a Release to the waiter's grant, if measured
 	Progress   *LoadFigures
 	Term, Park time.Duration // the longest that were seen to last
-	TwoClients bool          // the case had a second client of the store
-	LostKey    string        // what a Release tells of a key that the store has lost
+	Size       Size
+	TwoClients bool   // the case had a second client of the store
+	LostKey    string // what a Release tells of a key that the store has lost
 }
 
 // as returns the outcome of a case for a law, or nil if it has none. A case that saw another law

@@ -83,6 +83,7 @@ func (r *Report) origin(b *strings.Builder) {
 		{"tested", r.Began.UTC().Format(time.DateOnly) + ", with terms of " + r.Term + " that may end " + late},
 		{"clients", r.clients()},
 		{"longest", r.longest()},
+		{"size", r.Size.String()},
 		{"lost key", cmp.Or(r.LostKey, saysNotChecked)},
 		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
 		{"hand-over", handOver},

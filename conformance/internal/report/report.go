@@ -50,6 +50,7 @@ type Report struct {
 	LostKey     string  `json:"lost_key"`     // what a Release tells of it; empty: not checked
 
 	TwoClients bool `json:"two_clients"` // false: one client played all parts
+	Size       Size `json:"size"`
 
 	Progress []LoadFigures `json:"progress,omitempty"`
 
@@ -124,6 +125,7 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 		r.LongestTerm = max(r.LongestTerm, o.Seen.Term.Seconds())
 		r.LongestPark = max(r.LongestPark, o.Seen.Park.Seconds())
 		r.LostKey = cmp.Or(r.LostKey, o.Seen.LostKey)
+		r.Size.add(o.Seen.Size)
 		r.TwoClients = r.TwoClients || o.Seen.TwoClients
 		if o.Seen.Progress != nil {
 			r.Progress = append(r.Progress, *o.Seen.Progress)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"strconv"
@@ -27,6 +28,7 @@ type mistake string
 type casServer struct {
 	mu      sync.Mutex
 	rows    map[string]cas.Entry
+	halfway map[string]cas.Entry // what reads see of the records that are being written
 	ahead   time.Duration
 	latency time.Duration // added to each request
 	started time.Time
@@ -97,6 +99,8 @@ func (s *casStore) name(key string) string {
 	switch s.mistake {
 	case "ignores the case of keys":
 		return strings.ToLower(key)
+	case "names records by CRC-32":
+		return strconv.Itoa(int(crc32.ChecksumIEEE([]byte(key))))
 	case "cuts keys":
 		return key[:min(len(key), 255)]
 	case "takes keys for UTF-8":
@@ -107,6 +111,9 @@ func (s *casStore) name(key string) string {
 
 func (s *casStore) entry(key string) cas.Entry {
 	e := s.rows[s.name(key)]
+	if half, ok := s.halfway[key]; ok {
+		e = half
+	}
 	now := time.Now().Add(s.ahead)
 	if s.mistake == "lets records expire" && now.Sub(s.started) > time.Hour {
 		e = cas.Entry{}
@@ -204,12 +211,16 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 			if old := s.rows[key].Data; s.mistake == "keeps the end of a longer record" && len(old) > len(data) {
 				data = slices.Concat(data, old[len(data):])
 			}
+			if n, _ := strconv.Atoi(version); s.mistake == "has 4096 versions" {
+				next = strconv.Itoa(n%4096 + 1)
+			}
 			s.rows[key] = cas.Entry{Data: data, Version: next}
 			if s.mistake == "caches its own writes" {
 				s.cache["written "+key] = s.rows[key]
 			}
 		}
 	}
+	defer s.beginWrite(key, version, data)()
 	if s.mistake == "holds a mutex during Scan" { // a bubble allows no sleep under a mutex
 		s.with(write)
 	} else if err := s.send(ctx, "Swap", write); err != nil {
@@ -224,6 +235,33 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		return version, nil
 	}
 	return next, nil
+}
+
+// beginWrite takes the first step of a Swap whose mistake is to need two. Others see that step for
+// a moment. The Swap calls end when it has written.
+func (s *casStore) beginWrite(key, version string, data []byte) (end func()) {
+	var old, halfway cas.Entry
+	s.with(func() { old = s.rows[key] })
+	switch matches := old.Version == version; {
+	case s.mistake == "empties a record before it writes" && matches:
+	case s.mistake == "writes the version before the data" && matches:
+		halfway = cas.Entry{Data: old.Data, Version: rand.Text()}
+	case s.mistake == "writes before it compares" && !matches:
+		halfway = cas.Entry{Data: data, Version: old.Version}
+	case s.mistake == "rewrites one file of all keys" && matches:
+		var file map[string]cas.Entry
+		s.with(func() { file = maps.Clone(s.rows) })
+		return func() {
+			s.with(func() {
+				file[key] = s.rows[key]
+				s.rows = file
+			})
+		}
+	default:
+		return func() {}
+	}
+	s.with(func() { s.halfway[key] = halfway })
+	return func() { s.with(func() { delete(s.halfway, key) }) }
 }
 
 func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
@@ -444,7 +482,7 @@ func casHarness(m mistake) suite.Harness {
 	return suite.Harness{
 		Around: synctest.Test, Wakes: true,
 		New: func(t testing.TB) backend.Backend {
-			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
+			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), halfway: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
 		},
 		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).casServer) },
 		Faults: suite.Faults{

@@ -128,6 +128,9 @@ func (s *store) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 			if s.defect.countsFromOne {
 				next = e.token + 1
 			}
+			if next > backend.MaxToken {
+				return errNoToken
+			}
 			if s.defect.clockTokens {
 				next = backend.Token(now.UnixMicro())
 			}

@@ -161,6 +161,9 @@ func (b *twoStep) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		switch r.owner {
 		case "":
 			r.owner = want.Owner
+			if r.token == backend.MaxToken {
+				return false, errNoToken
+			}
 			r.token++
 		case want.Owner:
 		default:

@@ -24,6 +24,9 @@ var storeMistakes = map[string][]mistake{
 	"store/atomic":        {"compares before it writes"},
 	"store/versions":      {"counts versions from one"},
 	"store/keys":          {"ignores the case of keys", "cuts keys", "takes keys for UTF-8"},
+	"store/busy-get":      {"empties a record before it writes", "writes the version before the data", "writes before it compares", "rewrites one file of all keys"},
+	"store/busy-scan":     {"empties a record before it writes", "writes the version before the data"},
+	"store/many-writes":   {"has 4096 versions"},
 	"store/records":       {"cuts records", "has three bytes for a character"},
 	"store/foreign":       {"takes its own holders for foreign"},
 	"store/clock-bounds":  {"forgets the tick of its clock", "forgets Latest", "has a clock only with a record"},
@@ -82,6 +85,12 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
 			}
 		}
+	}
+}
+
+func TestStoreThatHashesKeysFails(t *testing.T) {
+	if r := record(t, casHarness("names records by CRC-32"), "keys/collisions"); !strings.Contains(r.String(), "These keys collide under CRC-32") {
+		t.Errorf("it does not name the hash\n%s", r)
 	}
 }
 

@@ -172,13 +172,14 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
 			"KEPT          1 exclusion        No two holds of one key overlap",
-			"15 of 21 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
+			"18 of 24 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
 			"ELSEWHERE     6 loss in time",
 			"package mutex keeps it, over any backend",
 			"with Harness.Progress the report has figures",
 			"longest      terms checked up to 24h, parks checked up to 744h",
+			" keys held at once, ", " holds of one key, ", " renewals of one lease, ", " reads during writes, the largest token\n",
 			"lost key     told at its Release",
 			" 0 broken, ",
 		}},
@@ -190,7 +191,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"NOT OFFERED  16 sharing",
 			"NOT OFFERED  11 sick minority",
 			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 58 not offered, 2 not applicable; ",
+			"0 broken, 0 not checked, 60 not offered, 2 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
@@ -245,7 +246,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 15 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 17 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
 	} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)

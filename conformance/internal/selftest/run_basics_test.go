@@ -2,7 +2,6 @@ package selftest_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -56,7 +55,7 @@ func (b *hasty) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 	err := b.update(ctx, "acquire", want, func(r *hastyRecord) error {
 		switch {
 		case r.owner == "" && r.token == backend.MaxToken:
-			return errors.New("no token is left")
+			return errNoToken
 		case r.owner == "":
 			r.owner = want.Owner
 			r.token++

@@ -13,6 +13,7 @@ import (
 var keysChecks = []check{
 	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
 	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
+	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", 0, keysCollisions},
 }
 
 func keysAnyBytes(t *trial) {
@@ -60,6 +61,24 @@ func keysApart(t *trial) {
 			held = renewed
 		}
 		judge("Release", held, t.tryRelease(t.b, held))
+	}
+}
+
+func keysCollisions(t *trial) {
+	for c := range asFarAsTimeAllows(t, oddkeys.Collisions(t.key)) {
+		t.key = c.A
+		held := t.acquire(t.b, t.lease(long))
+		t.key = c.B
+		other, err := t.trySoon(t.b, c.B)
+		switch {
+		case errors.Is(err, backend.ErrHeld):
+			t.Fatalf("%q is refused while %q is held. These keys collide under %s", c.B, c.A, c.Hash)
+		case err != nil:
+			t.Fatalf("Acquire of %q while %q is held: %v, want a grant", c.B, c.A, err)
+		}
+		t.release(t.b, held)
+		t.release(t.b, other)
+		t.allReleased()
 	}
 }
 

@@ -5,10 +5,12 @@ import (
 	"strings"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
 var ownersChecks = []check{
 	{"owners/whole", 3, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", 0, ownersWhole},
+	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", 0, ownersCollisions},
 }
 
 func ownersWhole(t *trial) {
@@ -19,6 +21,13 @@ func ownersWhole(t *trial) {
 			unlike(t, alike[0], alike[i])
 			unlike(t, alike[i], alike[0])
 		}
+	}
+}
+
+func ownersCollisions(t *trial) {
+	for c := range asFarAsTimeAllows(t, oddkeys.KnownCollisions("#")) {
+		unlike(t, c.A, c.B)
+		t.allReleased()
 	}
 }
 

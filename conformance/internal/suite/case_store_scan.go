@@ -65,10 +65,18 @@ func (t *storeTrial) pages(q cas.PageQuery, visit func(map[string]cas.Entry) err
 	}
 }
 
-// collect returns the records with a prefix. Without a prefix it keeps only the trial's, and
-// overlooks the damaged records of a store that others use too.
+// collect returns the records with a prefix.
 func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 	t.Helper()
+	found, err := t.tryCollect(e, prefix)
+	if err != nil && !errors.Is(err, cas.ErrBadRecord) { // a store that others use too may have damaged records
+		t.Fatalf("%s of the prefix %s: %v", e.name, t.named(prefix), err)
+	}
+	return found
+}
+
+// tryCollect reads the records with a prefix. Without a prefix it keeps only the trial's.
+func (t *storeTrial) tryCollect(e enumerator, prefix string) (map[string]cas.Entry, error) {
 	found := make(map[string]cas.Entry)
 	_, err := t.request(func() error {
 		return e.read(prefix, func(some map[string]cas.Entry) error {
@@ -80,10 +88,7 @@ func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 			return nil
 		})
 	})
-	if err != nil && !errors.Is(err, cas.ErrBadRecord) {
-		t.Fatalf("%s of the prefix %s: %v", e.name, t.named(prefix), err)
-	}
-	return found
+	return found, err
 }
 
 func storeScanPrefix(t *storeTrial) {

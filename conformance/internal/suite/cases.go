@@ -7,11 +7,12 @@ func checks() []check {
 	return slices.Concat(
 		termChecks, // first: if no term ends, the other cases that need that are skipped
 		exclusionChecks, keysChecks, ownersChecks, acquireChecks, renewChecks, releaseChecks, tokensChecks,
-		raiseChecks, inputChecks, errorsChecks, cancelChecks, waitChecks, queueChecks, historyChecks, inspectChecks,
+		raiseChecks, inputChecks, edgeChecks, errorsChecks, cancelChecks, waitChecks, queueChecks, historyChecks, inspectChecks,
 		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
-		minorityChecks, forgetChecks, clockChecks,
-		longestChecks, // last: a clock that is weeks ahead ends all other leases
+		minorityChecks, forgetChecks, clockChecks, busyChecks, churnChecks,
+		longestChecks, // late: a clock that is weeks ahead ends all other leases
+		sizeChecks,    // last: it may fill the store
 	)
 }
 

@@ -38,6 +38,7 @@ const (
 	counting // it uses CutOff if the harness has that
 	skipping // it lets days pass, in virtual time or by MoveClock
 	lengthy  // it waits for many seconds, so in real time it runs beside the following groups
+	alone    // it loads the store so much that no other case runs beside it
 	storing  // the backend is one of package cas; the next ones are of its store
 	basic    // all later cases rely on the rule
 	storeClock

@@ -112,7 +112,29 @@ func (h Harness) timeOf(c check) time.Duration {
 	}
 	waits = max(waits, longWaits[c.id])
 	calls = max(calls, manyCalls[c.id])
+	if l, ok := loads[c.id]; ok {
+		waits += min(l.limit, time.Duration(l.calls)*h.pace.call)
+	}
 	return h.pace.clients + waits + time.Duration(calls)*h.pace.call
+}
+
+// loads has the cases that end after a time if the store is too slow for all their calls in a row.
+var loads = map[string]struct {
+	calls int
+	limit time.Duration
+}{
+	"store/busy-get":    {busyRounds, busyTime},
+	"store/busy-scan":   {busyRounds, busyTime},
+	"store/many-writes": {thousands, churnTime},
+	"keys/collisions":   {50, tableTime},
+	"owners/collisions": {60, tableTime},
+	"edge/term":         {50, tableTime},
+	"busy/refusals":     {busyRounds, busyTime},
+	"busy/inspect":      {2 * busyRounds, busyTime},
+	"busy/list":         {busyRounds, busyTime},
+	"churn/holds":       {3 * thousands / 2, churnTime},
+	"churn/renewals":    {thousands, churnTime},
+	"size/keys":         {3 * thousands / writers, 3 * fillTime},
 }
 
 // longWaits has the cases that wait for seconds, however quick the store is.

@@ -21,7 +21,7 @@ func deadlineOf(t *testing.T) time.Time {
 
 // runsAlone reports whether no other case may run at the same time as c.
 func (h Harness) runsAlone(c check) bool {
-	return h.Around != nil || c.needs&(faults|skipping) != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+	return h.Around != nil || c.needs&(faults|skipping|alone) != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
 }
 
 // parallelism returns the value of go test's -parallel.

@@ -43,11 +43,21 @@ func (t operatorSteps) countsWaiters(want int, when string) {
 // list asks another client than the holder's, and checks what is true of every result.
 func (t operatorSteps) list(prefix string) map[string]backend.Inspection {
 	t.Helper()
-	var all []backend.Listing
-	err := t.persist(func() (err error) {
+	all, err := t.tryList(prefix)
+	return t.byKey(prefix, all, err)
+}
+
+func (t operatorSteps) tryList(prefix string) (all []backend.Listing, err error) {
+	err = t.persist(func() (err error) {
 		all, err = backend.Resolve(raw(t.peer)).List(t.ctx, prefix)
 		return err
 	})
+	return all, err
+}
+
+// byKey checks what is true of every result of List, and returns it as a map.
+func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) map[string]backend.Inspection {
+	t.Helper()
 	if err != nil {
 		t.Fatalf("List of %q: %v, want nil", prefix, err)
 	}

@@ -15,7 +15,7 @@
 //	../model             compares random sequences of calls with models of the contract
 //	../report            the laws, their verdicts, and the report
 //	../stall             detects stalls of the machine
-//	../oddkeys           keys that are easy to confuse
+//	../oddkeys           keys that are easy to confuse, and collisions of hashes
 package suite
 
 import "testing"

@@ -68,6 +68,13 @@ func (t *trial) note(l backend.Lease) {
 	t.asked = append(t.asked, l)
 }
 
+// allReleased spares the clean-up the leases that were noted so far.
+func (t *trial) allReleased() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.asked = nil
+}
+
 // waiterOf is the Waiter of a client, nil if it has none.
 func waiterOf(b backend.Backend) backend.Waiter {
 	w := backend.Resolve(raw(b)).Waiter()

@@ -177,17 +177,25 @@ func (t *trial) soonFree() (backend.Token, error) {
 	}
 }
 
-// soonAcquired takes a key that was just released. If only a bare majority is healthy, a refused
-// attempt or an unfinished release may block it for a moment.
+// soonAcquired takes a key that was just released.
 func (t *trial) soonAcquired(b backend.Backend) backend.Lease {
 	t.Helper()
+	got, err := t.trySoon(b, t.key)
+	if err != nil {
+		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+	}
+	return got
+}
+
+// trySoon asks for a key that was just released until the answer is no refusal. If only a bare majority
+// is healthy, a refused attempt or an unfinished release may block the key for a moment.
+func (t *trial) trySoon(b backend.Backend, key string) (backend.Lease, error) {
 	for deadline := time.Now().Add(soon); ; time.Sleep(5 * time.Millisecond) {
-		got, err := t.tryAcquire(b, t.lease(long))
-		if err == nil {
-			return got
-		}
+		want := t.lease(long)
+		want.Key = key
+		got, err := t.tryAcquire(b, want)
 		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
-			t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
+			return got, err
 		}
 	}
 }

@@ -44,6 +44,10 @@ var hints = map[string]string{
 	"release/after-renewal": useReleaseAnswer,
 	"release/taken":         useReleaseAnswer,
 
+	"keys/collisions": "if the store needs short names, use all of SHA-256, or store the key too and compare it",
+	"edge/token":      "if a free key's last token is backend.MaxToken, Acquire has to return an error",
+	"edge/term":       "if the store has a largest term of its own, implement backend.TTLLimiter",
+
 	"input/key":   useValidate,
 	"input/owner": useValidate,
 	"input/ttl":   useValidate,

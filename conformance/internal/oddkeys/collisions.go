@@ -1,0 +1,67 @@
+package oddkeys
+
+import (
+	"crypto/md5"
+	"crypto/sha1"
+	"crypto/sha256"
+	"encoding/binary"
+	"strconv"
+)
+
+// Collision is two different texts to which a hash function gives one value.
+type Collision struct {
+	Hash string
+	A, B string
+}
+
+// known collide whatever follows them, since these functions carry no more state than their value.
+// The pairs of CRCs, checksums and polynomials also collide after any prefix that a backend adds.
+var known = []Collision{
+	{"CRC-32", "plumless", "buckeroo"},
+	{"CRC-32C", "mgdchjo", "ndcbdie"},
+	{"CRC-64 (ISO)", "ckneoaekngcmagdhk", "gkneoaekigcmagdlj"},
+	{"CRC-64 (ECMA)", "kaaaaodeknmhiacn", "cnjdfkocmibkiiic"},
+	{"Adler-32", "bdb", "cbc"},
+	{"FNV-1 of 32 bits", "creamwove", "quists"},
+	{"FNV-1a of 32 bits", "costarring", "liquid"},
+	{"FNV-1a of 64 bits", "8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"},
+	{"a polynomial of 31, as in Java", "Aa", "BB"},
+	{"a polynomial of 33, as in djb2", "Ez", "FY"},
+}
+
+// KnownCollisions returns pairs of texts that end with unique, and collide under a common hash function.
+func KnownCollisions(unique string) []Collision {
+	var all []Collision
+	for _, c := range known {
+		all = append(all, Collision{c.Hash, c.A + unique, c.B + unique})
+	}
+	return all
+}
+
+// Collisions returns the known collisions, and some of cryptographic hashes that are cut to 32 bits. No
+// known pair of those survives a unique part, so it searches for them, which takes some 30 ms.
+func Collisions(unique string) []Collision {
+	return append(KnownCollisions(unique),
+		search("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
+		search("the first 32 bits of SHA-1", unique, func(b []byte) [4]byte { sum := sha1.Sum(b); return [4]byte(sum[:]) }),
+		search("the first 32 bits of MD5", unique, func(b []byte) [4]byte { sum := md5.Sum(b); return [4]byte(sum[:]) }),
+	)
+}
+
+// search appends numbers to prefix until two of the texts have one hash. By the birthday bound, that
+// takes about 100,000 numbers.
+func search(name, prefix string, hash func([]byte) [4]byte) Collision {
+	type try struct{ sum, number uint32 }
+	tried := make([]try, 1<<17) // by sum; quicker than a map, although it forgets some
+	text := []byte(prefix)
+	for n := uint32(1); ; n++ {
+		text = strconv.AppendUint(text[:len(prefix)], uint64(n), 36)
+		bytes := hash(text)
+		sum := binary.BigEndian.Uint32(bytes[:])
+		earlier := &tried[sum%uint32(len(tried))]
+		if earlier.number != 0 && earlier.sum == sum {
+			return Collision{name, prefix + strconv.FormatUint(uint64(earlier.number), 36), string(text)}
+		}
+		*earlier = try{sum, n}
+	}
+}

@@ -1,0 +1,60 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+)
+
+// Size says how far the cases got that go as far as the store's speed allows. Zero means not checked.
+type Size struct {
+	Keys     int  `json:"keys"`                   // held at once
+	Holds    int  `json:"holds"`                  // of one key
+	Renewals int  `json:"renewals"`               // of one lease
+	Writes   int  `json:"store_writes,omitempty"` // of one record of a cas.Store
+	Reads    int  `json:"reads_during_writes"`
+	Untried  int  `json:"untried_values"` // collisions of hashes and long terms, for which a slow store left no time
+	MaxToken bool `json:"max_token"`      // a key has reached the largest token
+	Refused  bool `json:"refused"`        // a load ended early at an error of the store
+}
+
+// add includes what another case has reached.
+func (s *Size) add(other Size) {
+	s.Keys += other.Keys
+	s.Holds += other.Holds
+	s.Renewals += other.Renewals
+	s.Writes += other.Writes
+	s.Reads += other.Reads
+	s.Untried += other.Untried
+	s.MaxToken = s.MaxToken || other.MaxToken
+	s.Refused = s.Refused || other.Refused
+}
+
+func (s Size) String() string {
+	var parts []string
+	for _, figure := range []struct {
+		n    int
+		what string
+	}{
+		{s.Keys, "keys held at once"},
+		{s.Holds, "holds of one key"},
+		{s.Renewals, "renewals of one lease"},
+		{s.Writes, "writes of one record"},
+		{s.Reads, "reads during writes"},
+	} {
+		if figure.n > 0 {
+			parts = append(parts, fmt.Sprint(figure.n, " ", figure.what))
+		}
+	}
+	if s.MaxToken {
+		parts = append(parts, "the largest token")
+	}
+	text := cmp.Or(strings.Join(parts, ", "), saysNotChecked)
+	if s.Untried > 0 {
+		text += fmt.Sprintf("; no time for %d collisions of hashes or long terms", s.Untried)
+	}
+	if s.Refused {
+		text += "; an error of the store ended a load early"
+	}
+	return text
+}

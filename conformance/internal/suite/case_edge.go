@@ -1,0 +1,155 @@
+package suite
+
+import (
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/report"
+)
+
+// These cases go to the bounds of the contract. The cases input/…, batch/input and park/input go one
+// beyond the bounds that are constants.
+var edgeChecks = []check{
+	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", 0, edgeTerm},
+	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", 0, edgeTermBeyond},
+	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", fencing, edgeToken},
+	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", 0, edgeKey},
+	{"edge/owner", 15, "An owner may be very short.", 0, edgeOwner},
+}
+
+// overflowingTerms returns the terms from long to a limit that just exceed a signed or unsigned integer
+// of some unit. A store that keeps them in such an integer makes them zero, negative or tiny.
+func overflowingTerms(limit time.Duration) (all []time.Duration) {
+	for _, unit := range []time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second} {
+		for _, bits := range []int{7, 8, 15, 16, 31, 32} {
+			if term := unit << bits; term > long && term < limit {
+				all = append(all, (term + time.Millisecond - 1).Truncate(time.Millisecond))
+			}
+		}
+	}
+	return all
+}
+
+func edgeTerm(t *trial) {
+	largest := backend.MaxTTLOf(t.b)
+	key := t.key
+	for term := range asFarAsTimeAllows(t, append([]time.Duration{largest}, overflowingTerms(largest)...)) {
+		t.key = key + ":" + term.String()
+		held := t.acquire(t.b, t.lease(term))
+		outlivesOverflow(t, "Acquire", held)
+		renewed := held
+		renewed.Start = time.Now()
+		succeedsInTime(t, "Renew for "+held.TTL.String(), held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+		outlivesOverflow(t, "Renew", renewed)
+		succeedsInTime(t, "Release", renewed, t.tryRelease(t.b, renewed))
+		t.allReleased()
+	}
+}
+
+// outlivesOverflow checks that a lease still holds when a term that had wrapped around would be over.
+func outlivesOverflow(t *trial, verb string, held backend.Lease) {
+	t.Helper()
+	time.Sleep(backend.MinTTL)
+	_, err := t.tryAcquire(t.peer, t.lease(long))
+	if !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
+		t.Fatalf("another owner's Acquire, just after the holder's %s for %v: %v, want ErrHeld. Check the type in which the store keeps a term", verb, held.TTL, err)
+	}
+}
+
+func edgeTermBeyond(t *trial) {
+	beyond := backend.MaxTTLOf(t.b) + time.Millisecond
+	refuses := func(verb string, l backend.Lease) {
+		t.Helper()
+		call := verbsOf(t.b)[verb]
+		if call == nil {
+			return
+		}
+		l.TTL = beyond
+		t.note(l)
+		err := t.persist(func() error { return call(t.ctx, l) })
+		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != "TTL" {
+			t.Fatalf("%s for %v, which is a millisecond more than backend.MaxTTLOf: %v, want an InvalidError of TTL", verb, beyond, err)
+		}
+	}
+	refuses("Acquire", t.lease(long))
+	refuses("Wait", t.lease(long))
+	held := t.soonAcquired(t.b)
+	refuses("Renew", held)
+	t.holds(held)
+}
+
+func edgeToken(t *trial) {
+	if !t.virtual || !ownsTokens(t) {
+		t.end(report.Finding{Result: report.NotApplicable, Why: "the largest token could use up a store that outlives the case"})
+	}
+	want := t.lease(long)
+	want.Token = backend.MaxToken - 1
+	last := rising(t, t.b, want, want.Token-1)
+	if last < backend.MaxToken {
+		want = t.lease(long)
+		want.Token = backend.MaxToken
+		last = rising(t, t.peer, want, last)
+	}
+	if last != backend.MaxToken {
+		t.Fatalf("token %d, want at most MaxToken (%d)", last, backend.MaxToken)
+	}
+	if got, err := t.tryAcquire(t.b, t.lease(long)); err == nil {
+		t.Fatalf("Acquire of a key whose last token was MaxToken (%d): granted with token %d, want an error, since no valid token is larger", last, got.Token)
+	}
+	t.seen.Size.MaxToken = true
+}
+
+// ownsTokens reports whether Harness.New makes a new store with tokens of its own each time.
+func ownsTokens(t *trial) bool {
+	other := newShortLived(t)
+	want := t.lease(long)
+	want.Token = backend.MaxToken / 4 * 3 // above all that other cases and clocks reach
+	held := t.acquire(t.b, want)
+	defer t.release(t.b, held)
+	rival := t.lease(long)
+	got, err := other.b.Acquire(t.ctx, rival)
+	giveUp(t.ctx, other.b, rival)
+	return err == nil && got.Token < want.Token
+}
+
+// edgeKey finds a backend that appends to the key for its queue, its park or a description.
+func edgeKey(t *trial) {
+	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
+	offers := func(n needs) bool { return n.missing(t) == report.Finding{} }
+	var held backend.Lease
+	if offers(waiting) {
+		held = t.waiters.locked(t.b, long, 0)
+	} else {
+		held = t.acquire(t.b, t.lease(long))
+	}
+	if offers(inspecting | describing) {
+		succeedsInTime(t, "Describe", held, t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker) }))
+		if seen := t.operator.inspect(); !shows(seen, held, parker) {
+			t.Fatalf("Inspect of the longest key: %+v by %+v, want it held with token %d by %+v", seen, seen.Holder, held.Token, parker)
+		}
+	}
+	if offers(parking) {
+		t.parks.park(held, held.Until(), t.long)
+	}
+	t.holds(held)
+	holder := t.b
+	if offers(transferring) {
+		held = transferFor(t, held, long)
+		holder = t.peer
+	}
+	t.release(holder, held)
+	t.free()
+	t.allReleased()
+}
+
+// edgeOwner uses six random letters: on a store that remembers owners, a shorter one might have been used before.
+func edgeOwner(t *trial) {
+	want := t.lease(long)
+	want.Owner = want.Owner[:6]
+	held := t.acquire(t.b, want)
+	t.holds(held)
+	t.release(t.b, held)
+	t.allReleased()
+}

@@ -1,0 +1,199 @@
+package suite
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+// A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
+var sizeChecks = []check{
+	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone, sizeKeys},
+}
+
+// fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as long.
+const fillTime = 3 * time.Second
+
+// sampled is the number of keys whose tokens are compared, of those that were free and of those that were held.
+const sampled = 3
+
+func sizeKeys(t *trial) {
+	c := &crowd{t: t}
+	defer c.blame()
+	idle := c.idleKeys()
+	defer c.release() // also after a failure
+	c.fill()
+	c.verify()
+	c.release()
+	c.filling.noteRefusal()
+	c.compareTokens(idle, "was free while")
+	c.compareTokens(sample(c.held), "was released after")
+	t.seen.Size.Keys = int(c.verified.Load())
+}
+
+// crowd is the many leases of one client.
+type crowd struct {
+	t       *trial
+	filling *load // the acquiring of the keys
+
+	mu   sync.Mutex
+	held []backend.Lease // in the order of their grants
+
+	verified atomic.Int64
+	released bool
+	suspect  atomic.Pointer[string] // the key of the first failure
+}
+
+// about runs a step, and remembers its key if the step ends the case.
+func (c *crowd) about(key string, step func()) {
+	suspect := &key
+	defer func() { c.suspect.CompareAndSwap(nil, suspect) }()
+	step()
+	suspect = nil
+}
+
+// blame makes a failed trial show the history of the key that failed.
+func (c *crowd) blame() {
+	if key := c.suspect.Load(); key != nil {
+		c.t.key = *key
+	}
+}
+
+// idleKeys returns the released leases of a few keys.
+func (c *crowd) idleKeys() (idle []backend.Lease) {
+	t := c.t
+	for i := range sampled {
+		want := t.lease(long)
+		want.Key += ":idle:" + strconv.Itoa(i)
+		held := t.acquire(t.b, want)
+		t.release(t.b, held)
+		idle = append(idle, held)
+	}
+	t.allReleased()
+	return idle
+}
+
+// fill acquires new keys. Any error but ErrHeld may be the store's limit, so it only ends the filling.
+func (c *crowd) fill() {
+	t := c.t
+	c.filling = newLoad(t, thousands, fillTime)
+	c.filling.each(func(round int) {
+		want := t.lease(long)
+		want.Key += ":" + strconv.Itoa(round)
+		var got backend.Lease
+		err := t.persist(func() (err error) {
+			got, err = t.b.Acquire(t.ctx, want)
+			return err
+		})
+		switch {
+		case err == nil:
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.held = append(c.held, got)
+		case errors.Is(err, backend.ErrSplit): // a node was slow
+		case errors.Is(err, backend.ErrHeld):
+			c.about(want.Key, func() {
+				t.Fatalf("Acquire of a new key, beside about %d others that are held: %v, want a grant. "+
+					"If the store is full, return an error that wraps backend.ErrFull", round, err)
+			})
+		default:
+			t.note(want)
+			c.filling.stopAt(err)
+		}
+	})
+	if len(c.held) == 0 {
+		t.notChecked("the store granted no key of the load")
+	}
+}
+
+// verify asks for each key, the oldest first, since a cache drops those.
+func (c *crowd) verify() {
+	t := c.t
+	when := fmt.Sprintf("with %d keys held", len(c.held))
+	l := newLoad(t, len(c.held), fillTime)
+	l.each(func(i int) {
+		held := c.held[i]
+		c.about(held.Key, func() {
+			_, err := t.tryAcquire(t.peer, t.batches.rival(held))
+			switch {
+			case errors.Is(err, backend.ErrHeld):
+				c.verified.Add(1)
+			case err != nil: // a store at its limit may fail every Acquire, so the holder has to tell
+				c.renews(held, when)
+			case time.Now().Before(held.Until()):
+				t.Fatalf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
+					when, i+1, time.Until(held.Until()).Round(time.Millisecond))
+			}
+		})
+	})
+}
+
+func (c *crowd) renews(held backend.Lease, when string) {
+	t := c.t
+	renewed := held
+	renewed.Start = time.Now()
+	switch err := t.b.Renew(t.ctx, renewed); {
+	case err == nil:
+		c.verified.Add(1)
+	case errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()):
+		t.Fatalf("%s, Renew by a holder: %v, want nil. Check whether the store evicts keys", when, err)
+	}
+}
+
+// release frees all keys, once. It waits for a store that throttles its clients.
+func (c *crowd) release() {
+	if c.released {
+		return
+	}
+	c.released = true
+	t := c.t
+	var lost atomic.Pointer[backend.Lease]
+	var wg sync.WaitGroup
+	for w := range writers {
+		wg.Go(func() {
+			for i := w; i < len(c.held) && t.ctx.Err() == nil; i += writers {
+				held := &c.held[i]
+				err := t.tryRelease(t.b, *held)
+				if errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()) {
+					lost.CompareAndSwap(nil, held)
+				}
+				stall.Eventually(soon, func() bool { return !t.unknown(err) || !t.unknown(t.b.Release(t.ctx, *held)) })
+			}
+		})
+	}
+	wg.Wait()
+	if held := lost.Load(); held != nil && c.suspect.Load() == nil {
+		c.about(held.Key, func() { t.Fatalf("Release of one of %d held keys by its holder: ErrLost, want nil", len(c.held)) })
+	}
+}
+
+// compareTokens acquires the keys of released leases again.
+func (c *crowd) compareTokens(released []backend.Lease, when string) {
+	t := c.t
+	for _, last := range released {
+		c.about(last.Key, func() {
+			switch next, err := t.trySoon(t.peer, last.Key); {
+			case errors.Is(err, backend.ErrHeld):
+				t.Fatalf("Acquire of a key that %s %d keys were held: %v, want a grant", when, len(c.held), err)
+			case err == nil && !t.unfenced && next.Token <= last.Token:
+				t.Fatalf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
+					when, len(c.held), next.Token, last.Token)
+			}
+		})
+	}
+}
+
+// sample returns a few leases, from the first to nearly the last.
+func sample(all []backend.Lease) (some []backend.Lease) {
+	for part := range slices.Chunk(all, len(all)/sampled+1) {
+		some = append(some, part[0])
+	}
+	return some
+}

@@ -1,0 +1,202 @@
+package suite
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
+)
+
+func storeManyWrites(t *storeTrial) {
+	l := newLoad(t.trial, thousands, churnTime)
+	r := newRewritten(t, l, t.key)
+	for round, ok := l.next(); ok; round, ok = l.next() {
+		r.write([]cas.Store{t.mine, t.other}[round/8%2])
+		if round%50 == 0 {
+			r.get(t.other)
+			r.swapStale(t.other)
+		}
+	}
+	r.get(t.other)
+	l.finish()
+	t.seen.Size.Writes = r.confirmed() + 1
+}
+
+func storeBusyGet(t *storeTrial) {
+	l := newLoad(t.trial, busyRounds, busyTime)
+	a, b := newRewritten(t, l, t.key+"a"), newRewritten(t, l, t.key+"b") // a store may keep both in one file
+	l.overlap(
+		func(int) { a.write(t.mine) },
+		func() { b.write(t.other) },
+		func() { a.get(t.mine); b.get(t.mine) },
+		func() { a.get(t.other); b.get(t.other) },
+		func() { a.swapStale(t.other) },
+	)
+	l.finish()
+	t.seen.Size.Reads = int(a.reads.Load() + b.reads.Load())
+}
+
+func storeBusyScan(t *storeTrial) {
+	l := newLoad(t.trial, busyRounds, busyTime)
+	a, b := newRewritten(t, l, t.key+"a"), newRewritten(t, l, t.key+"b")
+	var readers []func()
+	for _, e := range t.enumerators() {
+		readers = append(readers, func() {
+			found, err := t.tryCollect(e, t.key)
+			if l.overloads(err) {
+				return
+			}
+			if err != nil || len(found) > 2 {
+				t.Fatalf("%s of two records that others were replacing: %d records and the error %v", e.name, len(found), err)
+			}
+			a.judge(e.name, found[a.key], 0) // the contract does not promise the newest record here
+			b.judge(e.name, found[b.key], 0)
+		})
+	}
+	l.overlap(func(int) { a.write(t.mine) }, append(readers, func() { b.write(t.other) })...)
+	l.finish()
+	t.seen.Size.Reads = int(a.reads.Load() + b.reads.Load())
+}
+
+// rewritten is a record that one goroutine keeps replacing, while others may read it.
+type rewritten struct {
+	t     *storeTrial
+	load  *load
+	key   string
+	reads atomic.Int64
+
+	mu       sync.Mutex
+	writes   []cas.Entry    // in order; the last has no Version while it is on its way
+	numbers  map[string]int // of the writes, by their data
+	versions map[string]int // the numbers of the writes, by the versions that Swap or a read has shown
+	newest   int            // the latest write that was confirmed, or that a Get has returned
+}
+
+func newRewritten(t *storeTrial, l *load, key string) *rewritten {
+	first := t.create(key)
+	return &rewritten{
+		t: t, load: l, key: key,
+		writes:   []cas.Entry{first},
+		numbers:  map[string]int{string(first.Data): 0},
+		versions: map[string]int{first.Version: 0},
+	}
+}
+
+// confirmed returns the number of the latest write that a Get has to show, from 0.
+func (r *rewritten) confirmed() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.newest
+}
+
+// write replaces the record by one of another length.
+func (r *rewritten) write(s cas.Store) {
+	t := r.t
+	t.Helper()
+	r.mu.Lock()
+	n := len(r.writes)
+	last := r.writes[n-1]
+	data := t.record(fmt.Sprintf(`,"retired":["%s"]`, strings.Repeat("x", n%7*30)))
+	r.writes = append(r.writes, cas.Entry{Data: data})
+	r.numbers[string(data)] = n
+	r.mu.Unlock()
+
+	var next string
+	var err error
+	stall.Eventually(soon, func() bool { // a store may refuse all Swaps that collide, also with a stale one
+		next, err = t.swap(s, r.key, last.Version, data)
+		return !errors.Is(err, cas.ErrConflict) || !r.get(s)
+	})
+	t.loadCalls.Add(1)
+	if r.load.overloads(err) || err != nil && r.load.refusal.Load() != nil {
+		return
+	}
+	if err != nil || next == "" {
+		t.Fatalf("write %d of %s, with the version that the last one returned: %q and %v, want the new version", n+1, t.named(r.key), next, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.writes[n].Version = next
+	r.newest = n
+	r.pair("Swap", n, next)
+}
+
+// swapStale sends a Swap whose version is out of date. No read may show its data, even for a moment.
+func (r *rewritten) swapStale(s cas.Store) {
+	t := r.t
+	t.Helper()
+	r.mu.Lock()
+	old := r.newest / 2
+	stale, outOfDate := r.writes[old].Version, old < r.newest
+	r.mu.Unlock()
+	if !outOfDate {
+		return
+	}
+	_, err := s.Swap(t.ctx, r.key, stale, t.record(""))
+	if !errors.Is(err, cas.ErrConflict) && !r.load.overloads(err) {
+		t.Fatalf("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.named(r.key), old+1, err)
+	}
+}
+
+// get reads the record and judges it. It returns false if the store is overloaded.
+func (r *rewritten) get(s cas.Store) bool {
+	t := r.t
+	t.Helper()
+	least := r.confirmed()
+	e, err := s.Get(t.ctx, r.key)
+	if r.load.overloads(err) {
+		return false
+	}
+	if err != nil {
+		t.Fatalf("Get of %s, which others keep replacing: %v, want no error", t.named(r.key), err)
+	}
+	n := r.judge("Get", e, least)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.newest = max(r.newest, n)
+	return true
+}
+
+// judge checks that a read has returned all of one write, and none before the write least. It returns
+// the number of that write.
+func (r *rewritten) judge(method string, e cas.Entry, least int) int {
+	t := r.t
+	t.Helper()
+	t.loadCalls.Add(1)
+	r.reads.Add(1)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	const atomically = "A store has to replace a record in one step: write a new file and rename it, or use one statement or transaction"
+	n, written := r.numbers[string(e.Data)]
+	switch {
+	case e.Version == "":
+		t.Fatalf("%s of %s after write %d: no record, although nobody has deleted it. %s", method, t.named(r.key), r.newest+1, atomically)
+	case !written:
+		t.Fatalf("%s of %s after write %d: %d bytes that no successful Swap has written, ending with %q. %s",
+			method, t.named(r.key), r.newest+1, len(e.Data), e.Data[max(len(e.Data)-20, 0):], atomically)
+	case n < least:
+		t.Fatalf("%s of %s: write %d, although write %d was confirmed or read before the call", method, t.named(r.key), n+1, least+1)
+	}
+	r.pair(method, n, e.Version)
+	return n
+}
+
+// pair checks that a write has one version, and that no other write has that version. r.mu is held.
+func (r *rewritten) pair(method string, n int, version string) {
+	t := r.t
+	t.Helper()
+	if other, ok := r.versions[version]; ok && other != n {
+		t.Fatalf("%s of %s: write %d has the version %.200q, which write %d had too. "+
+			"Check that versions never repeat, and that a record and its version are read and written in one step",
+			method, t.named(r.key), n+1, version, other+1)
+	}
+	if known := r.writes[n].Version; known != "" && known != version {
+		t.Fatalf("%s of %s: write %d has the version %.200q, want the %.200q that its Swap returned. "+
+			"Check that a record and its version are read and written in one step", method, t.named(r.key), n+1, version, known)
+	}
+	r.versions[version] = n
+}

@@ -1,0 +1,209 @@
+package suite
+
+import (
+	"errors"
+	"iter"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// thousands is the number of keys or writes of a large load. It exceeds the usual sizes of caches,
+// tables and logs: 1000, 1024, 4096 and 5000.
+const thousands = 5200
+
+// load is a loop that goes as far as the store's speed allows. It ends after a number of rounds, after
+// a time, or when the store says that it takes no more. Several goroutines may share its rounds.
+type load struct {
+	t         *trial
+	rounds    int64
+	end       time.Time
+	outOfTime func() bool
+
+	taken   atomic.Int64
+	stopped atomic.Bool
+	refusal atomic.Pointer[error] // why the store took no more
+}
+
+// newLoad begins a load that takes up to limit of real time. It ends well within the long term, so
+// that a lease from before it still holds.
+func newLoad(t *trial, rounds int, limit time.Duration) *load {
+	lasts := t.long / 4
+	if !t.virtual {
+		lasts = min(lasts, limit)
+	}
+	return &load{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
+}
+
+// tableTime limits a case that goes through a table of values.
+const tableTime = 1500 * time.Millisecond
+
+// asFarAsTimeAllows yields the first values of a table: all of them, unless the store is slow.
+func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		end := time.Now().Add(tableTime)
+		for i, value := range table {
+			if !t.virtual && time.Now().After(end) {
+				t.Logf("the store is so slow that only %d of %d values were tried", i, len(table))
+				t.seen.Size.Untried += len(table) - i
+				return
+			}
+			if !yield(value) {
+				return
+			}
+		}
+	}
+}
+
+// next returns the number of the next round, from 0, or false if the load is over. However slow the
+// store is, there is a first round.
+func (l *load) next() (round int, ok bool) {
+	late := time.Now().After(l.end) || l.outOfTime()
+	if l.stopped.Load() || late && l.taken.Load() > 0 {
+		return 0, false
+	}
+	n := l.taken.Add(1) - 1
+	return int(n), n < l.rounds
+}
+
+// stopAt ends the load at an error with which the store says that it takes no more.
+func (l *load) stopAt(err error) {
+	l.refusal.CompareAndSwap(nil, &err)
+	l.stopped.Store(true)
+}
+
+// overloads ends the load if err says that the store is full, throttles its clients or can't keep up.
+// That breaks no rule.
+func (l *load) overloads(err error) bool {
+	marked := backend.WrapError(l.t.ctx, "", "", "", err) // a cas.Store need not mark the network's errors
+	if !errors.Is(marked, backend.ErrUnavailable) && !errors.Is(marked, backend.ErrFull) {
+		return false
+	}
+	l.stopAt(err)
+	return true
+}
+
+// succeeds makes a call that has to succeed. It returns false if the store is overloaded.
+func (l *load) succeeds(what string, round int, call func() error) bool {
+	l.t.Helper()
+	err := l.t.persist(call)
+	if err != nil && !l.overloads(err) {
+		l.t.Fatalf("%s, in round %d: %v, want nil", what, round+1, err)
+	}
+	return err == nil
+}
+
+// refuses has b ask for the key of a lease that is held. It returns false if the store is overloaded.
+func (l *load) refuses(b backend.Backend, held backend.Lease, when string) bool {
+	t := l.t
+	t.Helper()
+	rival := t.batches.rival(held)
+	got, err := t.tryAcquire(b, rival)
+	switch {
+	case errors.Is(err, backend.ErrHeld):
+	case err == nil && time.Now().Before(held.Until()):
+		t.Fatalf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
+			when, time.Until(held.Until()).Round(time.Millisecond), got.Token, held.Token)
+	case err == nil: // the lease has run out, so no more can be judged
+		l.stopped.Store(true)
+		return false
+	case l.overloads(err):
+		return false
+	default:
+		t.Fatalf("%s, Acquire of a key that another holds: %v, want ErrHeld", when, err)
+	}
+	return true
+}
+
+// each shares the rounds of the load among several goroutines.
+func (l *load) each(step func(round int)) {
+	worker := func() {
+		for round, ok := l.next(); ok; round, ok = l.next() {
+			step(round)
+		}
+	}
+	l.together(slices.Repeat([]func(){worker}, writers)...)
+}
+
+// together runs the functions at the same time. If one of them ends the case, it stops the load, and
+// ends the case when the others have returned.
+func (l *load) together(all ...func()) {
+	var ended atomic.Bool
+	var wg sync.WaitGroup
+	for _, f := range all {
+		wg.Go(func() {
+			endsCase := true
+			defer func() {
+				if endsCase {
+					ended.Store(true)
+					l.stopped.Store(true)
+				}
+			}()
+			f()
+			endsCase = false
+		})
+	}
+	wg.Wait()
+	if ended.Load() {
+		runtime.Goexit()
+	}
+}
+
+// overlap calls write in each round of the load, while the others are called again and again. Each
+// round allows them a few calls, since a goroutine that never waits would stop the clock of a bubble.
+func (l *load) overlap(write func(round int), others ...func()) {
+	callsPerRound := 2 * len(others)
+	turns := make(chan struct{}, 4*callsPerRound)
+	all := []func(){func() {
+		defer close(turns)
+		defer l.stopped.Store(true)
+		for round, ok := l.next(); ok; round, ok = l.next() {
+			topUp(turns, callsPerRound)
+			write(round)
+			runtime.Gosched() // on one processor, the others would not run otherwise
+		}
+	}}
+	for _, call := range others {
+		all = append(all, func() {
+			for range turns {
+				if !l.stopped.Load() {
+					call()
+				}
+			}
+		})
+	}
+	l.together(all...)
+}
+
+// topUp adds n turns, as far as there is room for them.
+func topUp(turns chan<- struct{}, n int) {
+	for range n {
+		select {
+		case turns <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// noteRefusal tells the report if the store took no more, and reports whether it did so.
+func (l *load) noteRefusal() bool {
+	l.t.Helper()
+	err := l.refusal.Load()
+	if err != nil {
+		l.t.Logf("the load ended early, since the store answered: %v", *err)
+		l.t.seen.Size.Refused = true
+	}
+	return err != nil
+}
+
+// finish waits until an overloaded store serves again, so that the load fails no later case.
+func (l *load) finish() {
+	l.t.Helper()
+	if l.noteRefusal() {
+		l.t.faults.recovered()
+	}
+}
