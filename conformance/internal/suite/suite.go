@@ -8,7 +8,7 @@
 //	run*.go              schedules the cases, the basics first, and repeats or abandons them
 //	cases.go             the order of the groups
 //	case_*.go            the cases; case_store*.go check a cas.Store
-//	steps_*.go           the steps that cases share
+//	steps_*.go           the steps that cases share; steps_load.go scales a loop to the store's speed
 //	trial*.go            one run of a case: its clients, basic calls, failures and hints
 //	../layercheck        the checks of CheckLayer
 //	../history           records calls, judges their order, and draws them
