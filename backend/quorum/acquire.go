@@ -40,7 +40,7 @@ import (
 // A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
 // on a token: each has stored that of the lease, or a larger one.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if err := q.begin(ctx, "acquire", want.Key, want.Validate()); err != nil {
+	if err := q.begin(ctx, "acquire", want.Key, q.validate(want)); err != nil {
 		return backend.Lease{}, err
 	}
 	defer q.inFlight.End()

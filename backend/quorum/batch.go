@@ -24,7 +24,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	}
 
 	// From here on, an error becomes the result of each valid lease.
-	isValid := func(l backend.Lease) bool { return l.Validate() == nil }
+	isValid := func(l backend.Lease) bool { return q.validate(l) == nil }
 	err := ErrClosed
 	if q.inFlight.Begin() {
 		defer q.inFlight.End()
@@ -41,7 +41,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	}
 	defer shared.close(true)
 	for i, want := range wants {
-		switch invalid := want.Validate(); {
+		switch invalid := q.validate(want); {
 		case invalid != nil:
 			results[i].Err = invalid
 		case err != nil:

@@ -1,6 +1,7 @@
 package quorum_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -36,6 +37,14 @@ func TestLargestTermIsWhatAMajorityTakes(t *testing.T) {
 		}
 		if got := backend.MaxTTLOf(q); got != tc.want*time.Second {
 			t.Errorf("nodes that take %d s: got %v, want %d s", tc.limits, got, tc.want)
+		}
+		beyond := backend.Lease{Key: "k", Owner: "o", TTL: tc.want*time.Second + time.Millisecond}
+		_, acquireErr := q.Acquire(t.Context(), beyond)
+		_, waitErr := q.Wait(t.Context(), beyond)
+		for _, err := range []error{acquireErr, waitErr, q.Renew(t.Context(), beyond)} {
+			if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != "TTL" {
+				t.Errorf("nodes that take %d s, and a term of %v: got %v, want an InvalidError of TTL", tc.limits, beyond.TTL, err)
+			}
 		}
 	}
 }

@@ -62,6 +62,7 @@ type Identifier interface {
 type Backend struct {
 	nodes     []*node
 	majority  int // majority of the configured nodes
+	maxTTL    time.Duration
 	createdAt time.Time
 	opts      Options
 
@@ -115,6 +116,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
 	}
+	q.maxTTL = q.largestTermOfMajority()
 	return q, nil
 }
 
@@ -182,12 +184,26 @@ func (q *Backend) spawn(f func()) {
 }
 
 // MaxTTL returns the largest term that a majority of the nodes accept.
-func (q *Backend) MaxTTL() time.Duration {
+func (q *Backend) MaxTTL() time.Duration { return q.maxTTL }
+
+func (q *Backend) largestTermOfMajority() time.Duration {
 	all := make([]time.Duration, len(q.nodes))
 	for i, n := range q.nodes {
 		all[i] = backend.MaxTTLOf(n.backend)
 	}
 	return onMajority(all, q.majority)
+}
+
+// validate refuses a lease that no majority would grant. The nodes' own refusals would look like
+// failures, after which the caller tries again.
+func (q *Backend) validate(l backend.Lease) error {
+	if err := l.Validate(); err != nil {
+		return err
+	}
+	if l.TTL > q.maxTTL {
+		return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than the MaxTTL of %v (a lock is renewed while it is held, so a long job needs no long TTL)", l.TTL, q.maxTTL)}
+	}
+	return nil
 }
 
 // tooFewUsable reports whether fewer than a majority of the nodes are in use and not quarantined.
