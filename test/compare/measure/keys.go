@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/mutex"
@@ -16,6 +17,13 @@ func steady(w *world) {
 	l := w.drawLatency(100*ms, 400*ms, 1)
 	w.network.set(l)
 	w.stream(s, draw(w, "rate", 80, 250), 8*sec, draw(w, "deadline", 6*l.median, 16*l.median))
+}
+
+// busy is steady with hundreds of calls in flight, on a store that answers evenly.
+func busy(w *world) {
+	s := w.holder(20)
+	w.network.set(w.drawLatency(200*ms, 500*ms, 0.1))
+	w.stream(s, draw(w, "rate", 600, 1000), 8*sec, 3*sec)
 }
 
 // slowdown holds many locks while the store becomes slow.
@@ -45,12 +53,33 @@ func burst(w *world) {
 	w.each(draw(w, "calls", 400, 1200), func(i int) { w.useFree(s, i, deadline) })
 }
 
+// slowWrites locks free keys at a constant rate, on a store that reads much faster than it writes.
+func slowWrites(w *world) {
+	s := w.holder(20)
+	w.network.set(w.drawLatency(20*ms, 40*ms, 0.2))
+	w.network.slowDown(draw(w, "write", 150*ms, 250*ms), func(r request) bool { return r.writes })
+	w.stream(s, draw(w, "rate", 250, 350), 15*sec, 3*sec)
+}
+
+// slowKeys holds many locks while half of them become slow, as if their shards were.
+func slowKeys(w *world) {
+	w.holder(draw(w, "locks", 800, 1200))
+	isEven := func(r request) bool { return strings.ContainsAny(r.key[len(r.key)-1:], "02468") }
+	w.network.slowDown(draw(w, "delay", 400*ms, 600*ms), isEven)
+	time.Sleep(20 * sec)
+}
+
 // silent locks free keys, beside calls for other keys that get no answer and don't count.
-func silent(w *world) {
+func silent(w *world) { lockBesideSilentKeys(w, 20, 150) }
+
+// hanging is silent with so many of those calls that they are the majority.
+func hanging(w *world) { lockBesideSilentKeys(w, 110, 200) }
+
+func lockBesideSilentKeys(w *world, leastRate, mostRate int) {
 	const length = 6 * sec
 	s := w.holder(20)
 	w.network.set(w.drawLatency(5*ms, 50*ms, 0.5))
-	w.atRate(draw(w, "silent", 20, 150), length, func(i int) {
+	w.atRate(draw(w, "silent", leastRate, mostRate), length, func(i int) {
 		_ = use(s.Mutex(fmt.Sprint(silentPrefix, i)).Hold, 3*sec, briefly)
 	})
 	w.stream(s, draw(w, "rate", 20, 100), length, sec)

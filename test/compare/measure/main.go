@@ -26,16 +26,20 @@ var seeds = flag.Uint64("seeds", 2, "the number of loads to draw of each kind")
 // loads draw their parameters, start their callers, and return. They may also wait.
 var loads = map[string]func(*world){
 	// keys.go
-	"steady":   steady,
-	"slowdown": slowdown,
-	"hiccup":   hiccup,
-	"burst":    burst,
-	"silent":   silent,
-	"exodus":   exodus,
-	"waiters":  waiters,
-	"workers":  workers,
-	"flood":    flood,
-	"hoard":    hoard,
+	"steady":      steady,
+	"busy":        busy,
+	"slowdown":    slowdown,
+	"hiccup":      hiccup,
+	"burst":       burst,
+	"slow-writes": slowWrites,
+	"slow-keys":   slowKeys,
+	"silent":      silent,
+	"hanging":     hanging,
+	"exodus":      exodus,
+	"waiters":     waiters,
+	"workers":     workers,
+	"flood":       flood,
+	"hoard":       hoard,
 
 	// contention.go
 	"crowd":          crowd,

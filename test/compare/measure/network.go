@@ -18,6 +18,12 @@ type latency struct {
 	spread float64 // the standard deviation of the logarithm
 }
 
+// request is what the network knows of a request.
+type request struct {
+	key    string
+	writes bool
+}
+
 // network delays requests.
 type network struct {
 	connections int // of each link that is made from now on; zero means no limit
@@ -25,6 +31,8 @@ type network struct {
 	mu      sync.Mutex
 	random  *rand.Rand
 	latency latency
+	delay   time.Duration // see slowDown
+	isSlow  func(request) bool
 }
 
 func (n *network) set(l latency) {
@@ -33,19 +41,30 @@ func (n *network) set(l latency) {
 	n.latency = l
 }
 
-func (n *network) roundTrip(key string) time.Duration {
-	if strings.HasPrefix(key, silentPrefix) {
+// slowDown adds d to the round trips of the requests that are slow.
+func (n *network) slowDown(d time.Duration, isSlow func(request) bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.delay, n.isSlow = d, isSlow
+}
+
+func (n *network) roundTrip(r request) time.Duration {
+	if strings.HasPrefix(r.key, silentPrefix) {
 		return time.Hour
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	factor := min(math.Exp(n.latency.spread*n.random.NormFloat64()), 6)
-	return time.Duration(float64(n.latency.median) * factor)
+	roundTrip := time.Duration(float64(n.latency.median) * factor)
+	if n.delay > 0 && n.isSlow(r) {
+		roundTrip += n.delay
+	}
+	return roundTrip
 }
 
 // travel calls serve in the middle of a round trip.
-func (n *network) travel(ctx context.Context, key string, serve func()) error {
-	oneWay := n.roundTrip(key) / 2
+func (n *network) travel(ctx context.Context, r request, serve func()) error {
+	oneWay := n.roundTrip(r) / 2
 	if err := sleep(ctx, oneWay); err != nil {
 		return err
 	}
@@ -54,7 +73,7 @@ func (n *network) travel(ctx context.Context, key string, serve func()) error {
 }
 
 // link takes the requests of one process to one server.
-type link func(ctx context.Context, key string, serve func()) error
+type link func(ctx context.Context, r request, serve func()) error
 
 // newLink returns a link whose requests queue for its connections.
 func (n *network) newLink() link {
@@ -62,11 +81,11 @@ func (n *network) newLink() link {
 		return n.travel
 	}
 	inUse := make(chan struct{}, n.connections)
-	return func(ctx context.Context, key string, serve func()) error {
+	return func(ctx context.Context, r request, serve func()) error {
 		select {
 		case inUse <- struct{}{}:
 			defer func() { <-inUse }()
-			return n.travel(ctx, key, serve)
+			return n.travel(ctx, r, serve)
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -28,7 +28,8 @@ func newMemory() store {
 			if c.Wait {
 				send = n.travel // a subscription occupies no connection
 			}
-			cut := send(ctx, c.Keys()[0], func() { reply, err = c.Next(ctx) })
+			r := request{key: c.Keys()[0], writes: !c.Wait && c.Op != backend.OpInspect}
+			cut := send(ctx, r, func() { reply, err = c.Next(ctx) })
 			if cut != nil && !errors.Is(err, cut) { // a Wait that ctx has ended keeps its own reply
 				return backend.Reply{}, cut
 			}
@@ -87,12 +88,12 @@ type tableClient struct {
 }
 
 func (c tableClient) Get(ctx context.Context, key string) (e cas.Entry, err error) {
-	err = c.send(ctx, key, func() { e = c.table.get(key) })
+	err = c.send(ctx, request{key: key}, func() { e = c.table.get(key) })
 	return e, err
 }
 
 func (c tableClient) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
-	cut := c.send(ctx, key, func() { next, err = c.table.swap(key, version, data) })
+	cut := c.send(ctx, request{key: key, writes: true}, func() { next, err = c.table.swap(key, version, data) })
 	if cut != nil {
 		return "", cut
 	}
