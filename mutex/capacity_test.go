@@ -100,7 +100,7 @@ func TestRefusalsOfInspectDoNotWaitForTheStore(t *testing.T) {
 			s := newSession(t, b, nil)
 			var all sync.WaitGroup
 			defer all.Wait()
-			for i := range 100 {
+			for i := range 200 { // more than the limit
 				all.Go(func() { _ = s.Mutex(strconv.Itoa(i)).Do(t.Context(), func(context.Context) error { return nil }) })
 			}
 			synctest.Wait()

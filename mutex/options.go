@@ -80,10 +80,10 @@ type Options struct {
 	Patience time.Duration
 
 	// MaxInFlight limits the calls that the session has under way at the store, so that a backlog stays
-	// in the process, where renewals can pass it. By default the limit starts at 64 and follows the times
-	// of the store's answers. A positive number fixes it: choose what the store serves within a tenth
-	// of TTL. Negative: no limit. That suits bursts on a store with capacity to spare, but an overload
-	// then costs held locks.
+	// in the process, where renewals can pass it. By default the limit is at least 128, grows with the
+	// store's throughput, and falls only while renewals come late. A positive number fixes it: choose
+	// what the store serves within a tenth of TTL. Negative: no limit. That suits bursts on a store with
+	// capacity to spare, but an overload then costs held locks.
 	//
 	// At the limit a new lock waits as for an unavailable server, or fails with ErrBacklog. Renewals
 	// wait only for that many other renewals, and the releases of calls that gave up only for each other.

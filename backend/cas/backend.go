@@ -55,9 +55,6 @@ type Options struct {
 
 const minRetain = time.Minute
 
-// maxDelay is the time for which a client's requests may queue in the store, ahead of its renewals.
-const maxDelay = 100 * time.Millisecond
-
 // The package is built in layers. From the bottom:
 //
 //	record.go, pack.go    the stored format
@@ -120,7 +117,7 @@ func New(s Store, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
 	// A request that got its turn just before its time-out would load the store in vain.
-	requests := limit.Adaptive(maxDelay, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
+	requests := limit.Adaptive(limit.MaxPeriod, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
 	return &Backend{store: s, opts: opts, requests: requests, guesser: newGuesser(s), trust: newTrust()}, nil
 }
 

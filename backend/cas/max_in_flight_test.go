@@ -15,7 +15,7 @@ import (
 // Waiters poll from within Wait, where only the backend can hold them back.
 func TestMaxInFlightOfASessionGovernsItsRequests(t *testing.T) {
 	const keys = 100
-	for maxInFlight, want := range map[int]int64{3: 3, 0: 64, 80: 80, -1: keys} {
+	for maxInFlight, want := range map[int]int64{3: 3, 0: keys, 80: 80, -1: keys} {
 		for _, waiting := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				server := newServer(time.Microsecond)

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxDelay = 100 * time.Millisecond
-	maxWait  = 5 * time.Second
+	period  = MaxPeriod
+	maxWait = 5 * time.Second
 )
 
 // occupy takes n slots, which have to be free.
@@ -32,6 +32,11 @@ func occupy(t *testing.T, l *Limiter, c Class, n int) (last Slot) {
 		}
 	}
 	return last
+}
+
+// withWindow returns the limiter of a session whose MaxInFlight is n.
+func withWindow(n int) *Limiter {
+	return NewSetting(n).Apply(Adaptive(period, maxWait, backend.ErrUnavailable))
 }
 
 func TestHoldersGoFirstAndTheOthersTakeTurns(t *testing.T) {
@@ -77,9 +82,9 @@ func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
 
 func TestRequestsThatHangDelayNoHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
+		l := Adaptive(period, maxWait, backend.ErrUnavailable)
 		for _, c := range []Class{Ordinary, Release, Renewal} {
-			occupy(t, l, c, burst)
+			occupy(t, l, c, openWindow)
 		}
 	})
 }
@@ -88,9 +93,8 @@ func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
 	const answersFor = time.Minute
 	for class, want := range map[Class]time.Duration{Ordinary: maxWait, Poll: answersFor + maxWait} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
-			occupy(t, l, Ordinary, burst)
-			occupy(t, l, Release, burst)
+			l := withWindow(1)
+			occupy(t, l, Ordinary, 1)
 			for at := time.Second; at < answersFor; at += time.Second {
 				defer time.AfterFunc(at, func() { l.Go(Renewal, func() bool { return true }) }).Stop()
 			}
@@ -103,46 +107,53 @@ func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
 	}
 }
 
-func TestWindowFollowsTheStore(t *testing.T) {
+func TestWindowClosesOnlyWhereThatHelpsRenewals(t *testing.T) {
 	const callers = 600
 	for _, store := range []struct {
 		name        string
 		connections int
 		roundTrip   time.Duration
+		renews      bool
 		least, most int64 // in flight
 	}{
-		{"slow", 1, 10 * time.Millisecond, minWindow, burst},
-		{"far", callers, time.Second, callers, callers},
-		{"far and limited", 100, 200 * time.Millisecond, 100, 400},
+		{"narrow", 1, 10 * time.Millisecond, true, closedWindow, openWindow / 2},
+		{"narrow, without holders", 1, 10 * time.Millisecond, false, openWindow, openWindow},
+		{"far", 2 * callers, 400 * time.Millisecond, true, callers, callers},
+		{"so far that renewals are late", 2 * callers, time.Second, true, openWindow, callers},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
-			occupy(t, l, Ordinary, 1).Answered() // at first the store answers at once
+			l := Adaptive(period, maxWait, backend.ErrUnavailable)
 			ctx, stop := context.WithCancel(t.Context())
 			connections := make(chan struct{}, store.connections)
+			request := func() bool {
+				connections <- struct{}{}
+				time.Sleep(store.roundTrip)
+				<-connections
+				return true
+			}
 			var inFlight atomic.Int64
 			var all sync.WaitGroup
 			for i := range callers {
-				// The window keeps no more than a burst of unused room. If all answers came at one instant,
-				// the order of the goroutines would decide how much is unused.
-				roundTrip := store.roundTrip + time.Duration(i)
 				all.Go(func() {
+					time.Sleep(time.Duration(i) * time.Millisecond)
 					for ctx.Err() == nil {
 						slot, err := l.Enter(ctx, Poll)
 						if err != nil {
 							return
 						}
 						inFlight.Add(1)
-						connections <- struct{}{}
-						time.Sleep(roundTrip)
-						<-connections
+						request()
 						inFlight.Add(-1)
 						slot.Answered()
 						slot.Leave()
 					}
 				})
 			}
-			time.Sleep(10 * time.Second)
+			time.Sleep(3 * time.Second)
+			if store.renews {
+				l.Go(Renewal, request)
+			}
+			time.Sleep(20 * time.Second)
 			synctest.Wait()
 			if got := inFlight.Load(); got < store.least || got > store.most {
 				t.Errorf("%s store: got %d requests in flight, want %d to %d", store.name, got, store.least, store.most)
@@ -153,10 +164,31 @@ func TestWindowFollowsTheStore(t *testing.T) {
 	}
 }
 
+func TestRequestsThatHangStopCounting(t *testing.T) {
+	for name, c := range map[string]struct {
+		answers bool
+		want    time.Duration
+	}{
+		"when a later one is answered": {true, 0},
+		"when the store is silent":     {false, (lateAfter + 1) * period},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := Adaptive(period, maxWait, backend.ErrUnavailable)
+			occupy(t, l, Ordinary, openWindow)
+			l.Go(Renewal, func() bool { return c.answers })
+			began := time.Now()
+			occupy(t, l, Ordinary, openWindow)
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%s: got room after %v, want %v", name, got, c.want)
+			}
+		})
+	}
+}
+
 // stream sends requests at a constant rate to a store that serves any number at once. It returns the
 // percentage of those in its second half that have missed their deadline.
 func stream(rate int, length, deadline time.Duration, roundTrip func() time.Duration) int {
-	l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
+	l := Adaptive(period, maxWait, backend.ErrUnavailable)
 	request := func(takes time.Duration) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), deadline)
 		defer cancel()
@@ -214,8 +246,8 @@ func TestWindowRecoversFromAHiccup(t *testing.T) {
 
 func TestOldestAndNewestTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
-		last := occupy(t, l, Ordinary, burst)
+		l := withWindow(1)
+		last := occupy(t, l, Ordinary, 1)
 		var got []int
 		for i := range 5 {
 			l.Go(Ordinary, func() bool {
@@ -233,9 +265,9 @@ func TestOldestAndNewestTakeTurns(t *testing.T) {
 
 func TestWithdrawalsTakeAtMostHalfOfTheRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(maxDelay, maxWait, backend.ErrUnavailable)
-		occupy(t, l, Withdrawal, burst)
-		occupy(t, l, Ordinary, burst/2)
+		l := withWindow(64)
+		occupy(t, l, Withdrawal, 64)
+		occupy(t, l, Ordinary, 32)
 		for _, c := range []Class{Withdrawal, Ordinary} {
 			if _, err := l.Enter(t.Context(), c); !errors.Is(err, ErrBusy) {
 				t.Errorf("class %d: got %v, want ErrBusy", c, err)

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Setting is a window that the user of a session has chosen. It replaces the estimate of each adaptive
+// Setting is a window that the user of a session has chosen. It replaces the window of each adaptive
 // limiter that the session's requests pass. A nil Setting replaces nothing.
 type Setting struct {
 	window int
@@ -33,7 +33,7 @@ func (s *Setting) Apply(adaptive *Limiter) *Limiter {
 	}
 	l, ok := s.replacements.Load(adaptive)
 	if !ok {
-		fixed := &Limiter{window: s.window, maxWait: adaptive.maxWait, unavailable: adaptive.unavailable}
+		fixed := &Limiter{fixedSize: s.window, maxWait: adaptive.maxWait, unavailable: adaptive.unavailable}
 		l, _ = s.replacements.LoadOrStore(adaptive, fixed)
 	}
 	return l.(*Limiter)

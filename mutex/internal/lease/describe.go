@@ -83,7 +83,7 @@ func (m *Manager) startDescription() {
 	ctx := h.background()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
-		return false // it may have sent nothing, so its time says nothing of the store
+		return false // it may have sent nothing, so its end is no answer of the store
 	})
 }
 
