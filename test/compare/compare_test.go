@@ -1,5 +1,5 @@
 // Package compare_test runs seeded loads on today's code and on released commits. It fails if a kind of load is
-// clearly worse than on the last release. doc/dev/testing.md explains it.
+// clearly worse than on the last release, or misses a bound. doc/dev/testing.md explains it.
 package compare_test
 
 import (
@@ -52,8 +52,13 @@ type comparison struct {
 func (c comparison) run(t *testing.T) {
 	kinds := c.today.kinds(t)
 	for _, p := range prices {
-		if !slices.ContainsFunc(kinds, p.covers) || p.reason == "" {
+		if !slices.ContainsFunc(kinds, p.kinds.covers) || p.reason == "" {
 			t.Errorf("the price for %q needs a kind of load that exists, and a reason", p.kinds)
+		}
+	}
+	for _, b := range bounds {
+		if !slices.ContainsFunc(kinds, b.kinds.covers) {
+			t.Errorf("the bound for %q needs a kind of load that exists", b.kinds)
 		}
 	}
 	rows := make([]string, len(kinds))
@@ -68,6 +73,9 @@ func (c comparison) run(t *testing.T) {
 			for f, best := range clearlyWorse(today, last, accepted) {
 				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
 					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, bySeed(f, today(0), last(0)))
+			}
+			for f, worst := range outOfBounds(today, boundsFor(kind)) {
+				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, bySeed(f, today(0), last(0)))
 			}
 		})
 	}

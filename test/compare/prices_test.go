@@ -6,33 +6,29 @@ import (
 )
 
 // pricesAgainst is the release with which the prices compare. They lapse with the next release, whose figures include them.
-const pricesAgainst = "6083a70f"
+const pricesAgainst = "945bb77c"
 
 // price is a figure that we have chosen to make worse.
 type price struct {
-	kinds  string // a pattern for path.Match
+	kinds  pattern
 	figure figure
 	worst  float64 // the worst value that is accepted
 	reason string
 }
 
 var prices = []price{
-	{"workers/*", failed, 12, bothEnds},
-	{"silent/memory", failed, 25, bothEnds},
-	{"silent/quorum", failed, 50, bothEnds + " And the releases of calls that gave up take slots too: see flood/quorum."},
-	{"exodus/cas", failed, 30, "Waiters that gave up leave the queues at the limiter's pace. All at once, they cost held locks: see flood/quorum."},
-	{"pausing-loop/cas", share, 0, noPlace + " Here its rank ends when a later waiter is called."},
-	{"pausing-loop/quorum", share, 0, noPlace + " Nodes in memory share no order, so it has no rank either."},
-	{"pausing-writer/*", share, 3, noPlace + " So readers enter in a writer's pauses: see long-read."},
+	{"flood/cas", failed, 62, closesLate},
+	{"flood/quorum", failed, 86, closesLate},
 }
 
-const (
-	bothEnds = "The newest call takes turns with the oldest, which may wait twice as long. In order, a session did not recover: see hiccup."
-	noPlace  = "A caller that backs off keeps no place in the store, since such places kept the lock idle: see crowd."
-)
+const closesLate = "The limiter closes only when a renewal is late, and until then calls time out in the store. " +
+	"Closing sooner throttled stores that have room: see slow-writes, slow-keys and hanging."
 
-func (p price) covers(kind string) bool {
-	matches, _ := path.Match(p.kinds, kind) // a bad pattern covers nothing, which fails the test
+// pattern selects kinds of load, as path.Match does.
+type pattern string
+
+func (p pattern) covers(kind string) bool {
+	matches, _ := path.Match(string(p), kind) // a bad pattern covers nothing, which fails the test
 	return matches
 }
 
@@ -40,7 +36,7 @@ func (p price) covers(kind string) bool {
 func acceptedFor(kind, release string) map[figure]float64 {
 	accepted := make(map[figure]float64)
 	for _, p := range prices {
-		if p.covers(kind) && strings.HasPrefix(release, pricesAgainst) {
+		if p.kinds.covers(kind) && strings.HasPrefix(release, pricesAgainst) {
 			accepted[p.figure] = p.worst
 		}
 	}
