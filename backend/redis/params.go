@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// misjoinedParam finds a parameter of setParam after a wrong separator, such as &amp; or a second question
+// misjoinedParam finds a parameter of setParam after anything but &, such as &amp; or a second question
 // mark. go-redis would take it for a part of another value, and the locks would be unguarded.
-var misjoinedParam = regexp.MustCompile(`(?i)[;?,\s](quarantine|replicas|max[_-]?ttl)=`)
+var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|replicas|max[_-]?ttl)=`)
 
 // withParams returns a copy of o with the options that urls set, and urls without those parameters.
 func (o *Options) withParams(urls []string) (*Options, []string, error) {

@@ -211,6 +211,7 @@ func TestInvalidSettings(t *testing.T) {
 		{redis.Options{}, []string{url + "?client_name=app?quarantine=true"}, "not separated"},
 		{redis.Options{}, []string{url + "?client_name=app,replicas=1"}, "not separated"},
 		{redis.Options{}, []string{url + "?client_name=app?Quarantine=true"}, "Quarantine that is not separated"},
+		{redis.Options{}, []string{url + `?client_name=app\u0026quarantine=true`}, "not separated"},
 		{redis.Options{}, []string{url + "?db=0;quarantien=true"}, "separate parameters by &"},
 		{redis.Options{}, []string{url + "?quarantine%=true"}, "can't be read"},
 		{redis.Options{}, []string{"redis+cluster://" + addr + "?pool_size=5&amp;replica=1"}, "can't be read"},
