@@ -198,7 +198,7 @@ type QuarantineError struct {
 
 // quarantineAdvice does not offer DeclareNew for the servers at hand. The attempt that was refused has recorded
 // their quarantine, and DeclareNew must not end a recorded one: the servers may have restarted empty.
-const quarantineAdvice = "wait for that; to spare new servers the quarantine, call DeclareNew before their first use"
+const quarantineAdvice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
 
 func (e *QuarantineError) Error() string { return e.Err.Error() + " (" + quarantineAdvice + ")" }
 

@@ -17,7 +17,7 @@ import (
 
 // The first error on new servers, and the warning beside it, give two remedies. This test follows both.
 func TestAdviceOnNewServersWorks(t *testing.T) {
-	const advice = "wait for that; to spare new servers the quarantine, call DeclareNew before their first use"
+	const advice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		for query, servers := range map[string]int{"?quarantine=true&max_ttl=10s": 1, "?max_ttl=10s": 3} {
 			t.Run(query, func(t *testing.T) {

@@ -118,7 +118,7 @@ func advise(err error) string {
 	const region = "name the bucket's region with ?region= or AWS_REGION"
 	switch e := err.(type) {
 	case *redis.QuarantineError: // by now the servers have been used, so it is too late to declare them new
-		return "wait for that; to spare new servers the quarantine, run dmutex declare-new before their first use"
+		return "wait for that; next time you set up new servers, run dmutex declare-new before their first use"
 	case *quorum.LeftoverError:
 		return fmt.Sprintf("to do that, run dmutex revoke --token %d NAME", e.Token)
 	case *smithy.OperationError:
