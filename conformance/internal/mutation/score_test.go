@@ -1,0 +1,172 @@
+package mutation_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/distmutex/distmutex/conformance/internal/mutation"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+// subject is an example of the manual whose methods are mutated.
+type subject struct {
+	name      string // testdata has the clients of its harness, and its harmless mutants
+	file      string
+	receivers []string
+}
+
+var subjects = []subject{
+	{"backend", "../../../backend/example_small_test.go", []string{"Backend", "record"}},
+	{"store", "../../../backend/cas/example_test.go", []string{"mapStore"}},
+}
+
+// The suite has to fail each mutant, unless that is listed as harmless. Each runs in a process of its
+// own, since it may hang or crash.
+func TestTheSuiteNoticesMutants(t *testing.T) {
+	effort.Long(t, "the suite on mutants of the small backend and the small store")
+	for _, s := range subjects {
+		t.Run(s.name, func(t *testing.T) {
+			binary, mutants := s.build(t)
+			if failure := runSuite(t, binary, ""); failure != "" {
+				t.Fatalf("the suite fails the original: %s", failure)
+			}
+			harmless := s.harmless(t)
+			var noticed, survived atomic.Int32
+			t.Cleanup(func() { t.Logf("%d mutants were noticed, and %d survived", noticed.Load(), survived.Load()) })
+			for i, m := range mutants {
+				reason, listed := harmless[m.Name]
+				delete(harmless, m.Name)
+				t.Run(strconv.Itoa(i), func(t *testing.T) {
+					t.Parallel()
+					switch failure := runSuite(t, binary, m.Name); {
+					case failure != "" && listed:
+						t.Errorf("%s\nis listed as harmless (%s), but the suite says: %s", m.Name, reason, failure)
+					case failure != "":
+						noticed.Add(1)
+						t.Logf("%s\n%s", m.Name, failure)
+					case listed:
+						survived.Add(1)
+					default:
+						survived.Add(1)
+						t.Errorf("survives: %s", m.Name)
+					}
+				})
+			}
+			for name := range harmless {
+				t.Errorf("listed as harmless, but there is no such mutant: %s", name)
+			}
+		})
+	}
+}
+
+// verdict matches the line with which the suite, or the runtime, ends a faulty backend.
+var verdict = regexp.MustCompile(`(broken rule|wrong harness|panic:|fatal error:).*`)
+
+// runSuite returns the first failure of the suite on a mutant, or "" if it passes.
+func runSuite(t *testing.T, binary, mutant string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestSuite$", "-test.failfast")
+	cmd.Env = append(os.Environ(), "DISTMUTEX_MUTANT="+mutant, "DISTMUTEX_CONFORMANCE_DIR=")
+	out, err := cmd.CombinedOutput()
+	if err == nil {
+		return ""
+	}
+	failure := verdict.Find(out)
+	if failure == nil {
+		t.Fatalf("%s: the run failed without a verdict: %v\n%s", mutant, err, out)
+	}
+	return string(failure)
+}
+
+// compileError matches an error in the code of a mutant.
+var compileError = regexp.MustCompile(`(?m)^\S*mutant(\d+):\d+`)
+
+// build compiles one test binary with all mutants that the compiler accepts.
+func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) {
+	t.Helper()
+	source := regexp.MustCompile(`(?m)^package \w+`).ReplaceAllString(read(t, s.file), "package subject_test")
+	file, err := mutation.Parse(source)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	binary = filepath.Join(dir, "subject.test")
+	woven := filepath.Join(dir, "woven.go")
+	overlay := writeOverlay(t, dir, map[string]string{
+		"subject/woven_test.go":   woven,
+		"subject/clients_test.go": "testdata/" + s.name + "_test.go.txt",
+		"subject/run_test.go":     "testdata/run_test.go.txt",
+	})
+	for mutants = file.Mutants(s.receivers...); len(mutants) > 0; {
+		write(t, woven, []byte(file.Weave(mutants, "mutant")))
+		out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-gcflags=-e", "-overlay", overlay, "-o", binary, "./subject").CombinedOutput()
+		if err == nil {
+			return binary, mutants
+		}
+		rejected := make(map[string]bool)
+		for _, match := range compileError.FindAllSubmatch(out, -1) {
+			i, _ := strconv.Atoi(string(match[1]))
+			rejected[mutants[i].Name] = true
+		}
+		if len(rejected) == 0 {
+			t.Fatalf("go test -c: %v\n%s", err, bytes.TrimSpace(out))
+		}
+		mutants = slices.DeleteFunc(mutants, func(m mutation.Mutant) bool { return rejected[m.Name] })
+	}
+	t.Fatalf("%s has no mutant that compiles", s.file)
+	return "", nil
+}
+
+// harmless returns the reason for each mutant that keeps the contract, by its name. In the file, a
+// line that begins with # is the reason for the lines below it.
+func (s subject) harmless(t *testing.T) map[string]string {
+	t.Helper()
+	reasons := make(map[string]string)
+	var reason string
+	for line := range strings.Lines(read(t, "testdata/"+s.name+"-harmless.txt")) {
+		line = strings.TrimSpace(line)
+		if text, ok := strings.CutPrefix(line, "# "); ok {
+			reason = text
+		} else if line != "" {
+			reasons[line] = reason
+		}
+	}
+	return reasons
+}
+
+// writeOverlay writes a file for go build -overlay, and returns its path.
+func writeOverlay(t *testing.T, dir string, replace map[string]string) string {
+	t.Helper()
+	text, err := json.Marshal(struct{ Replace map[string]string }{replace})
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(dir, "overlay.json")
+	write(t, path, text)
+	return path
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.ReplaceAll(string(text), "\r\n", "\n")
+}
+
+func write(t *testing.T, path string, text []byte) {
+	t.Helper()
+	if err := os.WriteFile(path, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
