@@ -68,6 +68,9 @@ type Store interface {
 	//
 	// A key must never have the same version twice, even after its record was deleted. A random
 	// text will do, and so will a hash of data, which is different in each call.
+	//
+	// The store may keep data, since the backend never changes it. The store must not change it either,
+	// nor the Data of an Entry that it has returned.
 	Swap(ctx context.Context, key, version string, data []byte) (next string, err error)
 }
 
