@@ -53,9 +53,8 @@ type Log struct {
 }
 
 type loggedCall struct {
-	at    time.Time
-	text  string
-	times int
+	at       time.Time
+	describe func() string
 }
 
 type keptValue struct {
@@ -68,13 +67,9 @@ type keptValue struct {
 // NewLog returns the log of a sequence that begins now.
 func NewLog() *Log { return &Log{began: time.Now()} }
 
-// Add records a call that began at a time, with its answer.
-func (l *Log) Add(at time.Time, text string) {
-	if last := len(l.calls) - 1; last >= 0 && l.calls[last].text == text {
-		l.calls[last].times++
-		return
-	}
-	l.calls = append(l.calls, loggedCall{at, text, 1})
+// Add records a call that began at a time. describe is called only if the log is printed.
+func (l *Log) Add(at time.Time, describe func() string) {
+	l.calls = append(l.calls, loggedCall{at, describe})
 }
 
 // Keep notes what look returns for a part of the last call's answer. Review looks again.
@@ -103,11 +98,7 @@ func (l *Log) Review() {
 func (l *Log) String() string {
 	var text strings.Builder
 	for i, c := range l.calls {
-		fmt.Fprintf(&text, "%3d. at %-9v %s", i+1, c.at.Sub(l.began).Round(time.Millisecond), c.text)
-		if c.times > 1 {
-			fmt.Fprintf(&text, " (%d times)", c.times)
-		}
-		text.WriteByte('\n')
+		fmt.Fprintf(&text, "%3d. at %-9v %s\n", i+1, c.at.Sub(l.began).Round(time.Millisecond), c.describe())
 	}
 	return strings.TrimSuffix(text.String(), "\n")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -87,7 +88,7 @@ func (p *player) ask(ctx context.Context, c *call, sameContext bool) *model.Faul
 		p.state.mayHaveRenewed(c)
 		return nil
 	case !answered:
-		return p.giveUp(ctx, c)
+		return p.giveUp(ctx, *c)
 	}
 	p.log.Judged++
 	f := p.state.judge(c)
@@ -105,14 +106,15 @@ func (p *player) declinesTerm(c *call) bool {
 
 // giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call
 // keeps failing, although there is no outage and most of its term is left.
-func (p *player) giveUp(ctx context.Context, c *call) *model.Fault {
+func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
-	hasTerm := c.verb == acquireVerb || c.verb == renewVerb || c.verb == transferVerb || c.verb == parkVerb
-	halfOver := c.started().Start.Add(c.lease.TTL / 2)
+	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)
+	halfOver := failed.started().Start.Add(failed.lease.TTL / 2)
 	for range 3 {
 		time.Sleep(10 * time.Millisecond)
+		c := failed
 		c.send(ctx)
-		p.record(c, true)
+		p.record(&c, true)
 		excused := errors.Is(c.err, backend.ErrUnavailable) || errors.Is(c.err, backend.ErrPostponed) || ctx.Err() != nil
 		if c.err == nil || backend.IsDefinite(c.err) || excused || hasTerm && c.answered.After(halfOver) {
 			return nil
@@ -123,15 +125,16 @@ func (p *player) giveUp(ctx context.Context, c *call) *model.Fault {
 
 // record logs a call, and keeps each part of its answer that refers to memory.
 func (p *player) record(c *call, sameContext bool) {
-	text := c.String()
-	if sameContext {
-		text = "with the same context, " + text
-	}
-	p.log.Add(c.asked, text)
+	p.log.Add(c.asked, func() string {
+		if sameContext {
+			return "with the same context, " + c.String()
+		}
+		return c.String()
+	})
 	p.log.KeepError(c.err)
 	got, results, holder := c.got, c.results, c.seen.Holder
 	if got != (backend.Lease{}) {
-		p.log.Keep("lease", func() string { return fmt.Sprint(got.Key, " ", got.Owner, " ", got.Ticket) })
+		p.log.Keep("lease", func() string { return got.Key + " " + got.Owner + " " + got.Ticket })
 	}
 	if results != nil {
 		p.log.Keep("result", func() string { return fmt.Sprint(results) })

@@ -3,7 +3,6 @@ package leases
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -265,7 +264,7 @@ func (s *state) judgeRefusal(c *call) *model.Fault {
 // judgeRefusalFields checks the lease that comes with ErrHeld. Each field may be zero, or as in the call.
 func (s *state) judgeRefusalFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
-	if h := s.revealedBy(fmt.Sprint(got.Key, got.Owner, got.Ticket), c.by); h != nil {
+	if h := s.revealedBy(got.Key+got.Owner+got.Ticket, c.by); h != nil {
 		return model.Faultf(model.Ownership, "the lease that comes with ErrHeld contains the Owner of %s, with which anybody can release that hold; "+
 			"return only the holder's token and the rest of its term", h.name)
 	}

@@ -119,7 +119,9 @@ func (p *player) answered(q request, asked time.Time, question, answer string, e
 	if err != nil {
 		answer = fmt.Sprintf("%.300s", err)
 	}
-	p.log.Add(asked, strings.ReplaceAll(fmt.Sprintf("%-6s %s: %s", q.client, question, answer), p.prefix, "KEY"))
+	p.log.Add(asked, func() string {
+		return strings.ReplaceAll(fmt.Sprintf("%-6s %s: %s", q.client, question, answer), p.prefix, "KEY")
+	})
 	p.log.KeepError(err)
 	if err == nil || errors.Is(err, cas.ErrConflict) {
 		p.log.Judged++
