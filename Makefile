@@ -3,6 +3,7 @@
 # make full    make test, then make rest: the slower tests, and every other module and store
 # make check   what must pass before a change lands: make full, linters and promises (.ci/run)
 # make compare seeded loads on today's code and on releases, in virtual time; part of make check
+# make search  gives each request of short programs each fault, in virtual time; part of make check
 # make long    every test, with chaos, storms, planted faults and every flavour; also make test LONG=1
 # make long-redis  one of its parts: see LONG_PARTS
 # make bench   distmutex and its peers on real servers: rewrites the tables and the plot of doc/performance.md
@@ -28,12 +29,12 @@ each    = set -e; for dir in $(MODULES); do cd "$$dir"; $(1); done
 CORE = ./mutex/... ./backend ./backend/memory ./backend/cas ./backend/quorum ./backend/sqldb ./fencing ./retry
 
 # scripts/test.sh says what each of them runs.
-LONG_PARTS = long-core long-redis long-sim long-interrupt long-model long-progress long-compare long-chaos long-stores long-other
+LONG_PARTS = long-core long-redis long-sim long-interrupt long-search long-model long-progress long-compare long-chaos long-stores long-other
 
 # Tests on real servers need the machine for themselves.
 .NOTPARALLEL:
 
-.PHONY: quick test rest compare full long $(LONG_PARTS) check bench micro fuzz soak chaos servers
+.PHONY: quick test rest compare search full long $(LONG_PARTS) check bench micro fuzz soak chaos servers
 
 # The target alone sets the level.
 unexport DISTMUTEX_LONG
@@ -52,7 +53,7 @@ full: test rest
 
 long: $(LONG_PARTS)
 
-rest compare $(LONG_PARTS):
+rest compare search $(LONG_PARTS):
 	@scripts/test.sh $@
 
 check:

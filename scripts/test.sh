@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs one level of tests for the Makefile, after it has fetched that level's servers.
 #
-#   scripts/test.sh test|rest|compare|long-PART
+#   scripts/test.sh test|rest|compare|search|long-PART
 #
 # SKIPS=1 lists the reasons for skipped tests. PACKAGES is the number of packages that are tested at
 # a time. VET goes to go test -vet; it is off, since make check vets all code.
@@ -46,12 +46,17 @@ run_long() { DISTMUTEX_LONG=1 DISTMUTEX_REPORTS=${DISTMUTEX_REPORTS-$PWD/doc/sto
 # run_comparison names no package, so that go test shows the table of a test that passes.
 run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
 
+# run_search takes flags for test/interrupt. It names no package either, and goes without the race detector,
+# under which it would take too long.
+run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
+
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
 redis='./backend/redis/...'
 sim='./test/sim'
 interrupt='./test/interrupt'
+searches='^(TestSearch|TestPlantedFaultsAreFound)$'
 model='./test/model'
 progress='./test/progress/...'
 compare='./test/compare'
@@ -84,6 +89,9 @@ case $level in
   compare)
     run_comparison
     ;;
+  search)
+    run_search -run='^TestSearch$' -faults=1
+    ;;
   long-core)
     fetch_redis
     packages=$(without ./... "$redis")
@@ -97,8 +105,11 @@ case $level in
     run_long $sim
     ;;
   long-interrupt)
-    run_long $interrupt
-    go test -count=1 -timeout=30m $interrupt -all # under the race detector, this would take too long
+    run_long $interrupt -skip="$searches"
+    go test -count=1 -timeout=30m $interrupt -skip="$searches" -all # under the race detector, this would take too long
+    ;;
+  long-search)
+    DISTMUTEX_LONG=1 run_search -run="$searches" -faults=2
     ;;
   long-model)
     fetch spin

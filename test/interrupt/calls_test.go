@@ -12,10 +12,13 @@ import (
 // A row is a short program around one public call. It makes each public call through run.call,
 // or through run.hold or run.do, which also check what the call grants.
 type row struct {
-	name    string
-	lock    lock
-	program func(*run)
-	prepare func(*run) (program func(*run)) // instead of program, for a set-up that no fault strikes
+	name        string
+	lock        lock
+	program     func(*run)
+	prepare     func(*run) (program func(*run)) // instead of program, for a set-up that no fault strikes
+	options     mutex.Options                   // of the session under test
+	only        []string                        // the stores on which the search plays it, if they are not the usual ones
+	contentions []contention                    // likewise for its contenders
 
 	collects   bool // it waits for some keys while it has others, so it also runs behind a hung goroutine
 	batches    bool // it uses batches if the backend offers them
@@ -23,13 +26,14 @@ type row struct {
 	leads      bool // MinHold counts from the grant, since the leader describes itself before its function runs
 	ownOptions bool // its MinHold comes from With, not from the session
 	noHold     bool // it holds nothing, so MinHold makes no difference
+	imports    bool // another process gives it the lock
 }
 
 // rows has at least one row for each public call of package mutex that reaches the backend.
 var rows = []row{
 	{name: "Lock", lock: single, program: func(r *run) { lockAndUnlock(r, "Lock", patient, (*mutex.Leased).Lock) }},
 	{name: "TryLock", lock: single, program: func(r *run) { lockAndUnlock(r, "TryLock", tries, (*mutex.Leased).TryLock) }},
-	{name: "Hold", lock: single, program: func(r *run) {
+	{name: "Hold", lock: single, contentions: []contention{ahead, behind, crowd}, program: func(r *run) {
 		r.hold("Hold", patient, func() (handle, error) { return r.s.Mutex(key).Hold(r.ctx) })
 	}},
 	{name: "TryHold", lock: single, program: func(r *run) {
@@ -81,7 +85,7 @@ var rows = []row{
 	{name: "Export", lock: single, parks: true, prepare: holding(nil, export)},
 	{name: "Export-before-renewal", lock: single, parks: true, prepare: holding(untilRenewalIsNear, export)},
 	{name: "Export-during-renewal", lock: single, parks: true, prepare: holding(untilRenewal, export)},
-	{name: "Import", lock: single, parks: true, prepare: importing},
+	{name: "Import", lock: single, parks: true, imports: true, prepare: importing},
 	{name: "Revoke", lock: single, noHold: true, prepare: revoking},
 	{name: "Close", lock: single, prepare: holding(nil, closeSession)},
 	{name: "Close-during-renewal", lock: single, prepare: holding(untilRenewal, closeSession)},
@@ -192,7 +196,7 @@ func lockAndUnlock(r *run, name string, m manner, lock func(*mutex.Leased, conte
 		return
 	}
 	r.work(r.ctx, r.begin(h), shortWork)
-	r.unlock(l)
+	r.call("Unlock", 0, func() error { return l.Unlock(r.ctx) })
 }
 
 func acquireRow(name string, weight, n int) row {
@@ -268,6 +272,7 @@ func export(r *run, h *mutex.Hold, c *claim) {
 		return
 	}
 	r.note(&r.exported, "the hold is exported")
+	r.noteUse(until)
 	r.forget(c)
 	r.unlock(h)
 	want := min(travel, maxTTL)
@@ -287,7 +292,7 @@ func export(r *run, h *mutex.Hold, c *claim) {
 }
 
 func importing(r *run) func(*run) {
-	giver := must(r.otherProcess().Mutex(key).Hold(r.ctx))
+	giver := must(r.oneSidedProcess().Mutex(key).Hold(r.ctx))
 	credential, until, err := giver.Export(r.ctx, travel)
 	must(0, err)
 	must(0, giver.Unlock(r.ctx))
@@ -312,6 +317,7 @@ func revoking(r *run) func(*run) {
 	victim := must(r.otherProcess().Mutex(key).Hold(r.ctx))
 	c := r.enter("the victim", single.claim(victim))
 	return func(r *run) {
+		r.noteUse(victim.Until())
 		err := r.call("Revoke", 0, func() error { return r.s.Revoke(r.ctx, key, victim.Token()) })
 		if err == nil && victim.Err() == nil {
 			r.failf("Revoke returned nil, but the victim still relies on its hold")

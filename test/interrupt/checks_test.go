@@ -15,16 +15,21 @@ const slack = 500 * time.Millisecond
 
 // ledger is what the checks remember. run.mu guards it.
 type ledger struct {
-	calls    map[string]string      // by owner: the verb in progress
-	claims   []*claim               // the critical sections in progress
-	granted  time.Time              // the program's latest grant
-	mayKeep  time.Time              // until when MinHold or Export was asked to keep the lock
-	mustKeep map[string]func() bool // by key: whether MinHold still has to keep it
-	entered  bool                   // the program has had the lock
+	calls       map[string]string        // by owner: the verb in progress
+	claims      []*claim                 // the critical sections in progress
+	granted     time.Time                // the program's latest grant
+	mayKeep     time.Time                // until when MinHold or Export was asked to keep the lock
+	mustKeep    map[string]func() bool   // by key: whether MinHold still has to keep it
+	entered     bool                     // the program has had the lock
+	tokens      map[string]backend.Token // by key: the largest so far
+	inUse       time.Time                // until when somebody had a reason to keep the lock
+	unconfirmed []string                 // the public calls whose error has left the outcome unknown
+	gap         time.Duration            // the longest for which a key stayed taken although nobody used it; zero unless over longGap
+	afterGap    string                   // who got the lock at the end of that gap
 }
 
 func newLedger() ledger {
-	return ledger{calls: map[string]string{}, mustKeep: map[string]func() bool{}}
+	return ledger{calls: map[string]string{}, mustKeep: map[string]func() bool{}, tokens: map[string]backend.Token{}}
 }
 
 // claimOwner checks that no other call for the owner is in progress, until done is called.
@@ -49,6 +54,7 @@ type manner int
 const (
 	tries   manner = 1 << iota // it returns ErrHeld if another has the lock
 	patient                    // it waits for the backend until it has the lock
+	foreign                    // its errors and its time are not checked: they follow another library, or another context
 )
 
 // call makes a public call, and checks that its error names the right cause and comes in time.
@@ -56,6 +62,8 @@ const (
 func (r *run) call(name string, m manner, f func() error) (err error) {
 	began, panicked := time.Now(), r.happened(&r.panicked)
 	r.logf("%s is called", name)
+	r.setCalling(name)
+	defer r.setCalling("")
 	returned := false
 	defer func() {
 		p := recover()
@@ -63,13 +71,14 @@ func (r *run) call(name string, m manner, f func() error) (err error) {
 			err = errPanic
 		}
 		r.logf("%s returns: %v", name, err)
+		r.noteResult(name, err)
 		switch {
 		case p != nil && p != error(errPanic):
 			r.failf("%s panics: %v", name, p)
 		case !returned: // it has passed the panic or the Goexit on
 		case !panicked && r.happened(&r.panicked):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
-		default:
+		case m&foreign == 0:
 			if wrong := r.wrongCause(m, err); wrong != "" {
 				r.failf("%s returned %q, %s", name, err, wrong)
 			}
@@ -79,6 +88,20 @@ func (r *run) call(name string, m manner, f func() error) (err error) {
 	err = f()
 	returned = true
 	return err
+}
+
+func (r *run) setCalling(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.calling = name
+}
+
+func (r *run) noteResult(name string, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && !backend.IsDefinite(err) {
+		r.unconfirmed = append(r.unconfirmed, name)
+	}
 }
 
 // wrongCause says what is wrong with the error of a call, or returns "".
@@ -108,6 +131,7 @@ func (r *run) wrongCause(m manner, err error) string {
 		return "but nobody else wants the lock"
 	case held && m&tries == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
+	case lost && !r.doubled.IsZero(): // its client can't know that a copy of the release has freed the key
 	case lost && r.cut.IsZero() && r.panicked.IsZero():
 		return "but the backend was never unavailable for a term"
 	case errors.Is(err, context.DeadlineExceeded):
@@ -123,11 +147,11 @@ func (r *run) wrongCause(m manner, err error) string {
 }
 
 // checkPrompt checks that a call returned soon after its context ended. One that asks for a lock
-// must also do so when its session is closed. During an outage, a release may wait one more
-// second for its answer.
+// must also do so when its session is closed. During an outage, or behind a silent request on
+// the wire, a release may wait one more second for its answer.
 func (r *run) checkPrompt(name string, m manner, began time.Time) {
 	limit := slack
-	if r.happened(&r.cut) {
+	if r.happened(&r.cut) || r.wire != nil {
 		limit += time.Second
 	}
 	r.mu.Lock()
@@ -148,6 +172,21 @@ type claim struct {
 	tokens map[string]backend.Token // of the keys that it has
 	err    func() error             // not nil once the caller has been told of a loss
 	until  func() time.Time         // the end of its validity
+
+	shared   bool // the caller is a reader
+	oneSided bool // in a move, it may have the keys in only one of the stores
+	renewed  bool // a session renews it in secret, so the store need not keep it until the end of its validity
+}
+
+// claimUntil is the claim of a caller that nobody tells of a loss, so that it goes by the clock alone.
+func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
+	err := func() error {
+		if time.Now().Before(until()) {
+			return nil
+		}
+		return mutex.ErrLost
+	}
+	return claim{want: len(tokens), tokens: tokens, err: err, until: until}
 }
 
 // enter begins a critical section.
@@ -156,6 +195,10 @@ func (r *run) enter(who string, c claim) *claim {
 	r.logf("%s has %v", who, c.tokens)
 	r.checkClaim(&c)
 	valid := c.err() == nil
+	if valid {
+		r.checkTokens(&c)
+	}
+	r.checkNoLongGap(who)
 	r.mu.Lock()
 	r.claims = append(r.claims, &c)
 	var kept []func() bool
@@ -169,8 +212,24 @@ func (r *run) enter(who string, c claim) *claim {
 	return &c
 }
 
+// checkTokens checks that a writer's tokens are above all earlier ones.
+func (r *run) checkTokens(c *claim) {
+	for key, token := range c.tokens {
+		r.mu.Lock()
+		earlier := r.tokens[key]
+		r.tokens[key] = max(earlier, token)
+		r.mu.Unlock()
+		if token != 0 && token <= earlier && !c.shared {
+			r.failf("%s has token %d for %s, but an earlier hold had %d", c.who, token, key, earlier)
+		}
+	}
+}
+
 // leave ends a critical section.
 func (r *run) leave(c *claim) {
+	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) {
+		r.failf("%s has lost its hold, although the wire has no outages: %v", c.who, err)
+	}
 	r.checkClaim(c)
 	r.forget(c)
 }
@@ -180,6 +239,7 @@ func (r *run) forget(c *claim) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.claims = slices.DeleteFunc(r.claims, func(other *claim) bool { return other == c })
+	r.inUse = latest(r.inUse, time.Now())
 }
 
 // checkClaim checks that the caller has all that it asked for, unless it was told of a loss.
@@ -211,7 +271,11 @@ func (r *run) checkClaim(c *claim) {
 	for key, token := range c.tokens {
 		validity := time.Until(c.until())
 		// A session may reserve tokens for a hand-over, so the stored one can be larger.
-		if !r.majority(key, func(i backend.Inspection) bool { return i.Held && i.Token >= token && i.Left >= validity }) {
+		keeps := func(i backend.Inspection) bool {
+			hasToken := i.Token >= token || r.wire != nil // on the wire, not every store has tokens
+			return i.Held && hasToken && (i.Left >= validity || c.renewed)
+		}
+		if n := r.storesWhere(key, keeps); n == 0 || n < len(r.views) && !c.oneSided {
 			r.failf("%s relies on %s with token %d for another %v, but the backend does not keep it that long", c.who, key, token, validity)
 		}
 	}
@@ -282,6 +346,62 @@ func (r *run) checkOthersGetIn() {
 	_ = h.Unlock(ctx)
 }
 
+// longGap is more than a time-out, a repetition and a dead waiter's turn explain.
+const longGap = ttl / 2
+
+// noteUse says that the lock is kept on purpose until the given time, although no caller is inside.
+func (r *run) noteUse(until time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.inUse = latest(r.inUse, until)
+}
+
+// checkNoLongGap notes if a caller that gets the lock now has waited for a key that nobody used.
+// That is no failure by itself: the search decides whether the faults excuse it.
+func (r *run) checkNoLongGap(who string) {
+	r.mu.Lock()
+	gap := time.Since(latest(r.born, latest(r.inUse, r.mayKeep)))
+	unused := len(r.claims) == 0
+	r.mu.Unlock()
+	if !unused || gap <= longGap {
+		return
+	}
+	r.logf("BLOCKED: the lock was unused for %v before %s got it", gap, who)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if gap > r.gap {
+		r.gap, r.afterGap = gap, who
+	}
+}
+
+// checkNextCallerGetsIn lets the last late requests arrive when all is quiet. A new process then has
+// to get the whole lock, with larger tokens.
+func (r *run) checkNextCallerGetsIn() {
+	if !r.finishes("a contender", r.others.Wait) {
+		return
+	}
+	r.mu.Lock()
+	kept := r.mayKeep
+	r.mu.Unlock()
+	time.Sleep(max(time.Until(kept), 0) + 3*clientTimeout) // for repetitions in the background
+	r.stopFaults()
+	r.wire.flush()
+	if len(r.lockedKeys(r.row.lock.keys)) == 0 {
+		r.noteUse(time.Now()) // only the wait that follows counts as a gap
+	}
+
+	limit := ttl + r.wire.slowest().delay + slack // a late park counts from its arrival
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	h, err := r.row.lock.whole(ctx, r.otherProcess(), mutex.LockOptions{})
+	if err != nil {
+		r.failf("the next caller is blocked for more than a term: %v", err)
+		return
+	}
+	r.leave(r.enter("the next caller", r.claimOf(h)))
+	_ = h.Unlock(ctx)
+}
+
 // checkNothingLeft checks that all keys become free while the session stays open. If nothing
 // kept a release from the backend, they do so at once, and otherwise within a term.
 func (r *run) checkNothingLeft() {
@@ -331,19 +451,33 @@ func (r *run) deadline() time.Time {
 // lockedKeys returns those of keys that no other process could get now.
 func (r *run) lockedKeys(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
-		return r.majority(key, func(i backend.Inspection) bool { return !i.Held && !i.Revoked && !i.Parked })
+		isFree := func(i backend.Inspection) bool { return !i.Held && !i.Revoked && !i.Parked }
+		return r.storesWhere(key, isFree) == len(r.views)
 	})
 }
 
-// majority reports whether ok is true of key on most nodes. It looks at them directly.
-func (r *run) majority(key string, ok func(backend.Inspection) bool) bool {
+// storesWhere counts the stores in which ok is true of key.
+func (r *run) storesWhere(key string, ok func(backend.Inspection) bool) (n int) {
+	for _, v := range r.views {
+		if v.majority(key, ok) {
+			n++
+		}
+	}
+	return n
+}
+
+// A view looks directly at the nodes of one store.
+type view []backend.Inspector
+
+// majority reports whether ok is true of key on most nodes.
+func (v view) majority(key string, ok func(backend.Inspection) bool) bool {
 	n := 0
-	for _, node := range r.nodes {
+	for _, node := range v {
 		if ok(must(node.Inspect(context.Background(), key))) {
 			n++
 		}
 	}
-	return n > len(r.nodes)/2
+	return n > len(v)/2
 }
 
 func latest(a, b time.Time) time.Time {

@@ -3,11 +3,13 @@ package interrupt
 import (
 	"flag"
 	"fmt"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 
 	"github.com/distmutex/distmutex/internal/testing/effort"
@@ -89,7 +91,7 @@ func scenarios(row row) (list []scenario) {
 // each fault that applies to it. It stops after the first step that fails.
 func interruptEachStep(t *testing.T, row row, sc scenario) {
 	undisturbed := &run{row: row, sc: sc}
-	if inBubble(t, undisturbed); t.Failed() || !getsFaults(row, sc) {
+	if check(t, undisturbed); t.Failed() || !getsFaults(row, sc) {
 		return
 	}
 	for _, s := range append(undisturbed.steps, pauses(undisturbed.steps, undisturbed.took)...) {
@@ -112,24 +114,36 @@ func interrupt(t *testing.T, row row, sc scenario, s step, f fault) {
 	const attempts = 5
 	for range attempts {
 		r := &run{row: row, sc: sc, target: s, fault: f}
-		if inBubble(t, r); t.Failed() || r.hasStruck() {
+		if check(t, r); t.Failed() || r.hasStruck() {
 			return
 		}
 	}
 	t.Skipf("step %v did not occur again in %d runs", s, attempts)
 }
 
-// inBubble executes r in virtual time, and reports its problems.
+// check executes r, and reports its problems.
+func check(t *testing.T, r *run) {
+	if inBubble(t, r); len(r.problems) > 0 {
+		t.Errorf("%s\nto repeat it: go test ./test/interrupt -all -run '%s'", r.report(), patternOf(t.Name()))
+	}
+}
+
+// patternOf returns the value of -run that selects one test.
+func patternOf(name string) string {
+	return "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$"
+}
+
+// inBubble executes r in virtual time.
 func inBubble(t *testing.T, r *run) {
 	defer func() {
 		if p := recover(); p != nil { // synctest panics if goroutines outlive the bubble
 			r.problems = append(r.problems, fmt.Sprintf("%v\n%s", p, stacksOf(r.bubble)))
 		}
-		if report := r.report(); report != "" {
-			t.Errorf("%s\nto repeat it: go test ./test/interrupt -all -run '^%s$'", report, strings.ReplaceAll(t.Name(), "/", "$/^"))
-		}
 	}()
-	synctest.Test(t, func(*testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if r.wire != nil {
+			cryptotest.SetGlobalRandom(t, 1) // owners decide most of the jitter, so this makes runs alike
+		}
 		r.bubble = currentBubble()
 		r.execute()
 	})

@@ -25,10 +25,19 @@ type lock struct {
 	other   []string // that package mutex locks for itself
 	markers []string // that it keeps for up to markerLife after their last use
 	want    int      // how many of keys the program asks for
+	reader  party    // who of the two only reads
 
 	part  taker // takes enough to block the program
 	whole taker // takes all keys
 }
+
+type party int
+
+const (
+	nobody party = iota
+	theProgram
+	theContender
+)
 
 type taker func(context.Context, *mutex.Session, mutex.LockOptions) (handle, error)
 
@@ -89,10 +98,23 @@ func (l lock) claim(h handle) claim {
 	return c
 }
 
+// claimOf is lock.claim for the row's lock, also on a store without tokens.
+func (r *run) claimOf(h handle) claim {
+	c := r.row.lock.claim(h)
+	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 { // a group, which has all of its keys
+		for _, key := range r.row.lock.keys {
+			c.tokens[key] = 0
+		}
+		c.want = len(c.tokens)
+	}
+	return c
+}
+
 // begin starts the program's critical section under h.
 func (r *run) begin(h handle) *claim {
-	c := r.row.lock.claim(h)
+	c := r.claimOf(h)
 	c.want = r.row.lock.want
+	c.shared = r.row.lock.reader == theProgram
 	since := time.Now()
 	r.mu.Lock()
 	r.entered = true
@@ -125,7 +147,7 @@ func (r *run) hold(name string, m manner, get func() (handle, error)) {
 	r.unlock(h)
 }
 
-func (r *run) unlock(h interface{ Unlock(context.Context) error }) error {
+func (r *run) unlock(h handle) error {
 	return r.call("Unlock", 0, func() error { return h.Unlock(r.ctx) })
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -34,36 +33,21 @@ func quorumJobStore() jobStore {
 }
 
 func casJobStore() jobStore {
-	table := &jobTable{rows: map[string]cas.Entry{}}
+	table := jobTable{newTable()}
 	return func() backend.Backend { return must(cas.New(table, nil)) }
 }
 
-// jobTable is a store for package cas with an exact clock.
-type jobTable struct {
-	mu     sync.Mutex
-	rows   map[string]cas.Entry
-	writes int
+// jobTable is a table whose requests take time.
+type jobTable struct{ *table }
+
+func (s jobTable) Get(ctx context.Context, key string) (cas.Entry, error) {
+	time.Sleep(latency)
+	return s.table.Get(ctx, key)
 }
 
-func (s *jobTable) Get(_ context.Context, key string) (cas.Entry, error) {
+func (s jobTable) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	time.Sleep(latency)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := s.rows[key]
-	e.Earliest, e.Latest = time.Now(), time.Now().Add(time.Microsecond)
-	return e, nil
-}
-
-func (s *jobTable) Swap(_ context.Context, key, version string, data []byte) (string, error) {
-	time.Sleep(latency)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.rows[key].Version != version {
-		return "", cas.ErrConflict
-	}
-	s.writes++
-	s.rows[key] = cas.Entry{Data: data, Version: strconv.Itoa(s.writes)}
-	return s.rows[key].Version, nil
+	return s.table.Swap(ctx, key, version, data)
 }
 
 // onEachStore runs f in a bubble for each kind of backend.

@@ -57,12 +57,12 @@ func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 }
 
 func stormTable(clock bool) func(transport) backend.Backend {
-	table := &jobTable{rows: map[string]cas.Entry{}}
+	table := jobTable{newTable()}
 	return func(carry transport) backend.Backend { return must(cas.New(farTable{table, carry, clock}, nil)) }
 }
 
 type farTable struct {
-	table *jobTable
+	table jobTable
 	carry transport
 	clock bool
 }

@@ -35,11 +35,17 @@ const (
 	process   contention = "other-process"
 	goroutine contention = "other-goroutine" // of the same session
 	hung      contention = "hung-goroutine"  // of the same session; it holds a part past MaxHold
+
+	// Another process asks at the same moment. The program is nearer to most servers, or farther.
+	ahead  contention = "ahead-in-a-race"
+	behind contention = "behind-in-a-race"
+	crowd  contention = "crowd" // a goroutine of the same session, and another process
 )
 
 // A scenario is the setting in which a row runs.
 type scenario struct {
-	nodes      int // 1 is the memory backend, and more are a quorum
+	store      *store // in the search; nil for nodes in memory
+	nodes      int    // 1 is the memory backend, and more are a quorum
 	contention contention
 	minHold    bool
 	park       bool
@@ -50,6 +56,9 @@ func (sc scenario) String() string {
 	parts := []string{"memory", string(sc.contention)}
 	if sc.nodes > 1 {
 		parts[0] = "quorum"
+	}
+	if sc.store != nil {
+		parts[0] = sc.store.name
 	}
 	if sc.minHold {
 		parts = append(parts, "minhold")
@@ -63,17 +72,21 @@ func (sc scenario) String() string {
 	return strings.Join(parts, ",")
 }
 
-// A run is one execution of a row in a scenario, with at most one fault.
+// A run is one execution of a row in a scenario. On nodes in memory, it has at most one fault, which
+// strikes a step. In the search, its faults strike requests on a wire.
 type run struct {
 	row    row
 	sc     scenario
 	target step
 	fault  fault // zero in the undisturbed run
+	wire   *wire // nil outside the search
 	bubble string
 
 	nodes    []*memory.Backend
-	net      network        // of the session under test; other processes have healthy ones
-	s        *mutex.Session // under test
+	views    []view          // one for each store in which the program's locks are kept
+	net      network         // of the session under test; other processes have healthy ones
+	s        *mutex.Session  // under test
+	b        backend.Backend // below s, in the search
 	ctx      context.Context
 	cancel   context.CancelFunc
 	renewing chan struct{}  // receives when the session starts a renewal
@@ -89,10 +102,11 @@ type run struct {
 	struck      bool
 	log         []logLine
 	problems    []string
+	calling     string // the public call that the program is in
 	ledger
 
 	// When each thing happened to the session; zero if it did not.
-	cancelled, closed, panicked, exited, dropped, cut, exported time.Time
+	cancelled, closed, panicked, exited, dropped, doubled, cut, exported time.Time
 }
 
 // logLine is formatted only if the run fails.
@@ -107,9 +121,7 @@ func (r *run) execute() {
 	r.born, r.counts, r.ledger = time.Now(), map[string]int{}, newLedger()
 	r.renewing = make(chan struct{})
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	for range r.sc.nodes {
-		r.nodes = append(r.nodes, memory.New(nil))
-	}
+	r.startStores()
 	r.s = r.sessionUnderTest()
 	defer r.shutDown()
 
@@ -117,10 +129,7 @@ func (r *run) execute() {
 	if r.row.prepare != nil {
 		program = r.row.prepare(r)
 	}
-	if r.sc.contention != free {
-		r.others.Go(r.contend)
-	}
-	time.Sleep(shortWork / 2) // the contender now holds the lock, or waits for it
+	r.startContenders()
 
 	r.mu.Lock()
 	r.began = time.Now()
@@ -135,7 +144,24 @@ func (r *run) execute() {
 	r.ended, r.took = true, time.Since(r.began)
 	r.mu.Unlock()
 	r.cancel() // as callers do; background work must not depend on it
+	if r.wire != nil {
+		r.checkNextCallerGetsIn()
+	}
 	r.checkNothingLeft()
+}
+
+func (r *run) startStores() {
+	if r.wire != nil {
+		r.views = r.sc.store.layout.views(r.wire)
+		return
+	}
+	var all view
+	for range r.sc.nodes {
+		node := memory.New(nil)
+		r.nodes = append(r.nodes, node)
+		all = append(all, node)
+	}
+	r.views = []view{all}
 }
 
 // finishes reports whether f returns, and fails the run if it does not.
@@ -162,6 +188,9 @@ func (r *run) shutDown() {
 	for _, closeIt := range closers {
 		r.finishes("Close", func() { _ = closeIt(context.Background()) })
 	}
+	if r.wire != nil {
+		r.wire.close()
+	}
 	time.Sleep(readTimeout)
 }
 
@@ -172,12 +201,16 @@ func (r *run) stopFaults() {
 }
 
 func (r *run) sessionUnderTest() *mutex.Session {
-	var o mutex.Options
+	o := r.row.options
 	if r.sc.minHold && !r.row.ownOptions {
 		o.MinHold = minHold
 	}
 	if r.sc.contention == hung {
 		o.MaxHold = maxHold
+	}
+	if r.wire != nil {
+		r.b = r.sc.store.open(r.wire.underTest())
+		return r.sessionOn(r.b, o)
 	}
 	return r.newSession(&r.net, o, func(b backend.Backend) backend.Backend {
 		if r.sc.batch {
@@ -192,6 +225,9 @@ func (r *run) sessionUnderTest() *mutex.Session {
 
 // otherProcess returns a session that no fault strikes.
 func (r *run) otherProcess() *mutex.Session {
+	if r.wire != nil {
+		return r.sessionOn(r.sc.store.open(r.wire.other()), mutex.Options{})
+	}
 	return r.newSession(new(network), mutex.Options{}, func(b backend.Backend) backend.Backend {
 		if r.sc.park {
 			return b
@@ -200,37 +236,75 @@ func (r *run) otherProcess() *mutex.Session {
 	})
 }
 
+// oneSidedProcess is otherProcess, except that it may use only one of the two stores of a move.
+func (r *run) oneSidedProcess() *mutex.Session {
+	if r.wire == nil || r.sc.store.oneSide == nil {
+		return r.otherProcess()
+	}
+	return r.sessionOn(r.sc.store.oneSide(r.wire.other()), mutex.Options{})
+}
+
 func (r *run) newSession(net *network, o mutex.Options, layer backend.Middleware) *mutex.Session {
 	var links []backend.Backend
 	for _, node := range r.nodes {
 		links = append(links, link{net, node})
 	}
-	b, closeBackend := links[0], func(context.Context) error { return nil }
-	if len(links) > 1 {
-		q := must(quorum.New(links, nil))
-		b, closeBackend = q, q.Close
+	if len(links) == 1 {
+		return r.sessionOn(layer(links[0]), o)
 	}
+	q := must(quorum.New(links, nil))
+	defer r.atEnd(q.Close) // after the session
+	return r.sessionOn(layer(q), o)
+}
+
+// sessionOn returns a session that the run closes at its end, followed by its backend.
+func (r *run) sessionOn(b backend.Backend, o mutex.Options) *mutex.Session {
 	o.TTL = ttl
 	o.Report = func(key string, err error) { r.logf("Report(%s): %v", key, err) }
-	s := must(mutex.NewSession(layer(b), &o))
+	s := must(mutex.NewSession(b, &o))
+	r.atEnd(s.Close)
+	r.atEnd(func(ctx context.Context) error { return backend.Close(ctx, b) })
+	return s
+}
+
+func (r *run) atEnd(closeIt func(context.Context) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.closers = append(r.closers, s.Close, closeBackend)
-	return s
+	r.closers = append(r.closers, closeIt)
 }
 
 // contender is the key that marks the context of the contender.
 type contender struct{}
 
+// startContenders returns when the contenders hold the lock or wait for it. In a race it returns at once.
+func (r *run) startContenders() {
+	start := func(s *mutex.Session) { r.others.Go(func() { r.contend(s) }) }
+	rival := r.oneSidedProcess
+	if r.row.imports { // the giver is the one-sided process
+		rival = r.otherProcess
+	}
+	switch r.sc.contention {
+	case ahead, behind:
+		start(rival())
+		return
+	case process:
+		start(rival())
+	case goroutine, hung:
+		start(r.s)
+	case crowd:
+		start(r.s)
+		time.Sleep(shortWork / 4)
+		start(rival())
+	}
+	time.Sleep(shortWork / 2)
+}
+
 // contend takes a part of the lock, so that the program can't have it, and gives it back.
-func (r *run) contend() {
-	ctx, s := context.WithValue(context.Background(), contender{}, true), r.s
+func (r *run) contend(s *mutex.Session) {
+	ctx := context.WithValue(context.Background(), contender{}, true)
 	var o mutex.LockOptions
 	if r.sc.minHold {
 		o.MinHold = 4 * shortWork // the session's would add only a long wait
-	}
-	if r.sc.contention == process {
-		s = r.otherProcess()
 	}
 	h, err := r.row.lock.part(ctx, s, o)
 	if err != nil {
@@ -239,7 +313,10 @@ func (r *run) contend() {
 		}
 		return
 	}
-	c := r.enter("the contender", r.row.lock.claim(h))
+	believes := r.claimOf(h)
+	believes.shared = r.row.lock.reader == theContender
+	believes.oneSided = s != r.s
+	c := r.enter("the contender", believes)
 	if r.sc.contention == hung {
 		r.checkOthersGetIn()
 	} else {
@@ -285,21 +362,21 @@ func (r *run) failf(format string, args ...any) {
 	r.problems = append(r.problems, problem)
 }
 
-// report returns the problems of the run and what led to them, or "" if there are none.
+// report returns the problems of the run and what led to them.
 func (r *run) report() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.problems) == 0 {
-		return ""
-	}
 	var b strings.Builder
-	if r.fault.name == "" {
+	switch {
+	case r.wire != nil && len(r.wire.plan) > 0:
+		fmt.Fprintf(&b, "%s (%v), faults %v:\n", r.row.name, r.sc, r.wire.plan)
+	case r.fault.name == "":
 		fmt.Fprintf(&b, "%s (%v) without a fault:\n", r.row.name, r.sc)
-	} else {
+	default:
 		fmt.Fprintf(&b, "%s (%v), step %v, fault %s:\n", r.row.name, r.sc, r.target, r.fault.name)
 	}
 	fmt.Fprintf(&b, "%s\nwhat happened:\n", strings.Join(r.problems, "\n"))
-	const head, tail = 60, 20
+	const head, tail = 80, 30
 	for i, l := range r.log {
 		switch {
 		case i < head || i >= len(r.log)-tail:

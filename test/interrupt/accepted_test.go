@@ -1,0 +1,62 @@
+package interrupt
+
+import (
+	"slices"
+	"strings"
+)
+
+// An excuse accepts that a key stays taken for a term in one kind of run. Nothing excuses any other
+// finding. It goes by what has happened, and not by the number of a request, since jitter and the order
+// of goroutines vary.
+type excuse struct {
+	name    string
+	applies func(*run) bool
+}
+
+// accepted is tried in order, and the comments give the reasons. make long fails if an entry no longer
+// occurs.
+var accepted = []excuse{
+	// The caller gets the error, and may call Unlock again. The session does not repeat the release,
+	// since it sends nothing for a hold after its Unlock (law 7), and nothing after Close. It happens on
+	// cas and wherever else the client gives up a request at its deadline.
+	{"an Unlock or Close returns an error", func(r *run) bool {
+		return slices.Contains(r.unconfirmed, "Unlock") || slices.Contains(r.unconfirmed, "Close")
+	}},
+
+	// Redis can't refuse an owner for ever. A tombstone ends, and a lease that ends with its term or its
+	// park leaves none. The late grant is like that of a holder that has died.
+	{"an acquire arrives over a term late", func(r *run) bool {
+		late := r.wire.slowest()
+		return r.sc.store.onRedis() && strings.HasSuffix(late.during, "Hold") && late.delay > ttl
+	}},
+
+	// Redis counts a park from the request's arrival. An absolute end would make MinHold and Export
+	// depend on the client's idea of the server's clock, and so could end them early.
+	{"a late park lasts longer by its delay", func(r *run) bool {
+		parks := r.sc.minHold || r.row.parks
+		return parks && r.sc.store.onRedis() && r.gap <= r.wire.slowest().delay+2*clientTimeout
+	}},
+
+	// These keep the stored format of redsync and redislock, which has no tombstones. Like the originals,
+	// they make no requests after a call has returned an error.
+	{"an adapter talks to Redis itself", func(r *run) bool { return strings.Contains(r.row.name, ".New") }},
+
+	// Without scripts, no command can check a tombstone and set the key in one step.
+	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.slowest().arrives }},
+
+	// A session takes a repetition that times out for a sign of overload, and pauses for seconds. It may
+	// have a grant meanwhile of which it does not know, and gets that grant with its next request.
+	{"the caller backs off after two faults", func(r *run) bool {
+		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silent })
+		return len(r.wire.plan) == 2 && timesOut && r.afterGap == "the program"
+	}},
+}
+
+func excuseFor(r *run) (name string, ok bool) {
+	for _, e := range accepted {
+		if e.applies(r) {
+			return e.name, true
+		}
+	}
+	return "", false
+}

@@ -1,0 +1,242 @@
+package interrupt
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/retry"
+	"github.com/distmutex/distmutex/telemetry"
+)
+
+// A store is a backend with its layers, on which the search plays rows.
+type store struct {
+	name    string
+	open    opener
+	oneSide opener // of a move: the backend of a process that uses only one of the two stores
+	layout  layout
+
+	resends bool // go-redis sends requests again and ignores deadlines, as it does by default
+	redis7  bool // the servers have no DELEX
+	plain   bool // it uses redis.Options.Plain, so it can't park, transfer or revoke
+
+	allRows bool     // it gets every row, and not only the essential ones
+	rows    []string // if set, it gets only these
+	without []string // rows that it does not support
+}
+
+// An opener makes the backend of a process.
+type opener func(*host) backend.Backend
+
+// stores has a row for each backend and each layer.
+var stores = []*store{
+	{name: "redis", open: redisAt(0), layout: oneRedis},
+	{name: "redis-resending", open: redisAt(0), layout: oneRedis, resends: true, allRows: true},
+	{name: "redis7", open: redisAt(0), layout: oneRedis, resends: true, redis7: true},
+	{name: "unordered", open: redisWith(0, redis.Options{Unordered: true}), layout: oneRedis, resends: true},
+	{name: "quarantine", open: redisWith(0, redis.Options{Quarantine: true}), layout: oneRedis, resends: true},
+	{name: "plain", open: plainRedis, layout: oneRedis, plain: true},
+	{name: "plain-resending", open: plainRedis, layout: oneRedis, plain: true, resends: true},
+	{name: "plain7", open: plainRedis, layout: oneRedis, plain: true, resends: true, redis7: true},
+	{name: "quorum", open: redisQuorum(redis.Options{}), layout: threeRedis},
+	{name: "quorum-resending", open: redisQuorum(redis.Options{}), layout: threeRedis, resends: true},
+	{name: "cas", open: casOnTable, layout: layout{table: true}, allRows: true, without: []string{"List"}},
+
+	{name: "move", open: moving(redisAt(0), redisAt(1)), layout: twoRedis},
+	{name: "move-beside-old", open: moving(redisAt(0), redisAt(1)), oneSide: redisAt(0), layout: twoRedis, resends: true},
+	{name: "move-beside-new", open: moving(redisAt(0), redisAt(1)), oneSide: redisAt(1), layout: twoRedis, resends: true},
+	{name: "move-to-cas", open: moving(redisAt(0), casOnTable), oneSide: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
+	{name: "move-from-plain", open: moving(plainRedis, redisAt(1)), oneSide: redisAt(1), layout: twoRedis, plain: true},
+	{name: "retry-move-from-plain", open: retrying(moving(plainRedis, redisAt(1))), oneSide: redisAt(1), layout: twoRedis, plain: true},
+	{name: "move-from-careless", open: retrying(moving(careless, redisAt(1))), oneSide: redisAt(1),
+		layout: layout{redis: [][]int{{1}}, memory: true}, rows: []string{"Hold"}},
+
+	{name: "retry", open: retrying(redisAt(0)), layout: oneRedis},
+	{name: "fencing", open: fenced(redisAt(0)), layout: oneRedis, resends: true, without: []string{"Revoke"}},
+	{name: "fencing-plain", open: fenced(plainRedis), layout: oneRedis, resends: true, plain: true},
+	{name: "prefix-telemetry", open: observed(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenant}},
+	{name: "own-layer", open: remembering(redisAt(0)), layout: oneRedis, resends: true, without: []string{"Export", "Import"}},
+	{name: "own-prefix", open: prefixing(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenant}, resends: true,
+		without: []string{"Export", "Import", "Revoke"}},
+}
+
+// essentialRows are played on every store. Between them, they lock, wait, renew, park, transfer and revoke.
+var essentialRows = []string{
+	"Hold", "TryHold", "Hold-twice", "Hold-to-its-end", "Renew", "RHold", "Hold-behind-reader", "All.Hold",
+	"Export", "Import", "Revoke",
+}
+
+// plays reports whether the search plays a row on the store.
+func (s *store) plays(row row) bool {
+	switch {
+	case row.only != nil:
+		return slices.Contains(row.only, s.name)
+	case s.rows != nil:
+		return slices.Contains(s.rows, row.name)
+	case len(row.lock.keys) == probed: // a request for each slot, of the kinds that smaller semaphores send too
+		return false
+	case slices.Contains(s.without, row.name), s.plain && (row.parks || row.name == "Revoke"):
+		return false
+	}
+	return s.allRows || slices.Contains(essentialRows, row.name)
+}
+
+func (s *store) onRedis() bool { return len(s.layout.redis) > 0 }
+
+// A layout tells the checks where the locks of a store are.
+type layout struct {
+	redis  [][]int // the servers of each store on Redis
+	prefix string  // of the keys there
+	table  bool    // the table is one of the stores
+	memory bool    // so is the node in memory
+}
+
+var (
+	oneRedis   = layout{redis: [][]int{{0}}}
+	twoRedis   = layout{redis: [][]int{{0}, {1}}}
+	threeRedis = layout{redis: [][]int{{0, 1, 2}}}
+)
+
+const (
+	memoryServer = 0
+	tableServer  = 1
+	tokenServer  = 3
+	tenant       = "tenant/"
+)
+
+func (l layout) views(w *wire) (views []view) {
+	for _, servers := range l.redis {
+		var v view
+		for _, i := range servers {
+			v = append(v, redisKeys{w.redisServer(i), l.prefix})
+		}
+		views = append(views, v)
+	}
+	if l.table {
+		views = append(views, view{casOn(storageAt(w, tableServer, newTable))})
+	}
+	if l.memory {
+		views = append(views, view{storageAt(w, memoryServer, newMemoryNode)})
+	}
+	return views
+}
+
+func redisAt(server int) opener { return redisWith(server, redis.Options{}) }
+
+var plainRedis = redisWith(0, redis.Options{Plain: true})
+
+func redisWith(server int, o redis.Options) opener {
+	o.MaxTTL = maxTTL
+	return func(h *host) backend.Backend { return must(redis.New(h.redis(server), &o)) }
+}
+
+func redisQuorum(o redis.Options) opener {
+	o.MaxTTL = maxTTL
+	return func(h *host) backend.Backend {
+		return must(redis.NewQuorum([]goredis.UniversalClient{h.redis(0), h.redis(1), h.redis(2)}, &o))
+	}
+}
+
+func casOnTable(h *host) backend.Backend { return casOn(h.table(tableServer)) }
+
+// casOn leaves out the self-test, whose requests would only multiply the runs.
+func casOn(s cas.Store) *cas.Backend {
+	return must(cas.New(s, &cas.Options{Check: func(context.Context) error { return nil }}))
+}
+
+func moving(from, to opener) opener {
+	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
+}
+
+// retrying gives up each call before its client would, and repeats it.
+func retrying(open opener) opener {
+	impatient := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		limited, cancel := context.WithTimeout(ctx, clientTimeout/4)
+		defer cancel()
+		reply, err := c.Next(limited)
+		if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+			return backend.Reply{}, errNoAnswer // the deadline is not the caller's
+		}
+		return reply, err
+	}})
+	return func(h *host) backend.Backend {
+		return retry.Middleware(retry.Constant(20 * time.Millisecond))(impatient(open(h)))
+	}
+}
+
+func fenced(open opener) opener {
+	return func(h *host) backend.Backend {
+		return fencing.Middleware(must(redis.NewTokens(h.redis(tokenServer))))(open(h))
+	}
+}
+
+// observed has our layers that pass each call on once.
+func observed(open opener) opener {
+	return func(h *host) backend.Backend {
+		measure := must(telemetry.New(nil))
+		return backend.Wrap(open(h), measure.Middleware, telemetry.Log(slog.Default()), backend.Prefix(tenant))
+	}
+}
+
+// rememberingLayer is written by hand, and renews only the leases that it has seen asked for. Wait
+// bypasses it.
+type rememberingLayer struct {
+	backend.Backend
+	owners sync.Map
+}
+
+func remembering(open opener) opener {
+	return func(h *host) backend.Backend { return &rememberingLayer{Backend: open(h)} }
+}
+
+func (l *rememberingLayer) Unwrap() backend.Backend { return l.Backend }
+
+func (l *rememberingLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	l.owners.Store(want.Owner, nil)
+	return l.Backend.Acquire(ctx, want)
+}
+
+func (l *rememberingLayer) Renew(ctx context.Context, held backend.Lease) error {
+	if _, ok := l.owners.Load(held.Owner); !ok {
+		return backend.ErrLost
+	}
+	return l.Backend.Renew(ctx, held)
+}
+
+// prefixingLayer is written by hand, and changes keys. A call that bypasses it gets the wrong key.
+type prefixingLayer struct{ backend.Backend }
+
+func prefixing(open opener) opener {
+	return func(h *host) backend.Backend { return prefixingLayer{open(h)} }
+}
+
+func ofTenant(l backend.Lease) backend.Lease {
+	l.Key = tenant + l.Key
+	return l
+}
+
+func (l prefixingLayer) Unwrap() backend.Backend { return l.Backend }
+
+func (l prefixingLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	got, err := l.Backend.Acquire(ctx, ofTenant(want))
+	got.Key = want.Key
+	return got, err
+}
+
+func (l prefixingLayer) Renew(ctx context.Context, held backend.Lease) error {
+	return l.Backend.Renew(ctx, ofTenant(held))
+}
+
+func (l prefixingLayer) Release(ctx context.Context, held backend.Lease) error {
+	return l.Backend.Release(ctx, ofTenant(held))
+}

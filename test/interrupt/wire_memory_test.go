@@ -1,0 +1,84 @@
+package interrupt
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+)
+
+// memoryNode is a server for rows that lock the single key.
+type memoryNode struct{ *memory.Backend }
+
+func newMemoryNode() memoryNode { return memoryNode{memory.New(nil)} }
+
+func (n memoryNode) snapshot() string {
+	seen := must(n.Inspect(context.Background(), key))
+	if !seen.Held {
+		return ""
+	}
+	return fmt.Sprint(seen.Token, time.Now().Add(seen.Left).UnixNano())
+}
+
+// carelessClient lets a Release arrive after later calls of its owner. Our own clients prevent that,
+// and would hide whether a layer above them relies on it. Its other requests keep their order.
+type carelessClient struct {
+	host *host
+	node memoryNode
+
+	mu    sync.Mutex
+	calls map[string]int // by owner
+}
+
+func careless(h *host) backend.Backend {
+	return &carelessClient{host: h, node: storageAt(h.wire, memoryServer, newMemoryNode), calls: map[string]int{}}
+}
+
+// begin counts a call, and returns a function that reports whether its owner has made a later one.
+func (c *carelessClient) begin(l backend.Lease) (overtaken func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.calls[l.Owner]++
+	n := c.calls[l.Owner]
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.calls[l.Owner] > n
+	}
+}
+
+func (c *carelessClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	overtaken := c.begin(want)
+	return ask(ctx, c.host, memoryServer, "acquire", func() (backend.Lease, error) {
+		if overtaken() {
+			return backend.Lease{}, errNoAnswer
+		}
+		return c.node.Acquire(context.Background(), want)
+	})
+}
+
+func (c *carelessClient) Renew(ctx context.Context, held backend.Lease) error {
+	overtaken := c.begin(held)
+	_, err := ask(ctx, c.host, memoryServer, "renew", func() (none struct{}, _ error) {
+		if overtaken() {
+			return none, errNoAnswer
+		}
+		return none, c.node.Renew(context.Background(), held)
+	})
+	return err
+}
+
+func (c *carelessClient) Release(ctx context.Context, held backend.Lease) error {
+	c.begin(held)
+	_, err := ask(ctx, c.host, memoryServer, "release", func() (none struct{}, _ error) {
+		return none, c.node.Release(context.Background(), held)
+	})
+	return err
+}
+
+func (c *carelessClient) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	return ask(ctx, c.host, memoryServer, "inspect", func() (backend.Inspection, error) { return c.node.Inspect(context.Background(), key) })
+}

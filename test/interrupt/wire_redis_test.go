@@ -1,0 +1,257 @@
+package interrupt
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/alicebob/miniredis/v2"
+	resp "github.com/alicebob/miniredis/v2/server"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// redisServer is a miniredis without a listener. It runs the real scripts.
+type redisServer struct {
+	*miniredis.Miniredis
+	born time.Time
+}
+
+func (w *wire) redisServer(i int) redisServer {
+	return storageAt(w, i, func() redisServer {
+		m := miniredis.NewMiniRedis()
+		m.ClockTTL(true)
+		_ = must(m.Dial()).Close() // this starts it
+		info := fmt.Sprintf("redis_version:8.4.0\r\nrun_id:%040d\r\nuptime_in_seconds:1000\r\nrole:master\r\n"+
+			"master_replid:%040[1]d\r\nsecond_repl_offset:-1\r\n", i+1)
+		commands := m.Server()
+		commands.SetPreHook(func(c *resp.Peer, command string, args ...string) (served bool) {
+			switch {
+			case command == "INFO":
+				c.WriteBulk(info)
+			case command == "DELEX" && w.r.sc.store.redis7:
+				c.WriteError("ERR unknown command 'DELEX'")
+			default:
+				return interpreter().serve(commands, c, command, args)
+			}
+			return true
+		})
+		return redisServer{m, time.Now()}
+	})
+}
+
+func (s redisServer) snapshot() string {
+	var b strings.Builder
+	for _, key := range s.Keys() {
+		var ends time.Duration
+		if left := s.TTL(key); left > 0 {
+			ends = time.Since(s.born) + left
+		}
+		switch kind := s.Type(key); kind {
+		case "string":
+			fmt.Fprintln(&b, key, int64(ends), must(s.Get(key)))
+		case "zset":
+			fmt.Fprintln(&b, key, int64(ends), must(s.SortedSet(key)))
+		case "hash":
+			for _, field := range must(s.HKeys(key)) {
+				fmt.Fprintln(&b, key, int64(ends), field, s.HGet(key, field))
+			}
+		default:
+			panic("a snapshot can't describe a " + kind)
+		}
+	}
+	return b.String()
+}
+
+// redisKeys looks at the keys of a server whose names have a prefix. It knows nothing of our protocol.
+type redisKeys struct {
+	server redisServer
+	prefix string
+}
+
+func (k redisKeys) Inspect(_ context.Context, key string) (backend.Inspection, error) {
+	return backend.Inspection{Held: k.server.Exists(k.prefix + key), Left: k.server.TTL(k.prefix + key)}, nil
+}
+
+// redis returns a go-redis client of server i. It has the settings of redis.Open, or go-redis's retries.
+func (h *host) redis(i int) *goredis.Client {
+	o := &goredis.Options{
+		Addr:            addressOf(i),
+		Dialer:          h.dialer(i),
+		ReadTimeout:     clientTimeout,
+		MinRetryBackoff: 10 * time.Millisecond,
+		MaxRetryBackoff: 10 * time.Millisecond,
+
+		// These only make a run cheaper.
+		DisableIdentity:          true,
+		ReadBufferSize:           512,
+		WriteBufferSize:          2048,
+		PoolSize:                 10,
+		PipelinePoolSize:         -1,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
+	if !h.r.sc.store.resends {
+		o.MaxRetries = -1
+		o.ContextTimeoutEnabled = true
+	}
+	c := goredis.NewClient(o)
+	h.own(c)
+	return c
+}
+
+// addressOf tells the servers apart. Clients reach them only through dialer.
+func addressOf(server int) string { return fmt.Sprintf("127.0.0.%d:0", server+1) }
+
+// dialer returns a function that connects the host to server i, in memory.
+func (h *host) dialer(i int) func(ctx context.Context, network, address string) (net.Conn, error) {
+	commands := h.redisServer(i).Server()
+	return func(context.Context, string, string) (net.Conn, error) {
+		client, end := net.Pipe()
+		c := &connection{host: h, server: i, commands: commands, end: end, replies: make(chan []byte, 64)}
+		c.peer = resp.NewPeer(bufio.NewWriterSize(c, 256))
+		requests := make(chan pipeline, 16)
+		served := make(chan struct{})
+		go c.readRequests(requests)
+		go c.writeReplies(served)
+		go func() {
+			defer close(served)
+			c.serve(requests)
+		}()
+		return client, nil
+	}
+}
+
+// A connection is the server's end of one. A pipe has no buffers, so it reads and writes on goroutines
+// of their own: a client may hold a mutex while it writes, and a bubble can't wait for that.
+type connection struct {
+	host     *host
+	server   int
+	commands *resp.Server
+	peer     *resp.Peer
+	end      net.Conn
+	replies  chan []byte
+	muted    bool // the peer's lock guards it
+}
+
+// Write takes the server's replies and messages.
+func (c *connection) Write(b []byte) (int, error) {
+	if !c.muted {
+		c.replies <- bytes.Clone(b)
+	}
+	return len(b), nil
+}
+
+func (c *connection) mute(on bool) { c.peer.Block(func(*resp.Writer) { c.muted = on }) }
+
+func (c *connection) writeReplies(served <-chan struct{}) {
+	for {
+		select {
+		case b := <-c.replies:
+			_, _ = c.end.Write(b) // the client may have left
+		case <-served:
+			return
+		}
+	}
+}
+
+// readRequests takes all commands that come together for one request.
+func (c *connection) readRequests(requests chan<- pipeline) {
+	defer close(requests)
+	in := bufio.NewReaderSize(c.end, 2048)
+	for {
+		var p pipeline
+		for len(p) == 0 || in.Buffered() > 0 {
+			parsed, err := resp.ParseReply(in)
+			if err != nil {
+				return
+			}
+			var command []string
+			for _, word := range parsed.([]any) {
+				command = append(command, word.(string))
+			}
+			p = append(p, command)
+		}
+		requests <- p
+	}
+}
+
+// serve carries out requests until the client closes the connection. Behind a late one, all are lost.
+func (c *connection) serve(requests <-chan pipeline) {
+	lost := false
+	for p := range requests {
+		switch {
+		case lost:
+		case !p.concernsLocks():
+			c.host.mu.Lock()
+			c.carryOut(p, true)
+			c.host.mu.Unlock()
+		default:
+			carryOut := func(answer bool) { c.carryOut(p, answer) }
+			m := c.host.send(c.server, request{name: p.String(), carryOut: carryOut, once: p.endsWatch()})
+			lost = m.isLate()
+			if m == broken {
+				_ = c.end.Close()
+			}
+		}
+	}
+	c.host.mu.Lock()
+	defer c.host.mu.Unlock()
+	c.carryOut(pipeline{{"unsubscribe"}}, false)
+}
+
+func (c *connection) carryOut(p pipeline, answer bool) {
+	c.mute(!answer)
+	for _, command := range p {
+		c.commands.Dispatch(c.peer, command)
+	}
+	c.peer.Flush()
+}
+
+// A pipeline is the commands of one request.
+type pipeline [][]string
+
+// upkeep are the commands that name no key.
+var upkeep = []string{"hello", "client", "ping", "info", "time", "script", "command", "subscribe", "unsubscribe"}
+
+// concernsLocks reports whether a request can have faults. One with a script that the server has yet to
+// learn can't, since only the first run of a process has that request.
+func (p pipeline) concernsLocks() bool {
+	concerns := false
+	for _, command := range p {
+		name := strings.ToLower(command[0])
+		if name == "evalsha" && !interpreter().knows(command[1]) {
+			return false
+		}
+		keyless := strings.HasPrefix(name, "eval") && command[2] == "0"
+		concerns = concerns || !keyless && !slices.Contains(upkeep, name)
+	}
+	return concerns
+}
+
+// endsWatch reports whether p has an EXEC. A second copy of that would run without its WATCH.
+func (p pipeline) endsWatch() bool {
+	return slices.ContainsFunc(p, func(command []string) bool { return strings.EqualFold(command[0], "exec") })
+}
+
+// String returns the first words of each command.
+func (p pipeline) String() string {
+	var names []string
+	for _, command := range p {
+		words := slices.Clone(command[:min(len(command), 4)])
+		if strings.EqualFold(words[0], "eval") {
+			words[1] = "…"
+		}
+		for i, word := range words {
+			words[i] = word[:min(len(word), 8)]
+		}
+		names = append(names, strings.Join(words, " "))
+	}
+	return strings.Join(names, "; ")
+}

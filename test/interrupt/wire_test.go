@@ -1,0 +1,339 @@
+package interrupt
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// clientTimeout is how long a client on the wire waits for a reply. As with the usual settings of real
+// clients, that is longer than the second for which an Unlock outlasts its context.
+const clientTimeout = 1200 * time.Millisecond
+
+// A mishap is what the wire does to a request.
+type mishap string
+
+const (
+	slow  mishap = "slow"  // others overtake it, but it is answered in time
+	twice mishap = "twice" // the server carries it out twice, and the client gets the second reply
+
+	// After the others, the request is late. It arrives at once, which is a lost reply, or after any
+	// later request to its server, or never, which is a lost request.
+	broken    mishap = "broken"    // the connection breaks
+	silent    mishap = "silent"    // the client waits until its time-out
+	abandoned mishap = "abandoned" // it is silent, and the program's context ends
+)
+
+var mishaps = []mishap{slow, twice, broken, silent, abandoned}
+
+func (m mishap) isLate() bool { return m == broken || m == silent || m == abandoned }
+
+// A requestID names the nth request of the process under test to a server.
+type requestID struct{ server, n int }
+
+func (id requestID) String() string { return fmt.Sprintf("%d.%d", id.server, id.n) }
+
+// A wireFault is a mishap of one request.
+type wireFault struct {
+	request requestID
+	mishap  mishap
+	yields  int // a late request lets at least so many others reach its server first
+}
+
+// A plan is all faults of a run in the search.
+type plan []wireFault
+
+// String returns the form that parsePlan reads, such as 0.3/broken/1+0.4/slow/0.
+func (p plan) String() string {
+	var parts []string
+	for _, f := range p {
+		parts = append(parts, fmt.Sprintf("%v/%s/%d", f.request, f.mishap, f.yields))
+	}
+	return strings.Join(parts, "+")
+}
+
+func parsePlan(text string) (p plan, _ error) {
+	for part := range strings.SplitSeq(text, "+") {
+		var f wireFault
+		_, err := fmt.Sscanf(strings.ReplaceAll(part, "/", " "), "%d.%d %s %d", &f.request.server, &f.request.n, &f.mishap, &f.yields)
+		if err != nil || !slices.Contains(mishaps, f.mishap) {
+			return nil, fmt.Errorf("%q is no fault like 0.3/broken/1", part)
+		}
+		p = append(p, f)
+	}
+	return p, nil
+}
+
+// index returns the place of a request's fault, or -1.
+func (p plan) index(id requestID) int {
+	return slices.IndexFunc(p, func(f wireFault) bool { return f.request == id })
+}
+
+// A choice is a point of a run at which another run can differ: a request is sent, or a late one arrives.
+type choice struct {
+	request requestID
+	during  string // the public call in which the program sent it, if any
+	arrives bool
+	yielded int           // to so many requests, if it arrives
+	delay   time.Duration // likewise
+}
+
+// A wire connects the processes of a run to its servers. It gives the requests of the process under
+// test the faults of a plan, and records the choices.
+type wire struct {
+	r    *run
+	plan plan
+
+	mu        sync.Mutex // a server holds it while it carries out a request
+	servers   [4]*server
+	processes int // besides the one under test
+	choices   []choice
+	closers   []io.Closer
+}
+
+// A server is what the wire knows of a Redis server or a table.
+type server struct {
+	storage
+	sent int // by the process under test
+	late []*lateRequest
+}
+
+type storage interface {
+	// snapshot changes if and only if a request changes what is stored.
+	snapshot() string
+}
+
+// A request is one message to a server.
+type request struct {
+	name string // for the log
+	// carryOut has the server act. The client gets the reply only if answer is true.
+	carryOut func(answer bool)
+	once     bool // it uses up a state of its connection, so it can't be tried again
+}
+
+type lateRequest struct {
+	request
+	fault   wireFault
+	sent    time.Time
+	chances int // to arrive, so far
+
+	snapshot string // of the server, at the last chance
+	polls    int    // chances with that snapshot
+	futile   bool   // the request has no effect on it
+}
+
+// A host is the place of one process on the wire.
+type host struct {
+	*wire
+	name      string
+	latencies [4]time.Duration // by server
+	faulty    bool
+}
+
+// Of two processes that race, each is nearer to some servers, so they split the votes of a quorum and
+// the stores of a move. No two latencies are equal, so that few events fall on one instant.
+var (
+	near   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
+	far    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
+	medium = [4]time.Duration{1301e3, 1907e3, 1753e3, 1409e3}
+)
+
+func (w *wire) underTest() *host {
+	if w.r.sc.contention == behind {
+		return &host{w, "the program", far, true}
+	}
+	return &host{w, "the program", near, true}
+}
+
+// other returns the host of one more process, whose requests meet no faults.
+func (w *wire) other() *host {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.processes++
+	h := &host{w, fmt.Sprint("process ", w.processes), medium, false}
+	switch {
+	case w.processes > 1:
+	case w.r.sc.contention == behind:
+		h.latencies = near
+	default:
+		h.latencies = far
+	}
+	return h
+}
+
+// storageAt returns what server i stores in, which start makes on the first call.
+func storageAt[S storage](w *wire, i int, start func() S) S {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.servers[i] == nil {
+		w.servers[i] = &server{storage: start()}
+	}
+	return w.servers[i].storage.(S)
+}
+
+// send carries a request to server i, and returns its mishap, if it has one.
+func (h *host) send(i int, req request) mishap {
+	f := h.faultOfNext(i)
+	if f.mishap != "" {
+		h.r.note(&h.r.dropped, fmt.Sprintf("request %v is %s", f.request, f.mishap))
+	}
+	time.Sleep(h.latencies[i])
+	switch f.mishap {
+	case slow:
+		time.Sleep(3 * shortWork)
+	case twice:
+		h.r.note(&h.r.doubled, "a request is doubled")
+	case abandoned:
+		h.r.endContext()
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.r.logf("  %s, request %v: %s", h.name, f.request, req.name)
+	s := h.servers[i]
+	switch {
+	case f.mishap.isLate():
+		s.late = append(s.late, &lateRequest{request: req, fault: f, sent: time.Now()})
+	case f.mishap == twice:
+		req.carryOut(false)
+		req.carryOut(true)
+	default:
+		req.carryOut(true)
+	}
+	h.deliverLate(s)
+	return f.mishap
+}
+
+// ask sends one request to a server that is a Go value. The request goes on if ctx ends.
+func ask[T any](ctx context.Context, h *host, server int, name string, do func() (T, error)) (T, error) {
+	type reply struct {
+		result T
+		err    error
+	}
+	replies := make(chan reply, 1)
+	carryOut := func(answer bool) {
+		if result, err := do(); answer {
+			replies <- reply{result, err}
+		}
+	}
+	go func() {
+		m := h.send(server, request{name: name, carryOut: carryOut})
+		if !m.isLate() {
+			return
+		}
+		if m != broken {
+			time.Sleep(clientTimeout)
+		}
+		replies <- reply{err: errNoAnswer}
+	}()
+	select {
+	case r := <-replies:
+		return r.result, r.err
+	case <-ctx.Done():
+		var none T
+		return none, ctx.Err()
+	}
+}
+
+// faultOfNext counts a request to server i, and returns its fault. Only the requests that faults can
+// strike have a number.
+func (h *host) faultOfNext(i int) wireFault {
+	h.r.mu.Lock()
+	exposed := h.faulty && !h.r.began.IsZero() && !h.r.over
+	during := h.r.calling
+	h.r.mu.Unlock()
+	id := requestID{server: i}
+	if !exposed {
+		return wireFault{request: id}
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.servers[i].sent++
+	id.n = h.servers[i].sent
+	h.choices = append(h.choices, choice{request: id, during: during})
+	if at := h.plan.index(id); at >= 0 {
+		return h.plan[at]
+	}
+	return wireFault{request: id}
+}
+
+// deliverLate delivers the late requests whose turn has come. One that changes nothing counts as not yet
+// delivered. So a request costs a run only for each place at which it has an effect. w.mu is held.
+func (w *wire) deliverLate(s *server) {
+	s.late = slices.DeleteFunc(s.late, func(late *lateRequest) bool {
+		before := s.snapshot()
+		if !late.isDue(before) {
+			return false
+		}
+		late.carryOut(false)
+		if s.snapshot() == before {
+			late.futile = true
+			return late.once
+		}
+		w.r.logf("* request %v arrives", late.fault.request)
+		c := w.choices[slices.IndexFunc(w.choices, func(c choice) bool { return c.request == late.fault.request })]
+		c.arrives, c.yielded, c.delay = true, late.chances-1, time.Since(late.sent)
+		w.choices = append(w.choices, c)
+		return true
+	})
+}
+
+// maxPolls is how many requests in a row that change nothing are each a place for a late one. Further
+// ones are a waiter's polls, of which there can be hundreds.
+const maxPolls = 6
+
+// isDue counts a chance to arrive at a server with this snapshot, and reports whether to take it.
+func (l *lateRequest) isDue(snapshot string) bool {
+	if snapshot != l.snapshot {
+		l.snapshot, l.polls, l.futile = snapshot, 0, false
+	}
+	l.chances++
+	l.polls++
+	return l.chances > l.fault.yields && l.polls <= maxPolls && !l.futile
+}
+
+// flush gives the late requests their last chance, after which they are lost.
+func (w *wire) flush() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.servers {
+		if s != nil {
+			w.deliverLate(s)
+			s.late = nil
+		}
+	}
+}
+
+// slowest returns the arrival with the longest delay, or zero if no late request has had an effect.
+func (w *wire) slowest() (c choice) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, other := range w.choices {
+		if other.delay > c.delay {
+			c = other
+		}
+	}
+	return c
+}
+
+// own makes the wire close a client at the end of the run.
+func (w *wire) own(c io.Closer) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closers = append(w.closers, c)
+}
+
+func (w *wire) close() {
+	w.mu.Lock()
+	closers := w.closers
+	w.mu.Unlock()
+	for _, c := range closers {
+		_ = c.Close()
+	}
+	time.Sleep(ttl) // the adapters have no Close that waits for their goroutines
+}
