@@ -306,18 +306,18 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 	}
 }
 
-// The error of that outage says to revoke the token.
+// The error of that outage says to revoke the token. Revoke frees the node, but must not report success: the
+// hold may still be on the unavailable node, and on its way to the node that lacks it.
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		held := leaveLeftover(t, nodes, 0, lease("a"))
 		nodes[2].setDown(true)
 		q := quorumOf(t, nodes...)
-		left, err := q.Revoke(t.Context(), "k", held.Token)
-		if err != nil {
-			t.Fatal(err)
+		if _, err := q.Revoke(t.Context(), "k", held.Token); err == nil || backend.IsDefinite(err) {
+			t.Errorf("got %v, want an unknown outcome", err)
 		}
-		time.Sleep(left + ms)
+		time.Sleep(held.TTL + ms)
 		mustAcquire(t, q, "b")
 	})
 }

@@ -75,10 +75,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			parked = parked || r.value.parked
 		}
 	}
-	// The nodes that have just given up the park count with those that lack it, since none of them can
-	// renew the hold. A leftover is in the way only while other nodes are unavailable.
-	isOver := s.verdict() == refused || s.count(isOK|isLost) >= s.need
-	removedLeftover := parked && isOver
+	removedLeftover := parked && s.verdict() == refused
 	if s.agreed() || removedLeftover {
 		return left, nil
 	}

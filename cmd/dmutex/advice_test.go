@@ -129,7 +129,7 @@ func TestAdviceOnALeftoverWorks(t *testing.T) {
 	}
 	administer(t, servers[1], "DEL a")
 	servers[2].Kill()
-	advice{wrong: "dmutex run -n --patience 0 a -- job", says: `run (dmutex revoke .*) NAME`, right: "$1 a; dmutex run a -- job"}.follow(o, servers[0])
+	advice{wrong: "dmutex run -n --patience 0 a -- job", says: `run (dmutex revoke .*) NAME`, right: "$1 a 2>/dev/null || test $$? = 69; dmutex run a -- job"}.follow(o, servers[0])
 }
 
 func followAll(t *testing.T, table map[string]advice, env ...string) {

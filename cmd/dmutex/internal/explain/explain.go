@@ -120,7 +120,7 @@ func advise(err error) string {
 	case *redis.QuarantineError: // by now the servers have been used, so it is too late to declare them new
 		return "wait for that; next time you set up new servers, run dmutex declare-new before their first use"
 	case *quorum.LeftoverError:
-		return fmt.Sprintf("to do that, run dmutex revoke --token %d NAME", e.Token)
+		return fmt.Sprintf("to do that, run dmutex revoke --token %d NAME; it frees the nodes that answer, even if it then fails for the others", e.Token)
 	case *smithy.OperationError:
 		if answer, ok := errors.AsType[smithy.APIError](e); ok && answer.ErrorCode() == "AccessDenied" && e.Operation() == "PutObject" {
 			return "in the URL, ?sse= sets the encryption header"

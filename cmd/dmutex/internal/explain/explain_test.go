@@ -35,7 +35,7 @@ func TestErrorsAreWordedByTheirTypes(t *testing.T) {
 		{fmt.Errorf("not run: %w", &backend.InvalidError{Field: "TTL", Reason: "is long"}), "not run: invalid --ttl: it is long"},
 		{&backend.InvalidError{Field: "Credential", Reason: "is no Hold"}, "invalid credential: it is not what dmutex acquire printed"},
 		{&redis.QuarantineError{Err: cause}, "refused (wait for that; next time you set up new servers, run dmutex declare-new before their first use)"},
-		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7 NAME)"},
+		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7 NAME; it frees the nodes that answer, even if it then fails for the others)"},
 		{
 			&backend.QuorumError{Op: "acquire", Key: "a", Need: 2, Nodes: []error{noCertificate("x"), nil, noCertificate("z")}},
 			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x: %v: refused; z: %[1]v: refused (name one with --cert and --key, but for --move-to in the new store's config file)`, redis.ErrClientCertificate),
