@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// In a quorum each node is measured by its name, within the quorum's span.
+// In a quorum each node is measured by its name, within the quorum's span. That includes the repair of a node
+// that has missed the grant.
 func TestNodesOfAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -20,7 +21,10 @@ func TestNodesOfAQuorum(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			s := newServer(name)
 			if name == "c" {
-				s.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+				s.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+					if quorum.IsRepair(ctx) {
+						return s.Inner.Acquire(ctx, want)
+					}
 					return backend.Lease{}, errLink
 				})
 				r.server = s
@@ -43,6 +47,11 @@ func TestNodesOfAQuorum(t *testing.T) {
 			"acquire attempt < acquire attempt: 0s, !unknown, node c",
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
+			"renew attempt < acquire attempt: 0s, !lost, token 1, node c", // the ping that finds it back
+			"renew attempt < acquire attempt: 0s, ok, token 1, node a",
+			"renew attempt < acquire attempt: 0s, ok, token 1, node b",
+			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
+			"acquire attempt < acquire attempt: 0s, ok, token 1, node c",
 			"release attempt < release lock: 0s, ok, token 1, node a",
 			"release attempt < release lock: 0s, ok, token 1, node b",
 			"release attempt < release lock: 0s, ok, token 1, node c",
@@ -54,6 +63,10 @@ func TestNodesOfAQuorum(t *testing.T) {
 			`node.duration{node=b,operation=acquire,outcome=ok} 1: 0s`,
 			`node.duration{node=b,operation=release,outcome=ok} 1: 0s`,
 			`node.duration{node=c,operation=acquire,outcome=unknown,error.type=unknown} 1: 0s`,
+			`node.duration{node=a,operation=renew,outcome=ok} 1: 0s`,
+			`node.duration{node=b,operation=renew,outcome=ok} 1: 0s`,
+			`node.duration{node=c,operation=renew,outcome=lost,error.type=lost} 2: 0s`,
+			`node.duration{node=c,operation=acquire,outcome=ok} 1: 0s`,
 			`node.duration{node=c,operation=release,outcome=ok} 1: 0s`)...)
 		r.noOwner()
 		q.Close(t.Context())
