@@ -25,7 +25,9 @@ func TestARaiseOfADeletedKeyGetsNoTokenOfAnother(t *testing.T) {
 				store := bareMemory()
 				b := fencing.Middleware(source)(store)
 				held := acquire(t, b, want("a"))
-				release(t, store, held)
+				deleted := held
+				deleted.Token = 1 // the store's own. After a larger one it would refuse this owner, as no deletion does
+				release(t, store, deleted)
 				time.Sleep(time.Millisecond)
 				other := acquire(t, b, want("b"))
 				release(t, b, other)
