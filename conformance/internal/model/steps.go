@@ -2,8 +2,11 @@ package model
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/distmutex/distmutex/backend"
 )
 
 // Repeat says whether a step makes its call a second time.
@@ -42,4 +45,11 @@ const callLimit = 10 * time.Second
 // cancels it when the call has returned, so that nothing that has to last can depend on it.
 func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), callLimit)
+}
+
+// Overloaded reports whether err says that the store is full, throttles its clients or can't keep up.
+// That breaks no rule.
+func Overloaded(ctx context.Context, err error) bool {
+	marked := backend.WrapError(ctx, "", "", "", err) // a cas.Store need not mark the network's errors
+	return errors.Is(marked, backend.ErrUnavailable) || errors.Is(marked, backend.ErrFull)
 }

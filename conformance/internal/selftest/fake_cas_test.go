@@ -192,6 +192,10 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		s.guard.Lock()
 		defer s.guard.Unlock()
 	}
+	var full bool
+	if s.with(func() { full = s.mistake == "has room for 20 records" && len(s.rows) >= 20 }); full && version == "" {
+		return "", backend.ErrFull
+	}
 	key = s.name(key)
 	matches := func() bool {
 		present := s.rows[key].Version

@@ -140,3 +140,12 @@ func withObservedExpiry(h suite.Harness) suite.Harness {
 	h.ObservedExpiry = true
 	return h
 }
+
+func TestTheModelsAllowAFullStore(t *testing.T) {
+	for _, id := range []string{modelCase, "store/model"} {
+		r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness("has room for 20 records"), id) })
+		if r.failed || r.skipped {
+			t.Errorf("case %s:\n%s", id, r)
+		}
+	}
+}

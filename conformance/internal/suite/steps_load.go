@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
 // thousands is the number of keys or writes of a large load. It exceeds the usual sizes of caches,
@@ -76,11 +77,9 @@ func (l *load) stopAt(err error) {
 	l.stopped.Store(true)
 }
 
-// overloads ends the load if err says that the store is full, throttles its clients or can't keep up.
-// That breaks no rule.
+// overloads ends the load if err says that the store takes no more, and reports whether it does.
 func (l *load) overloads(err error) bool {
-	marked := backend.WrapError(l.t.ctx, "", "", "", err) // a cas.Store need not mark the network's errors
-	if !errors.Is(marked, backend.ErrUnavailable) && !errors.Is(marked, backend.ErrFull) {
+	if !model.Overloaded(l.t.ctx, err) {
 		return false
 	}
 	l.stopAt(err)

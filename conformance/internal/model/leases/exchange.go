@@ -105,7 +105,7 @@ func (p *player) declinesTerm(c *call) bool {
 }
 
 // giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call
-// keeps failing, although there is no outage and most of its term is left.
+// keeps failing, although the store is neither out of service nor full, and most of its term is left.
 func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
 	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)
@@ -115,7 +115,7 @@ func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 		c := failed
 		c.send(ctx)
 		p.record(&c, true)
-		excused := errors.Is(c.err, backend.ErrUnavailable) || errors.Is(c.err, backend.ErrPostponed) || ctx.Err() != nil
+		excused := model.Overloaded(ctx, c.err) || errors.Is(c.err, backend.ErrPostponed) || ctx.Err() != nil
 		if c.err == nil || backend.IsDefinite(c.err) || excused || hasTerm && c.answered.After(halfOver) {
 			return nil
 		}

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/conformance/internal/model"
 	"github.com/distmutex/distmutex/internal/sleep"
@@ -114,7 +113,7 @@ func (p *player) withOneContext(s Step, call func(request) *model.Fault, times i
 }
 
 // answered logs a call, and reports whether it has an answer to judge. If not, the sequence stops,
-// and the result is a fault unless the error is an outage.
+// and the result is a fault unless the store is out of service or full.
 func (p *player) answered(q request, asked time.Time, question, answer string, err error) (bool, *model.Fault) {
 	if err != nil {
 		answer = fmt.Sprintf("%.300s", err)
@@ -128,7 +127,7 @@ func (p *player) answered(q request, asked time.Time, question, answer string, e
 		return true, nil
 	}
 	p.stopped = true
-	if q.ctx.Err() != nil || errors.Is(backend.WrapError(q.ctx, "", "", "", err), backend.ErrUnavailable) {
+	if q.ctx.Err() != nil || model.Overloaded(q.ctx, err) {
 		return false, nil
 	}
 	return false, model.Faultf(model.Errors, "the call is valid, want an answer; mark an error that passes by itself with backend.Unavailable")
