@@ -149,3 +149,24 @@ func TestTheModelsAllowAFullStore(t *testing.T) {
 		}
 	}
 }
+
+func TestALongTermMayEndAnyTimeLate(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.termOf(func(ttl time.Duration) time.Duration { return 10 * ttl })
+	})
+	if r := record(t, h, modelCase); r.failed || r.skipped {
+		t.Error(r)
+	}
+}
+
+func TestAFaultOfALateKeyNamesLate(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.termOf(func(ttl time.Duration) time.Duration { return ttl + time.Minute })
+	})
+	for seed := range uint64(effort.Rounds(10)) {
+		h.Seed = seed + 1
+		if r := record(t, h, modelCase); !r.failed || !strings.Contains(r.String(), "Harness.Late") {
+			t.Errorf("seed %d:\n%s", h.Seed, r)
+		}
+	}
+}

@@ -17,7 +17,8 @@ func modelLeases(t *trial) {
 		Limits: leases.Limits{
 			Unfenced: t.unfenced,
 			Endless:  t.h.NoExpiry || t.h.ObservedExpiry || t.h.endless,
-			Late:     t.short + t.late + soon,
+			Term:     t.short,
+			Late:     2*t.short + t.late + soon,
 		},
 		Client:       leases.Client{Basic: t.b, Optional: backend.Resolve(raw(t.b))},
 		Peer:         leases.Client{Basic: t.peer, Optional: backend.Resolve(raw(t.peer))},

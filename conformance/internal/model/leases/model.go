@@ -13,18 +13,24 @@ import (
 
 // Limits are the ways in which a correct backend may differ from another.
 type Limits struct {
-	Unfenced bool          // tokens are zero, or mean nothing
-	Endless  bool          // a lease may outlast its term by any time
-	Late     time.Duration // otherwise it may do so by this time and half of the term
+	Unfenced bool // tokens are zero, or mean nothing
+	Endless  bool // a lease may outlast its term by any time
+
+	// The contract lets a server free a key any time late, and a harness bounds that only for the term
+	// that it names. So a term of up to Term has to be over Late after its end, and a longer one never.
+	Term, Late time.Duration
 }
 
 // latestEnd returns the time by which a term has to be over, if the store began it before a time.
 func (l Limits) latestEnd(began time.Time, term time.Duration) time.Time {
-	if l.Endless {
+	if l.Endless || term > l.Term {
 		return began.AddDate(100, 0, 0)
 	}
-	return began.Add(term + term/2 + l.Late)
+	return began.Add(term + l.Late)
 }
+
+// sayLate ends the text of a fault that a key which is freed late would explain.
+const sayLate = " (if the store frees keys that late, set Harness.Late)"
 
 // hold is what the model knows of one owner.
 type hold struct {
@@ -85,6 +91,16 @@ func (s *state) judge(c *call) *model.Fault {
 	if f := s.judgeError(c); f != nil {
 		return f
 	}
+	overdue := s.find(func(h *hold) bool { return !h.over.IsZero() && !h.mayLock(c) }) != nil
+	granted := c.verb == acquireVerb && c.err == nil
+	f := s.judgeAnswer(c)
+	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, sayLate) {
+		f.Text += sayLate
+	}
+	return f
+}
+
+func (s *state) judgeAnswer(c *call) *model.Fault {
 	switch c.verb {
 	case acquireVerb:
 		if c.err != nil {
@@ -256,7 +272,7 @@ func (s *state) judgeRefusal(c *call) *model.Fault {
 	mayBeRefused := h.refused || h.granted || c.lease.Reader
 	h.refused = true
 	if !mayBeRefused && s.find(func(other *hold) bool { return other.mayLock(c) }) == nil {
-		return model.Passingf(model.NoOrphans, "every hold was released or is long over, want a grant (if the store frees keys that late, set Harness.Late)")
+		return model.Passingf(model.NoOrphans, "every hold was released or is long over, want a grant")
 	}
 	return nil
 }
@@ -275,7 +291,7 @@ func (s *state) judgeRefusalFields(c *call) *model.Fault {
 	case got.Token < 0 || got.Token > backend.MaxToken:
 		return model.Faultf(model.Tokens, "the lease that comes with ErrHeld has the token %d", got.Token)
 	case s.exceedsEveryTerm(c, got.TTL):
-		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term", got.TTL)
+		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+sayLate, got.TTL)
 	case holder == nil || errors.Is(c.err, backend.ErrSplit):
 		return nil
 	case got.Shared:

@@ -63,7 +63,7 @@ func (s *state) judgeRevoke(c *call) *model.Fault {
 	case c.answered.Before(h.term) && c.answered.Add(c.left).Before(h.term):
 		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.term.Sub(c.answered).Round(time.Microsecond))
 	case s.exceedsEveryTerm(c, c.left):
-		return model.Faultf(model.Validity, "no term of the key was that long")
+		return model.Faultf(model.Validity, "no term of the key was that long"+sayLate)
 	}
 	h.revoked = true
 	h.park = time.Time{}
@@ -90,7 +90,7 @@ func (s *state) judgeInspect(c *call) *model.Fault {
 	case seen.Endless:
 		return nil
 	case s.exceedsEveryTerm(c, seen.Left), !h.parked && c.answered.Add(seen.Left+s.Late).Before(h.term):
-		return model.Passingf(model.Validity, "want Left to be about the %v that %s was promised", h.promised().Sub(c.answered).Round(time.Millisecond), h.name)
+		return model.Passingf(model.Validity, "want Left to be about the %v that %s was promised"+sayLate, h.promised().Sub(c.answered).Round(time.Millisecond), h.name)
 	}
 	return nil
 }

@@ -127,8 +127,9 @@ func endsHold(a action) bool {
 type generator struct {
 	Config
 	*rand.Rand
-	actions []action
-	readers bool
+	actions    []action
+	readers    bool
+	shortTerms bool // only the shortest term has to end, so some sequences use no other
 }
 
 // chooseMix leaves some actions out and makes others frequent, so that long runs of one call occur too
@@ -136,6 +137,7 @@ type generator struct {
 func (g *generator) chooseMix() {
 	g.actions = []action{acquire, reacquire, renew, renew, release}
 	further := []action{acquire, reacquire, renew, release, abandon, lapse, outlast, inspect}
+	g.shortTerms = g.IntN(4) == 0
 	switch g.IntN(4) {
 	case 0:
 		g.readers = true
@@ -181,6 +183,9 @@ func (g *generator) step(a action) Step {
 
 // term returns a term that can pass within a pause or, now and then, a long one.
 func (g *generator) term() time.Duration {
+	if g.shortTerms {
+		return g.ShortestTerm
+	}
 	longest := g.LongestPause / 2
 	if g.IntN(6) == 0 {
 		longest = max(longest, 20*time.Second)
