@@ -107,3 +107,9 @@ func (c oneCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Le
 	}
 	return got, err
 }
+
+func TestLargestTokenPassesSilently(t *testing.T) {
+	if r := record(t, harness(nil), "edge/token"); r.String() != "" {
+		t.Error(r)
+	}
+}

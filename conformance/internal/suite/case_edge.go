@@ -95,7 +95,9 @@ func edgeToken(t *trial) {
 	if last != backend.MaxToken {
 		t.Fatalf("token %d, want at most MaxToken (%d)", last, backend.MaxToken)
 	}
-	if got, err := t.tryAcquire(t.b, t.lease(long)); err == nil {
+	want = t.lease(long)
+	t.note(want)
+	if got, err := t.b.Acquire(t.ctx, want); err == nil { // an error is the right answer, so the call is not repeated
 		t.Fatalf("Acquire of a key whose last token was MaxToken (%d): granted with token %d, want an error, since no valid token is larger", last, got.Token)
 	}
 	t.seen.Size.MaxToken = true
