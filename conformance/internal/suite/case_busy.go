@@ -27,13 +27,14 @@ const (
 // busyHolder keeps writing to its lease, in each way that does not change its token.
 type busyHolder struct {
 	*load
-	held  backend.Lease // as it was granted; the load ends long before its term
+	held  backend.Lease // as it was granted
 	reads atomic.Int64
 
 	neighbours int // how many other keys were locked
 }
 
 func newBusyHolder(t *trial, held backend.Lease) *busyHolder {
+	t.relyOn(held)
 	return &busyHolder{load: newLoad(t, busyRounds, busyTime), held: held}
 }
 

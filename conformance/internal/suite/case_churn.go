@@ -35,6 +35,7 @@ func churnHolds(t *trial) {
 			t.Fatalf("hold %d of one key has token %d, want more than the %d before", round+1, held.Token, last)
 		}
 		last = held.Token
+		t.relyOn(held)
 		if !l.refuses(other, held, fmt.Sprint("in hold ", round+1, " of one key")) {
 			break
 		}
@@ -49,12 +50,14 @@ func churnHolds(t *trial) {
 
 func churnRenewals(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
+	t.relyOn(held)
 	l := newLoad(t, thousands, churnTime)
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		held.Start = time.Now()
 		if !l.succeeds("Renew by the holder", round, func() error { return t.b.Renew(t.ctx, held) }) {
 			break
 		}
+		t.relyOn(held)
 		t.seen.Size.Renewals++
 		if round%50 == 0 {
 			l.refuses(t.peer, held, fmt.Sprint("after renewal ", round+1))

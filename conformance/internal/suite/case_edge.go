@@ -76,6 +76,7 @@ func edgeTermBeyond(t *trial) {
 	refuses("Acquire", t.lease(long))
 	refuses("Wait", t.lease(long))
 	held := t.soonAcquired(t.b)
+	t.relyOn(held)
 	refuses("Renew", held)
 	t.holds(held)
 }
@@ -126,6 +127,7 @@ func edgeKey(t *trial) {
 	} else {
 		held = t.acquire(t.b, t.lease(long))
 	}
+	t.relyOn(held)
 	if offers(inspecting | describing) {
 		succeedsInTime(t, "Describe", held, t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker) }))
 		if seen := t.operator.inspect(); !shows(seen, held, parker) {
@@ -151,6 +153,7 @@ func edgeOwner(t *trial) {
 	want := t.lease(long)
 	want.Owner = want.Owner[:6]
 	held := t.acquire(t.b, want)
+	t.relyOn(held)
 	t.holds(held)
 	t.release(t.b, held)
 	t.allReleased()

@@ -68,6 +68,7 @@ func keysCollisions(t *trial) {
 	for c := range asFarAsTimeAllows(t, oddkeys.Collisions(t.key)) {
 		t.key = c.A
 		held := t.acquire(t.b, t.lease(long))
+		t.relyOn(held)
 		t.key = c.B
 		other, err := t.trySoon(t.b, c.B)
 		switch {

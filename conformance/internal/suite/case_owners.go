@@ -50,6 +50,7 @@ func unlike(t *trial, owner, other string) {
 	if err != nil {
 		t.Fatalf("Acquire of a free key by the owner %q (# stands for random letters): %v, want a grant, as an owner is any bytes", owner, err)
 	}
+	t.relyOn(mine)
 	theirs := mine
 	theirs.Owner = unique.Replace(other)
 	if _, err := t.tryAcquire(t.peer, theirs); !errors.Is(err, backend.ErrHeld) {

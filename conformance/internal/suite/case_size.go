@@ -73,7 +73,7 @@ func (c *crowd) idleKeys() (idle []backend.Lease) {
 		want := t.lease(long)
 		want.Key += ":idle:" + strconv.Itoa(i)
 		held := t.acquire(t.b, want)
-		t.release(t.b, held)
+		succeedsInTime(t, "Release", held, t.tryRelease(t.b, held))
 		idle = append(idle, held)
 	}
 	t.allReleased()
@@ -121,7 +121,7 @@ func (c *crowd) verify() {
 	l.each(func(i int) {
 		held := c.held[i]
 		c.about(held.Key, func() {
-			_, err := t.tryAcquire(t.peer, t.batches.rival(held))
+			got, err := t.tryAcquire(t.peer, t.batches.rival(held))
 			switch {
 			case errors.Is(err, backend.ErrHeld):
 				c.verified.Add(1)
@@ -130,6 +130,8 @@ func (c *crowd) verify() {
 			case time.Now().Before(held.Until()):
 				t.Fatalf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
 					when, i+1, time.Until(held.Until()).Round(time.Millisecond))
+			default: // the lease has run out, and compareTokens needs the key free
+				giveUp(t.ctx, t.peer, got)
 			}
 		})
 	})

@@ -86,9 +86,7 @@ func (t operatorSteps) described(suffixes ...string) (all []backend.Lease) {
 		want := t.lease(long)
 		want.Key += suffix
 		held := t.acquire(t.b, want)
-		if err := t.describe(held); err != nil {
-			t.Fatalf("Describe by the holder: %v, want nil", err)
-		}
+		succeedsInTime(t.trial, "Describe", held, t.describe(held))
 		all = append(all, held)
 	}
 	return all

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/history"
 	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
@@ -27,6 +29,9 @@ type referee struct {
 	earlierStall time.Duration        // the longest stall in the trials before
 	decide       sync.Once
 	excuse       stall.Excuse // for the first failure
+
+	leaseEnd atomic.Pointer[time.Time] // of the lease on which the case relies, if any
+	tooSlow  string                    // the reason why the first failure came too late to prove anything
 
 	found    *history.Violation // what the history shows to be wrong
 	unjudged report.Finding     // the reason why the case could not be judged
@@ -51,6 +56,18 @@ func (r *referee) Fatalf(format string, args ...any) {
 	r.Helper()
 	r.Errorf(format, args...)
 	runtime.Goexit()
+}
+
+// relyOn says that the following steps expect a lease to hold. A failure after the end of its validity
+// proves nothing, and leaves the case unchecked. Each call replaces the one before.
+func (r *referee) relyOn(held backend.Lease) { r.leaseEnd.Store(new(held.Until())) }
+
+// overtime returns the reason why it is too late to judge a failure, or "".
+func (r *referee) overtime() string {
+	if end := r.leaseEnd.Load(); end != nil && !time.Now().Before(*end) {
+		return "the calls were so slow that a term ended"
+	}
+	return ""
 }
 
 // harnessFailed ends a case that has found a mistake of the harness. It does not blame the backend.
@@ -90,6 +107,8 @@ func (r *referee) ruling() report.Finding {
 		return report.Finding{Result: report.Broken}
 	case r.Skipped():
 		return report.Aborted(report.SkippedByHarness)
+	case r.tooSlow != "":
+		return report.Unchecked(r.tooSlow)
 	case r.excuse == stall.TooOften:
 		return report.Unchecked(stalled)
 	case r.excuse == stall.TimeIsUp:
@@ -105,12 +124,13 @@ func (r *referee) forgives(format string, args ...any) bool {
 		return true // the case has its verdict
 	}
 	if r.excused() {
-		r.Logf("not counted (longest stall of the machine: %v): %s", r.stall().Round(time.Millisecond), fmt.Sprintf(format, args...))
+		why := cmp.Or(r.tooSlow, fmt.Sprint("longest stall of the machine: ", r.stall().Round(time.Millisecond)))
+		r.Logf("not counted (%s): %s", why, fmt.Sprintf(format, args...))
 	}
 	return r.excused()
 }
 
-// excused reports whether the trial's failures are put down to the machine. Its first failure
+// excused reports whether the trial's failures are put down to the machine or to slow calls. Its first failure
 // decides, since the others may follow from it.
 func (r *referee) excused() bool {
 	r.decide.Do(func() {
@@ -120,9 +140,12 @@ func (r *referee) excused() bool {
 			r.excuse = stall.TimeIsUp
 		default:
 			r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
+			if r.excuse == stall.NoExcuse {
+				r.tooSlow = r.overtime()
+			}
 		}
 	})
-	return r.excuse != stall.NoExcuse
+	return r.excuse != stall.NoExcuse || r.tooSlow != ""
 }
 
 // breaks is the law that the case has seen broken, if any.
