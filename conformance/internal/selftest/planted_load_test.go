@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/conformance/internal/suite"
-	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // renewsInTwoSteps makes Renew take a moment, and returns whether one is between its steps.
@@ -189,29 +187,6 @@ func TestThrottledStorePasses(t *testing.T) {
 	for _, id := range []string{"busy/refusals", "busy/inspect", "busy/list", "churn/holds", "churn/renewals", "size/keys"} {
 		if r := record(t, harness(throttles), id); r.failed || r.skipped || !strings.Contains(r.String(), "the load ended early") {
 			t.Errorf("case %s:\n%s", id, r)
-		}
-	}
-}
-
-// The time is that of the bubbles, which the suite takes for real. A run takes less than the sum,
-// since the cases of a group overlap.
-func TestLoadsEndInTimeOnSlowStores(t *testing.T) {
-	effort.Full(t, "the loads on slow stores")
-	ids := []string{"store/busy-get", "store/busy-scan", "store/many-writes", "keys/collisions", "owners/collisions"}
-	for _, id := range suite.IDs() {
-		if group, _, _ := strings.Cut(id, "/"); slices.Contains([]string{"edge", "busy", "churn", "size"}, group) {
-			ids = append(ids, id)
-		}
-	}
-	for _, latency := range []time.Duration{10 * time.Millisecond, 100 * time.Millisecond} {
-		h := suite.WithStalls(distantStore(latency), func() time.Duration { return 0 })
-		var took time.Duration
-		for _, id := range ids {
-			took += timeOfCase(t, h, id)
-		}
-		t.Logf("at %v for a request: %v", latency, took)
-		if took > 45*time.Second {
-			t.Errorf("at %v for a request the loads take %v, want 45 s at most", latency, took)
 		}
 	}
 }

@@ -44,3 +44,32 @@ func TestALeaseThatRunsOutFailsNoLoad(t *testing.T) {
 		}
 	}
 }
+
+// The time is that of the bubbles, which the suite takes for real.
+func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
+	effort.Full(t, "the loads on slow stores")
+	const ms = time.Millisecond
+	for _, c := range []struct{ measured, latency time.Duration }{
+		{10 * ms, 10 * ms}, {100 * ms, 100 * ms}, {300 * ms, 300 * ms}, {time.Second, time.Second},
+		{10 * ms, time.Second}, // as if the store served one request at a time
+	} {
+		h := suite.WithStalls(distantStore(c.measured), func() time.Duration { return 0 })
+		recordOf(t, func(t testing.TB) {
+			leaveFirstYear()
+			h, _ = suite.Forecast(t, h)
+		})
+		h.New = distantStore(c.latency).New
+		var took, last time.Duration
+		for _, id := range suite.RationedIDs() {
+			last = timeOfCase(t, h, id)
+			took += last
+		}
+		t.Logf("at %v for a request: %v, of which the last case took %v", c.latency, took, last)
+		if took > time.Minute {
+			t.Errorf("at %v for a request the cases take %v, want a minute at most", c.latency, took)
+		}
+		if c.latency <= 100*ms && last < time.Second {
+			t.Errorf("at %v for a request no time is left for the last case", c.latency)
+		}
+	}
+}

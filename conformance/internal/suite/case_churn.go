@@ -10,8 +10,8 @@ import (
 // These cases find a counter that wraps, a record that grows with each write, and a log whose
 // compaction loses a lease.
 var churnChecks = []check{
-	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", 0, churnHolds},
-	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", 0, churnRenewals},
+	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", rationed, churnHolds},
+	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", rationed, churnRenewals},
 }
 
 // churnTime limits the writes to one key.

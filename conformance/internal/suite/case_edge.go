@@ -12,11 +12,11 @@ import (
 // These cases go to the bounds of the contract. The cases input/…, batch/input and park/input go one
 // beyond the bounds that are constants.
 var edgeChecks = []check{
-	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", 0, edgeTerm},
-	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", 0, edgeTermBeyond},
+	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", rationed, edgeTerm},
+	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", rationed, edgeTermBeyond},
 	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", fencing, edgeToken},
-	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", 0, edgeKey},
-	{"edge/owner", 15, "An owner may be very short.", 0, edgeOwner},
+	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", rationed, edgeKey},
+	{"edge/owner", 15, "An owner may be very short.", rationed, edgeOwner},
 }
 
 // overflowingTerms returns the terms from long to a limit that just exceed a signed or unsigned integer

@@ -13,7 +13,7 @@ import (
 var keysChecks = []check{
 	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
 	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
-	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", 0, keysCollisions},
+	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", rationed, keysCollisions},
 }
 
 func keysAnyBytes(t *trial) {

@@ -10,7 +10,7 @@ import (
 
 var ownersChecks = []check{
 	{"owners/whole", 3, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", 0, ownersWhole},
-	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", 0, ownersCollisions},
+	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", rationed, ownersCollisions},
 }
 
 func ownersWhole(t *trial) {

@@ -15,7 +15,7 @@ import (
 
 // A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
 var sizeChecks = []check{
-	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone, sizeKeys},
+	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone | rationed, sizeKeys},
 }
 
 // fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as long.
@@ -179,7 +179,8 @@ func (c *crowd) release() {
 // compareTokens acquires the keys of released leases again.
 func (c *crowd) compareTokens(released []backend.Lease, when string) {
 	t := c.t
-	for _, last := range released {
+	c.atOnce(len(released), func(i int) {
+		last := released[i]
 		c.about(last.Key, func() {
 			switch next, err := t.trySoon(t.peer, last.Key); {
 			case errors.Is(err, backend.ErrHeld):
@@ -189,7 +190,16 @@ func (c *crowd) compareTokens(released []backend.Lease, when string) {
 					when, len(c.held), next.Token, last.Token)
 			}
 		})
+	})
+}
+
+// atOnce runs n steps at the same time, which leaves a slow store more time for the load.
+func (c *crowd) atOnce(n int, step func(i int)) {
+	var steps []func()
+	for i := range n {
+		steps = append(steps, func() { step(i) })
 	}
+	(&load{t: c.t}).together(steps...)
 }
 
 // sample returns a few leases, from the first to nearly the last.

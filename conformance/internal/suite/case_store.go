@@ -47,10 +47,10 @@ func storeChecks() []check {
 		ofStore("store/scan-limit", 8, "Scan limits its own requests, so it returns although the store does not answer.", scanning|pausing, storeScanLimit),
 		ofStore("store/page-owned", 1, "With Owned, Page leaves out only the records of free keys.", paging, storePageOwned),
 
-		ofStore("store/model", 1, "In random sequences of calls, the contract allows every answer, and no answer changes later.", 0, storeModel),
-		ofStore("store/busy-get", 1, "While others write, Get returns all of one record with its version, and never an older one than was confirmed.", 0, storeBusyGet),
-		ofStore("store/busy-scan", 1, "While others replace records, Scan and Page return each of them whole and with its version.", enumerating, storeBusyScan),
-		ofStore("store/many-writes", 1, "Each of thousands of writes to one key takes effect, and has a version of its own.", 0, storeManyWrites),
+		ofStore("store/model", 1, "In random sequences of calls, the contract allows every answer, and no answer changes later.", rationed, storeModel),
+		ofStore("store/busy-get", 1, "While others write, Get returns all of one record with its version, and never an older one than was confirmed.", rationed, storeBusyGet),
+		ofStore("store/busy-scan", 1, "While others replace records, Scan and Page return each of them whole and with its version.", enumerating|rationed, storeBusyScan),
+		ofStore("store/many-writes", 1, "Each of thousands of writes to one key takes effect, and has a version of its own.", rationed, storeManyWrites),
 
 		// This one is last, since its records slow down the scans of a store that can't delete them.
 		ofStore("store/scan-all", 10, "Scan and Page reach every record however many there are, while those before are deleted, and another client can use a cursor.", enumerating, storeScanAll),

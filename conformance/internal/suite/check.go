@@ -39,6 +39,7 @@ const (
 	skipping // it lets days pass, in virtual time or by MoveClock
 	lengthy  // it waits for many seconds, so in real time it runs beside the following groups
 	alone    // it loads the store so much that no other case runs beside it
+	rationed // it adds depth to the other cases, so in real time it shares an allowance with its like
 	storing  // the backend is one of package cas; the next ones are of its store
 	basic    // all later cases rely on the rule
 	storeClock

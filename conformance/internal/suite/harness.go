@@ -34,6 +34,9 @@ type Harness struct {
 	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
 	pace      pace          // zero if it was not measured
 	watchdog  *watchdog     // of the case that runs
+
+	allowance *allowance // of the run
+	due       time.Time  // when the allowance is used up; zero unless a rationed case runs in real time
 }
 
 // withDefaults returns the harness with its defaults filled in.
@@ -45,6 +48,7 @@ func (h Harness) withDefaults() Harness {
 	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
 	h.Term = cmp.Or(h.Term, short)
 	h.watchdog = new(watchdog)
+	h.allowance = cmp.Or(h.allowance, new(allowance))
 	return h
 }
 

@@ -17,6 +17,17 @@ func IDs() []string {
 	return ids
 }
 
+// RationedIDs returns the ids of the cases that share the allowance, in the order in which they run.
+func RationedIDs() []string {
+	var ids []string
+	for _, c := range append(storeChecks(), checks()...) {
+		if c.needs&rationed != 0 {
+			ids = append(ids, c.id)
+		}
+	}
+	return ids
+}
+
 // Rule returns the rule of a case.
 func Rule(id string) string { return find(id).rule }
 

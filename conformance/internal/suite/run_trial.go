@@ -31,6 +31,10 @@ func newOutcome(c check) *outcome {
 // on runs the case against the backend of h, again after a stall, and stores the result in o.
 func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	tb.Helper()
+	if c.needs&rationed != 0 && !inVirtualTime() {
+		h.due = h.allowance.enter()
+		defer h.allowance.leave()
+	}
 	t := newTrial(tb, h, c)
 	o.backend = raw(t.b)
 	t.play()
@@ -87,7 +91,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		t.peer = t.history.Record("peer", peer)
 		t.seen.TwoClients = !samePointer(raw, peer)
 	}
-	t.virtual = time.Now().Year() == 2000 // where a testing/synctest bubble begins
+	t.virtual = inVirtualTime()
 	t.stall = func() time.Duration { return 0 }
 	if h.stall != nil {
 		t.stall = h.stall
@@ -101,6 +105,9 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	return t
 }
 
+// inVirtualTime reports whether the clock shows the year in which a testing/synctest bubble begins.
+func inVirtualTime() bool { return time.Now().Year() == 2000 }
+
 // samePointer reports whether two clients are one object. Equal values of another kind may well be
 // two clients, which keep all their state in the store.
 func samePointer(a, b backend.Backend) bool {
@@ -113,6 +120,7 @@ func (t *trial) play() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer t.cleanUp()
+		t.ration()
 		if f := t.missing(t); f != (report.Finding{}) {
 			if try := unclaimed[t.id]; try != nil {
 				t.seen.Works = try(t)

@@ -35,7 +35,7 @@ type load struct {
 func newLoad(t *trial, rounds int, limit time.Duration) *load {
 	lasts := t.long / 4
 	if !t.virtual {
-		lasts = min(lasts, limit)
+		lasts = min(lasts, t.share(limit))
 	}
 	return &load{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
 }
@@ -46,9 +46,9 @@ const tableTime = 1500 * time.Millisecond
 // asFarAsTimeAllows yields the first values of a table: all of them, unless the store is slow.
 func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		end := time.Now().Add(tableTime)
+		end := time.Now().Add(t.share(tableTime))
 		for i, value := range table {
-			if !t.virtual && time.Now().After(end) {
+			if !t.virtual && i > 0 && time.Now().After(end) {
 				t.Logf("the store is so slow that only %d of %d values were tried", i, len(table))
 				t.seen.Size.Untried += len(table) - i
 				return

@@ -32,7 +32,7 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 		return play(ctx, steps)
 	}
 
-	ctx, cancel := searchContext(t, size.time)
+	ctx, cancel := searchContext(t, t.share(size.time))
 	defer cancel()
 	judged, failure := search.Run(ctx, size.sequences)
 	if failure == nil && judged == 0 {
