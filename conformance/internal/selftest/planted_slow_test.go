@@ -59,17 +59,17 @@ func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 			h, _ = suite.Forecast(t, h)
 		})
 		h.New = distantStore(c.latency).New
-		var took, last time.Duration
+		var took time.Duration
 		for _, id := range suite.RationedIDs() {
-			last = timeOfCase(t, h, id)
-			took += last
+			d, r := timedRecord(t, h, id)
+			took += d
+			if c.latency <= 100*ms && r.skipped {
+				t.Errorf("at %v for a request no time is left for case %s:\n%s", c.latency, id, r)
+			}
 		}
-		t.Logf("at %v for a request: %v, of which the last case took %v", c.latency, took, last)
+		t.Logf("at %v for a request: %v", c.latency, took)
 		if took > time.Minute {
 			t.Errorf("at %v for a request the cases take %v, want a minute at most", c.latency, took)
-		}
-		if c.latency <= 100*ms && last < time.Second {
-			t.Errorf("at %v for a request no time is left for the last case", c.latency)
 		}
 	}
 }

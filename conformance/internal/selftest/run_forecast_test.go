@@ -66,8 +66,14 @@ func TestForecastIsTrue(t *testing.T) {
 	}
 }
 
-func timeOfCase(t *testing.T, h suite.Harness, id string) (took time.Duration) {
-	r := recordOf(t, func(t testing.TB) {
+func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
+	took, _ := timedRecord(t, h, id)
+	return took
+}
+
+// timedRecord runs a case that must not fail, in a bubble whose time the suite takes for real.
+func timedRecord(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
+	r = recordOf(t, func(t testing.TB) {
 		leaveFirstYear()
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
@@ -76,7 +82,7 @@ func timeOfCase(t *testing.T, h suite.Harness, id string) (took time.Duration) {
 	if r.failed {
 		t.Errorf("case %s on a sound backend:\n%s", id, r)
 	}
-	return took
+	return took, r
 }
 
 func TestAnnouncedCasesIncludeThoseOfTheStore(t *testing.T) {

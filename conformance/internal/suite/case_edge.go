@@ -121,6 +121,7 @@ func ownsTokens(t *trial) bool {
 func edgeKey(t *trial) {
 	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
 	offers := func(n needs) bool { return n.missing(t) == report.Finding{} }
+	t.relyOn(t.lease(long)) // the attempt may run out too
 	var held backend.Lease
 	if offers(waiting) {
 		held = t.waiters.locked(t.b, long, 0)

@@ -67,15 +67,16 @@ func (c *crowd) blame() {
 }
 
 // idleKeys returns the released leases of a few keys.
-func (c *crowd) idleKeys() (idle []backend.Lease) {
+func (c *crowd) idleKeys() []backend.Lease {
 	t := c.t
-	for i := range sampled {
+	idle := make([]backend.Lease, sampled)
+	c.atOnce(sampled, func(i int) {
 		want := t.lease(long)
 		want.Key += ":idle:" + strconv.Itoa(i)
 		held := t.acquire(t.b, want)
 		succeedsInTime(t, "Release", held, t.tryRelease(t.b, held))
-		idle = append(idle, held)
-	}
+		idle[i] = held
+	})
 	t.allReleased()
 	return idle
 }

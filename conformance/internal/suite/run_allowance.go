@@ -62,5 +62,5 @@ func (t *trial) share(limit time.Duration) time.Duration {
 	if t.h.due.IsZero() {
 		return limit
 	}
-	return min(limit, time.Until(t.h.due)/4)
+	return min(limit, time.Until(t.h.due)/5)
 }
