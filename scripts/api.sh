@@ -17,7 +17,7 @@ GOWORK=off GOBIN=$work go install "$apidiff"
 names() {
   go list -f '{{$p := .}}{{range .GoFiles}}{{$p.ImportPath}} {{$p.Dir}}/{{.}}{{"\n"}}{{end}}' ./... | while read -r package file; do
     grep -oE '"(DISTMUTEX_[A-Z_]+|distmutex\.[a-z._]+)"' "$file" || true
-    sed -nE 's#.*\bflag\.[A-Za-z]+\((&[^,]*, )?"([^"]+)".*#'"$package"': flag -\2#p' "$file"
+    sed -nE -e '/\bflag\.Lookup\(/d' -e 's#.*\bflag\.[A-Za-z]+\((&[^,]*, )?"([^"]+)".*#'"$package"': flag -\2#p' "$file"
   done | sort -u
 }
 
