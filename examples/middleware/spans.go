@@ -37,9 +37,9 @@ func result(span sdktrace.ReadOnlySpan) string {
 	for _, a := range span.Attributes() {
 		switch a.Key {
 		case "distmutex.outcome":
-			outcome = a.Value.Emit()
+			outcome = a.Value.AsString()
 		case "distmutex.token":
-			token = ", token " + a.Value.Emit()
+			token = fmt.Sprint(", token ", a.Value.AsInt64())
 		}
 	}
 	return outcome + token

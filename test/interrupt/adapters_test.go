@@ -82,6 +82,7 @@ var adapterRows = []row{
 	}},
 	{name: "tusd", lock: single, only: onSession, program: func(r *run) {
 		for _, l := range []*tusdlock.Locker[tusdlock.Lock]{
+			//lint:ignore SA1019 released programs still call it
 			tusdlock.New[tusdlock.Lock](r.s, errRefused),
 			tusdlock.NewWithPrefix[tusdlock.Lock](r.s, "", errRefused),
 		} {
