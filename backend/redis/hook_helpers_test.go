@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -42,6 +43,41 @@ func (p prefixHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredi
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		p.rename(cmds...)
 		return next(ctx, cmds)
+	}
+}
+
+// tidyHook is a prefixHook that puts the arguments back afterwards.
+type tidyHook struct{ prefixHook }
+
+func (h tidyHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		defer copy(cmd.Args(), slices.Clone(cmd.Args()))
+		return h.prefixHook.ProcessHook(next)(ctx, cmd)
+	}
+}
+
+func (h tidyHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		for _, cmd := range cmds {
+			defer copy(cmd.Args(), slices.Clone(cmd.Args()))
+		}
+		return h.prefixHook.ProcessPipelineHook(next)(ctx, cmds)
+	}
+}
+
+// copyingHook is a prefixHook that sends a copy of each single script.
+type copyingHook struct{ prefixHook }
+
+func (h copyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		script, ok := cmd.(interface{ SetVal(any) })
+		if !ok {
+			return next(ctx, cmd)
+		}
+		copied := goredis.NewCmd(ctx, slices.Clone(cmd.Args())...)
+		err := h.prefixHook.ProcessHook(next)(ctx, copied)
+		script.SetVal(copied.Val())
+		return err
 	}
 }
 
@@ -93,19 +129,18 @@ func (r *refusingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 	}
 }
 
-// hookedRing returns a Ring of one server, whose shard has a prefixHook and a refusingHook. The Ring runs these
-// hooks again for each retry.
-func hookedRing(t *testing.T, s *redistest.Server) (*goredis.Ring, *refusingHook) {
-	refuser := new(refusingHook)
+// hookedRing returns a Ring of one server, whose shard has hooks. The Ring runs them again for each retry.
+func hookedRing(t *testing.T, s *redistest.Server, hooks ...goredis.Hook) *goredis.Ring {
 	ring := goredis.NewRing(&goredis.RingOptions{
 		Addrs: map[string]string{"one": s.Addr}, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
 		NewClient: func(o *goredis.Options) *goredis.Client {
 			shard := goredis.NewClient(o)
-			shard.AddHook(prefixHook("app:"))
-			shard.AddHook(refuser)
+			for _, hook := range hooks {
+				shard.AddHook(hook)
+			}
 			return shard
 		},
 	})
 	t.Cleanup(func() { ring.Close() })
-	return ring, refuser
+	return ring
 }

@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A request that got a hook's prefix twice would find a free key, while another owner holds the lock.
+// A request that got a hook's prefix twice, or not at all, would find a free key, while another owner holds the lock.
 
 const (
 	readOnlyReply = "READONLY You can't write against a read only replica."
@@ -69,11 +70,48 @@ func TestOnePrefixAfterAReplicaHasRefused(t *testing.T) {
 
 func TestOnePrefixAfterARetryOfARing(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		ring, refuser := hookedRing(t, s)
-		b := silent(t, wrapped{ring}, redis.Options{MaxTTL: time.Minute}) // its requests go alone, so the Ring retries them
-		holdForAMinute(t, b, "k")
-		staysHeld(t, b, "k", refuser, "evalsha", loadingReply)
+		refuser := new(refusingHook)
+		type hooks = []goredis.Hook
+		a, b := prefixHook("a:"), prefixHook("b:")
+		for name, c := range map[string]struct {
+			whole, shard hooks
+			prefix       string
+		}{
+			"in place":                   {nil, hooks{a, refuser}, "a:"},
+			"tidy":                       {nil, hooks{tidyHook{a}, refuser}, "a:"},
+			"copying":                    {nil, hooks{copyingHook{a}, refuser}, "a:"},
+			"skipped at first":           {nil, hooks{refuser, a}, "a:"},
+			"two, one skipped at first":  {nil, hooks{a, refuser, b}, "b:a:"},
+			"in place and tidy":          {nil, hooks{a, tidyHook{b}, refuser}, "b:a:"},
+			"whole, in place":            {hooks{a}, hooks{refuser}, "a:"},
+			"whole, tidy":                {hooks{tidyHook{a}}, hooks{refuser}, "a:"},
+			"whole, copying":             {hooks{copyingHook{a}}, hooks{refuser}, "a:"},
+			"whole and in place":         {hooks{a}, hooks{b, refuser}, "b:a:"},
+			"whole and tidy":             {hooks{a}, hooks{tidyHook{b}, refuser}, "b:a:"},
+			"whole and skipped at first": {hooks{a}, hooks{refuser, b}, "b:a:"},
+			"equal prefixes, in place":   {hooks{a}, hooks{a, refuser}, "a:a:"},
+			"equal prefixes, tidy":       {hooks{a}, hooks{tidyHook{a}, refuser}, "a:a:"},
+		} {
+			t.Run(name, func(t *testing.T) {
+				ring := hookedRing(t, s, c.shard...)
+				for _, hook := range c.whole {
+					ring.AddHook(hook)
+				}
+				locks := silent(t, wrapped{ring}, redis.Options{MaxTTL: time.Minute}) // its requests go alone, so the Ring retries them
+				holdForAMinute(t, locks, name)
+				staysHeld(t, locks, name, refuser, "evalsha", loadingReply)
+				if s.Look().Exists(t.Context(), c.prefix+name).Val() != 1 {
+					t.Errorf("the lock lacks the prefix %q", c.prefix)
+				}
+			})
+		}
+	})
+}
 
+func TestTokensGetOnePrefixAfterARetryOfARing(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		refuser := new(refusingHook)
+		ring := hookedRing(t, s, prefixHook("app:"), refuser)
 		tokens, err := redis.NewTokens(ring)
 		if err != nil {
 			t.Fatal(err)
@@ -98,15 +136,27 @@ func onePrefixOnACluster(t *testing.T, c *redistest.Cluster) {
 	holdForAMinute(t, b, key)
 	staysHeld(t, b, key, refuser, "evalsha", "TRYAGAIN Multiple keys request during rehashing of slot")
 
-	byNode := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr))
-	byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(prefixHook("app:")) })
-	stale := overWith(t, byNode, &redis.Options{MaxTTL: time.Minute})
-	holdForAMinute(t, stale, key+"-before") // the client learns the slots
+	var stale []*redis.Backend
+	for i, hook := range []goredis.Hook{prefixHook("app:"), tidyHook{"app:"}} {
+		for j, wrap := range []bool{false, true} { // a wrapper's requests go alone, and the others in pipelines
+			byNode := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr))
+			byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
+			var client goredis.UniversalClient = byNode
+			if wrap {
+				client = wrapped{byNode}
+			}
+			b := overWith(t, client, &redis.Options{MaxTTL: time.Minute})
+			holdForAMinute(t, b, fmt.Sprint(key, "-before", i, j)) // the client learns the slots
+			stale = append(stale, b)
+		}
+	}
 	move := c.Migrate(key)
 	move.Keys(nil)
 	move.End()
 	holdForAMinute(t, b, key+"-after") // the other node learns the script
-	if _, err := stale.Acquire(t.Context(), lease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) {
-		t.Errorf("after MOVED: got %v, want ErrHeld", err)
+	for i, b := range stale {
+		if _, err := b.Acquire(t.Context(), lease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("client %d after MOVED: got %v, want ErrHeld", i, err)
+		}
 	}
 }

@@ -23,7 +23,7 @@ func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bo
 // pinAll protects commands with keys where go-redis itself may run hooks again. The others keep their
 // types, which a cluster needs to combine the replies of its nodes.
 func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
-	if c.one != nil { // it retries below its hooks
+	if c.Below == Direct || c.Below == Sentinels { // it retries below its hooks
 		return cmds
 	}
 	all := slices.Clone(cmds)

@@ -3,36 +3,93 @@ package client
 import (
 	"context"
 	"slices"
-	"sync/atomic"
+	"strings"
+	"sync"
 
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// pin returns cmd in a form whose arguments hooks can change only during its first attempt. The result
+// pin returns cmd in a form whose keys don't get a hook's prefix again in a later attempt. The result
 // is for one call of Process or Exec, and the reply goes to cmd.
 //
-// A hook can't replace a command, so one that puts a prefix before keys changes them in place. A cluster
-// and a Ring run the hooks of their nodes again for each redirection and retry. The key would get a
-// second prefix, and the request would take another lock than everybody else's.
-func pin(cmd goredis.Cmder) goredis.Cmder { return &pinned{Cmder: cmd} }
+// A cluster and a Ring run the hooks of their nodes again for each redirection and retry. If such a hook
+// leaves its prefix in the arguments, the key would get a second one, and the request would take another
+// lock than everybody else's.
+//
+// Neither the first attempt's arguments nor the original ones are right for all hooks. One may remove its
+// prefix afterwards, or be skipped in an attempt, and those of the whole client run only once. Nothing
+// tells a command which hook has changed it. So every change stands, except a repeated prefix.
+func pin(cmd goredis.Cmder) goredis.Cmder {
+	p := &pinned{Cmder: cmd, last: slices.Clone(cmd.Args())}
+	if v, ok := cmd.(valueSetter); ok {
+		return settable{p, v}
+	}
+	return p
+}
+
+// valueSetter is how a hook that sends a copy of a script's command passes the reply back.
+type valueSetter interface{ SetVal(any) }
+
+type settable struct {
+	*pinned
+	valueSetter
+}
 
 type pinned struct {
 	goredis.Cmder
-	attempted atomic.Bool
+
+	mu        sync.Mutex
+	last      []any // the arguments at the last review
+	edits     []edit
+	attempted bool
+}
+
+// edit is a prefix that a hook has put before an argument.
+type edit struct {
+	index          int
+	prefix, result string
 }
 
 // SetErr is how go-redis ends an attempt, also a successful one in a pipeline that it then repeats.
 func (p *pinned) SetErr(err error) {
-	p.attempted.Store(true)
+	p.mu.Lock()
+	p.review()
+	p.attempted = true
+	p.mu.Unlock()
 	p.Cmder.SetErr(err)
 }
 
-// Args serves both the hooks and the writing of the request. After the first attempt, each gets a copy.
+// Args is called by each hook that changes the arguments, and then for the writing of the request.
 func (p *pinned) Args() []any {
-	if p.attempted.Load() {
-		return slices.Clone(p.Cmder.Args())
-	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.review()
 	return p.Cmder.Args()
+}
+
+// review notes the prefixes that were added since the last review, and undoes those that are repeated.
+func (p *pinned) review() {
+	args := p.Cmder.Args()
+	for i := range min(len(args), len(p.last)) {
+		before, _ := p.last[i].(string)
+		now, _ := args[i].(string)
+		if prefix, ok := strings.CutSuffix(now, before); ok && prefix != "" {
+			e := edit{index: i, prefix: prefix, result: now}
+			if p.repeats(e) {
+				args[i] = p.last[i]
+			} else {
+				p.edits = append(p.edits, e)
+			}
+		}
+		p.last[i] = args[i]
+	}
+}
+
+// repeats reports whether e adds a prefix that the argument still has from an earlier attempt. If the
+// hook has removed its prefix in between, the result is the same as before.
+func (p *pinned) repeats(e edit) bool {
+	samePrefix := func(earlier edit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
+	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)
 }
 
 // Pinning returns a Scripter that pins each Eval and EvalSha, if client is a cluster or a Ring. Any other
