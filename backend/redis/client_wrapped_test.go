@@ -36,25 +36,30 @@ func (q queued) wrapping() queued {
 	return q
 }
 
-func TestWrappedClientsShareTheHandoffQueue(t *testing.T) {
+// The wrapped clients of earlier releases are Unordered. So today's need a queue that lets such clients pass.
+func TestWrappedClientsQueueBesideUnorderedOnes(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		bare := newBackend(t, s.Client())
+		q := queued{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
+			return defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = user, password })
+		}}
+		q.wrapping().runSingleCalls(t)
+	})
+}
+
+func TestEachKindOfWrappedClientQueues(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		q := queued{primary: func() *redistest.Server { return s }}
 		for name, c := range disguises(t, s.Addr) {
-			b := newBackend(t, c)
-			held := mustAcquire(t, b, lease(name, 30*time.Second))
-			first, second := lease(name, 30*time.Second), lease(name, 30*time.Second)
-			got := queueWaiter(t, b, s.Look(), first)
-			next := queueWaiter(t, bare, s.Look(), second)
-			mustRelease(t, b, held)
-			releaseShort(t, b, (<-got).of(t, first))
-			releaseShort(t, bare, (<-next).of(t, second))
+			q.client = func(_, _ string) goredis.UniversalClient { return c }
+			q.reserve(t, name)
 		}
 	})
 }
 
-func TestQuorumOfWrappedClientsHasAQueue(t *testing.T) {
+// A quorum's queue would keep out the wrapped clients of earlier releases, which respect a turn and never get one.
+func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
 	for name, c := range disguises(t, redistest.Unused(t)) {
-		queues := false
+		queues := true
 		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Node: func(node backend.Backend) backend.Backend {
 			queues = node.(*redis.Backend).Queues()
 			return node
@@ -63,8 +68,8 @@ func TestQuorumOfWrappedClientsHasAQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		closeWithin(t, q)
-		if !queues {
-			t.Errorf("%s: its node has no queue", name)
+		if queues {
+			t.Errorf("%s: its node has a queue", name)
 		}
 	}
 }
@@ -77,18 +82,24 @@ func TestWrappedClientNeedsNoRightsForTheQueue(t *testing.T) {
 		want := lease("k", 30*time.Second)
 		waited := make(chan error, 1)
 		go func() {
-			_, err := b.Wait(t.Context(), want)
+			var err error
+			want, err = waitAndAcquire(t.Context(), b, want)
 			waited <- err
 		}()
-		eventually(t, "it waits outside the queue", func() bool {
-			channel := redis.WakeChannel("k")
-			return len(waited) > 0 || s.Look().PubSubNumSub(t.Context(), channel).Val()[channel] > 0
+		eventually(t, "the server has refused the queue", func() bool {
+			refusals := s.Look().ACLLog(t.Context(), 128).Val()
+			return slices.ContainsFunc(refusals, func(r *goredis.ACLLogEntry) bool { return r.Object == "zrank" })
 		})
+		for _, key := range s.Look().Keys(t.Context(), "*").Val() {
+			if s.Look().Type(t.Context(), key).Val() == "zset" {
+				t.Errorf("the refused waiter has left an entry in %q", key)
+			}
+		}
 		mustRelease(t, b, held)
 		if err := <-waited; err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, b, mustAcquire(t, b, want))
+		mustRelease(t, b, want)
 	})
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster and on a
-// Ring. It uses a ticketQueue, with tickets from that primary's clock. A message only tells the first
-// waiter to ask, so a message that is lost, stale or miscounted costs order and not exclusion.
+// hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring
+// and through a wrapper. It uses a ticketQueue, with tickets from that primary's clock. A message only tells
+// the first waiter to ask, so a message that is lost, stale or miscounted costs order and not exclusion.
 //
 // A waiter that gets no messages, or lacks the rights for the queue, would never have its turn. It stays
 // outside, and competes with the first waiter as Unordered clients do.

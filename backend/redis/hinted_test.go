@@ -40,6 +40,12 @@ func queuedBehind(s *redistest.Sentinels) queued {
 }
 
 func (q queued) run(t *testing.T) {
+	q.runSingleCalls(t)
+	t.Run("batch", q.stopsABatch)
+}
+
+// runSingleCalls is run for a client that offers no batches.
+func (q queued) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("rank", q.keepsARank)
 	t.Run("turn", q.reservesTheLock)
@@ -166,15 +172,21 @@ func (q queued) reservesTheLock(t *testing.T) {
 	}
 	newcomer := overWith(t, q.client("", ""), &redis.Options{Unsharded: true})
 	without := overWith(t, q.client("", ""), &redis.Options{Unordered: true})
-	results, err := newcomer.AcquireBatch(ctx, []backend.Lease{lease(key, time.Second), lease("{q}other", time.Second)})
-	if err != nil || !errors.Is(results[0].Err, backend.ErrHeld) {
-		t.Errorf("a batch: got %v, %v; want ErrHeld", results, err)
-	}
 	for _, want := range []backend.Lease{lease(key, 30*time.Second), readerFor(key, 30*time.Second)} {
 		if _, err := newcomer.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a newcomer (reader: %v): got %v, want ErrHeld", want.Reader, err)
 		}
 		mustRelease(t, without, mustAcquire(t, without, want))
+	}
+}
+
+func (q queued) stopsABatch(t *testing.T) {
+	const key = "{q}batch"
+	q.reserve(t, key)
+	newcomer := overWith(t, q.client("", ""), &redis.Options{Unsharded: true})
+	results, err := newcomer.AcquireBatch(t.Context(), []backend.Lease{lease(key, time.Second), lease("{q}other", time.Second)})
+	if err != nil || !errors.Is(results[0].Err, backend.ErrHeld) {
+		t.Errorf("got %v, %v; want ErrHeld", results, err)
 	}
 }
 

@@ -110,7 +110,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		base := scripted{server: b.server, guard: g}
 		b.guard = g
 		b.protocol = base
-		if queues && b.server.Below == client.Direct {
+		if queues && b.server.Single() { // not if it is wrapped: turns would starve the wrapped clients of earlier releases
 			b.protocol = ticketQueue{base}
 		}
 		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox // so that a ticket has the same text in all queues

@@ -119,7 +119,8 @@ type Options struct {
 	// Unordered wakes all waiters when a lock is released, and the fastest gets the lock. This
 	// needs fewer rights on the server, but causes much more work if there are many waiters.
 	// Plain is always unordered. So are the AutoPipeliner of a cluster, a wrapper that does not embed
-	// its client of go-redis, and a quorum that is Unguarded, or whose nodes are not single servers.
+	// its client of go-redis, and a quorum that is Unguarded, or whose nodes are wrapped clients or not
+	// single servers.
 	Unordered bool
 
 	// Gaps lets in writers that only poll, such as other Redlock clients, with Unordered and on
@@ -249,7 +250,7 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 		b.protocol = plain{b.server}
 	case opts.Unordered || b.server.Below == client.Opaque: // it can't subscribe at a key's primary
 		b.protocol = base
-	case b.server.Below != client.Direct:
+	case !b.server.Single(): // also if it is wrapped: hand-offs would starve the wrapped clients of earlier releases
 		b.protocol = newHinted(b.server)
 	default:
 		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
