@@ -141,6 +141,9 @@ func (s *casStore) entry(key string) cas.Entry {
 }
 
 func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+	if s.mistake == "shares the answer of a Get" {
+		return s.sharedGet(ctx, key)
+	}
 	before := time.Now()
 	err = s.send(ctx, "Get", func() {
 		e = s.entry(key)
@@ -176,6 +179,21 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 	case "reads the client's clock twice":
 		e.Earliest, e.Latest = before, after
 	}
+	return e, err
+}
+
+// sharedGet takes the answer of a Get that is on its way back, if there is one.
+func (s *casStore) sharedGet(ctx context.Context, key string) (e cas.Entry, err error) {
+	var shared bool
+	if s.with(func() { e, shared = s.cache[key] }); shared {
+		return e, nil
+	}
+	err = s.send(ctx, "Get", func() {
+		e = s.entry(key)
+		s.cache[key] = e
+	})
+	time.Sleep(time.Millisecond)
+	s.with(func() { delete(s.cache, key) })
 	return e, err
 }
 

@@ -24,7 +24,7 @@ var storeMistakes = map[string][]mistake{
 	"store/atomic":        {"compares before it writes"},
 	"store/versions":      {"counts versions from one"},
 	"store/keys":          {"ignores the case of keys", "cuts keys", "takes keys for UTF-8"},
-	"store/busy-get":      {"empties a record before it writes", "writes the version before the data", "writes before it compares", "rewrites one file of all keys"},
+	"store/busy-get":      {"empties a record before it writes", "writes the version before the data", "writes before it compares", "rewrites one file of all keys", "shares the answer of a Get"},
 	"store/busy-scan":     {"empties a record before it writes", "writes the version before the data"},
 	"store/many-writes":   {"has 4096 versions"},
 	"store/records":       {"cuts records", "has three bytes for a character"},

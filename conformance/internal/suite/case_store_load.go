@@ -3,9 +3,11 @@ package suite
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/conformance/internal/stall"
@@ -29,9 +31,22 @@ func storeManyWrites(t *storeTrial) {
 func storeBusyGet(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTime)
 	a, b := newRewritten(t, l, t.key+"a"), newRewritten(t, l, t.key+"b") // a store may keep both in one file
+	// A Get that begins during another Get of its client and key must not share the answer of that one.
+	staggered := func(s cas.Store) func() {
+		return func() {
+			pauseBriefly()
+			a.get(s)
+		}
+	}
 	l.overlap(
-		func(int) { a.write(t.mine) },
+		func(round int) {
+			if t.virtual && round%4 == 0 { // or else all writes might happen at one instant, during one read
+				pauseBriefly()
+			}
+			a.write(t.mine)
+		},
 		func() { b.write(t.other) },
+		staggered(t.mine), staggered(t.mine), staggered(t.other), staggered(t.other),
 		func() { a.get(t.mine); b.get(t.mine) },
 		func() { a.get(t.other); b.get(t.other) },
 		func() { a.swapStale(t.other) },
@@ -39,6 +54,9 @@ func storeBusyGet(t *storeTrial) {
 	l.finish()
 	t.seen.Size.Reads = int(a.reads.Load() + b.reads.Load())
 }
+
+// pauseBriefly keeps goroutines from falling into step.
+func pauseBriefly() { time.Sleep(rand.N(time.Millisecond)) }
 
 func storeBusyScan(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTime)
