@@ -76,6 +76,9 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if ctx.Value(sameRequest{}) == nil {
 		way += s.latency
 	}
+	if s.mistake == "has 65,536 versions" { // only a fast store gets that far
+		way = time.Microsecond
+	}
 	for held = true; held; {
 		if !sleep.For(ctx, way) {
 			return ctx.Err()
@@ -235,6 +238,9 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 			}
 			if n, _ := strconv.Atoi(version); s.mistake == "has 4096 versions" {
 				next = strconv.Itoa(n%4096 + 1)
+			}
+			if n, _ := strconv.Atoi(version); s.mistake == "has 65,536 versions" {
+				next = strconv.Itoa(int(uint16(n + 1)))
 			}
 			s.rows[key] = cas.Entry{Data: data, Version: next}
 			if s.mistake == "caches its own writes" {

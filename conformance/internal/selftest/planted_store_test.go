@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // storeMistakes are the mistakes that each case must find.
@@ -85,6 +86,14 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
 			}
 		}
+	}
+}
+
+func TestVersionsOf16BitsFailOnAFastStore(t *testing.T) {
+	effort.Full(t, "65,537 writes")
+	r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness("has 65,536 versions"), "store/many-writes") })
+	if !strings.Contains(r.String(), "write 65537 has the version") {
+		t.Error(r)
 	}
 }
 

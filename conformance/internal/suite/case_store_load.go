@@ -13,9 +13,28 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
+// beyond16Bits is a number of writes after which a version of 16 bits has come round again.
+const beyond16Bits = 1<<16 + 100
+
+// longChurnTime limits the writes that follow the first thousands.
+const longChurnTime = 2 * churnTime
+
 func storeManyWrites(t *storeTrial) {
-	l := newLoad(t.trial, thousands, churnTime)
-	r := newRewritten(t, l, t.key)
+	r := newRewritten(t, newLoad(t.trial, thousands, churnTime), t.key)
+	began := time.Now()
+	r.churn()
+	took := max(time.Since(began), t.h.watchdog.elapsed())
+	if fastEnough := took*beyond16Bits/thousands < longChurnTime; fastEnough && r.confirmed() == thousands {
+		r.load = newLoad(t.trial, beyond16Bits-thousands, longChurnTime)
+		r.load.outOfTime = t.realTimeLimit(bubbleShare * longChurnTime) // half of these writes would show nothing
+		r.churn()
+	}
+	t.seen.Size.Writes = r.confirmed() + 1
+}
+
+// churn writes the record in each round of its load, and reads it now and then.
+func (r *rewritten) churn() {
+	t, l := r.t, r.load
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		r.write([]cas.Store{t.mine, t.other}[round/8%2])
 		if round%50 == 0 {
@@ -25,7 +44,6 @@ func storeManyWrites(t *storeTrial) {
 	}
 	r.get(t.other)
 	l.finish()
-	t.seen.Size.Writes = r.confirmed() + 1
 }
 
 func storeBusyGet(t *storeTrial) {

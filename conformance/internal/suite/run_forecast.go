@@ -125,7 +125,7 @@ var loads = map[string]struct {
 }{
 	"store/busy-get":    {busyRounds, busyTime},
 	"store/busy-scan":   {busyRounds, busyTime},
-	"store/many-writes": {thousands, churnTime},
+	"store/many-writes": {beyond16Bits, churnTime},
 	"keys/collisions":   {50, tableTime},
 	"owners/collisions": {60, tableTime},
 	"edge/term":         {50, tableTime},
