@@ -121,6 +121,10 @@ func (s *casStore) entry(key string) cas.Entry {
 	if s.mistake == "lets records expire" && now.Sub(s.started) > time.Hour {
 		e = cas.Entry{}
 	}
+	if s.mistake == "drops records at 30 days" && now.Sub(s.started) > 30*24*time.Hour {
+		e = cas.Entry{}
+		delete(s.rows, key)
+	}
 	e.Earliest, e.Latest = now, now.Add(time.Microsecond)
 	switch s.mistake {
 	case "has a coarse clock":

@@ -54,6 +54,14 @@ var longTermFaults = []planted{
 			return f.Backend.Park(ctx, held, min(d, 30*24*time.Hour), by)
 		}
 	}},
+	{fault: "a janitor that drops holds after 60 days", id: "longest/hold", plant: func(f *faulty) {
+		f.renew = func(ctx context.Context, held backend.Lease) error {
+			if time.Since(f.latest(held.Key).Start) > 60*24*time.Hour {
+				_ = f.Backend.Release(ctx, held)
+			}
+			return f.Backend.Renew(ctx, held)
+		}
+	}},
 	{fault: "a counter that expires after a week", id: "longest/idle", defect: &defect{rowLife: 7 * 24 * time.Hour, countsFromOne: true}},
 }
 
@@ -67,7 +75,7 @@ func TestLongTermsPassByTheStoresClock(t *testing.T) {
 		"no clock":       {casHarness("has no clock"), "not checked: Faults.MoveClock ends no term"},
 		"no fault":       {suite.Harness{New: newMemory}, "not checked: set Faults.MoveClock"},
 	} {
-		for _, id := range []string{"longest/term", "longest/park"} {
+		for _, id := range []string{"longest/term", "longest/park", "longest/hold"} {
 			r := recordOf(t, func(t testing.TB) {
 				leaveFirstYear()
 				suite.Check(t, suite.WithStalls(c.h, func() time.Duration { return 0 }), id)
@@ -76,6 +84,18 @@ func TestLongTermsPassByTheStoresClock(t *testing.T) {
 			if held != (c.says == "") || !strings.Contains(r.String(), c.says) {
 				t.Errorf("%s: case %s should say %q\n%s", name, id, c.says, r)
 			}
+		}
+	}
+}
+
+func TestARecordMustNotExpireByItsAge(t *testing.T) {
+	for name, begin := range map[string]func(){"virtual time": func() {}, "MoveClock": leaveFirstYear} {
+		r := recordOf(t, func(t testing.TB) {
+			begin()
+			suite.Check(t, suite.WithStalls(casHarness("drops records at 30 days"), func() time.Duration { return 0 }), "longest/hold")
+		})
+		if !strings.Contains(r.String(), "by their age") {
+			t.Errorf("%s:\n%s", name, r)
 		}
 	}
 }

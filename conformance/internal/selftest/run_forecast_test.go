@@ -94,7 +94,7 @@ func TestAnnouncedCasesIncludeThoseOfTheStore(t *testing.T) {
 
 func TestVirtualForecastIncludesTheLongestCases(t *testing.T) {
 	out, _ := guestCases(t, "/^setup$", "sound")
-	if want := "plus up to 30s if the backend has a ticker"; !strings.Contains(out, want) {
+	if want := "plus up to 40s if the backend has a ticker"; !strings.Contains(out, want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}
 }

@@ -1,12 +1,18 @@
 package suite
 
-import "github.com/distmutex/distmutex/backend"
+import (
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
 
 // A store may end a lease early because of a limit of its own, such as a largest lease or a table
 // whose rows expire. Short terms don't show that.
 var longestChecks = []check{
 	{"longest/term", 2, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", expiry | skipping, longestTerm},
 	{"longest/park", 2, "A key that is parked for MaxPark stays locked that long, so no record expires before.", parking | expiry | skipping, longestPark},
+	{"longest/hold", 2, "A lease that is renewed in time lasts for many weeks, so nothing expires by the age of a hold or a record.", expiry | skipping | rationed, longestHold},
 	{"longest/idle", 5, "Tokens rise although a key was not used for longer than MaxPark.", fencing | skipping, longestIdle},
 }
 
@@ -23,6 +29,48 @@ func longestPark(t *trial) {
 		t.notChecked(stalled)
 	}
 	t.seen.Park = keepsPromises(t, c, []promise{{"Park", t.key, backend.MaxPark, until}})
+}
+
+// How far longestHold goes. A backend with short terms runs out of renewals first, and a slow one out of time.
+const (
+	longestHoldRenewals = 500
+	longestHoldTime     = 2 * time.Second
+)
+
+func longestHold(t *trial) {
+	c := fastClock(t)
+	lastAge := backend.MaxPark // Faults.MoveClock need not go more than a day further
+	if t.virtual {
+		lastAge *= 2
+	}
+	began := c.now()
+	held := t.acquire(t.b, t.lease(backend.MaxTTL))
+	validity := held.Until().Sub(held.Start)
+	renewedAt := began
+	due := time.Now().Add(t.share(longestHoldTime))
+	outOfTime := t.realTimeLimit(2 * longestHoldTime)
+	for range longestHoldRenewals {
+		c.advanceTo(renewedAt.Add(validity * 3 / 4))
+		until := renewedAt.Add(validity)
+		renewedAt = c.now()
+		age := renewedAt.Sub(began).Round(time.Second)
+		_, rivalErr := t.tryAcquire(t.peer, t.lease(long))
+		held.Start = time.Now()
+		err := t.persist(func() error { return t.b.Renew(t.ctx, held) })
+		switch {
+		case !c.now().Before(until):
+			t.notChecked("the answers came too late to judge a term of " + held.TTL.String())
+		case err != nil || !errors.Is(rivalErr, backend.ErrHeld):
+			t.Fatalf("%v after the grant of a lease that was always renewed in time, another owner's Acquire: %v, and the holder's Renew: %v; want ErrHeld and nil. "+
+				"Check whether the store removes holds or records by their age", age, rivalErr, err)
+		}
+		t.allReleased()
+		t.note(held)
+		if age > lastAge || outOfTime() || !t.virtual && time.Now().After(due) {
+			break
+		}
+	}
+	t.release(t.b, held)
 }
 
 func longestIdle(t *trial) {

@@ -134,6 +134,7 @@ var loads = map[string]struct {
 	"busy/list":         {busyRounds, busyTime},
 	"churn/holds":       {3 * thousands / 2, churnTime},
 	"churn/renewals":    {thousands, churnTime},
+	"longest/hold":      {500, longestHoldTime},
 	"size/keys":         {3 * thousands / writers, 3 * fillTime},
 }
 
