@@ -42,6 +42,9 @@ func (a *allowance) leave() {
 	a.spent = allowanceTime - time.Until(a.end)
 }
 
+// pastDue reports whether a rationed case has run into the end of the allowance.
+func (h Harness) pastDue() bool { return !h.due.IsZero() && !time.Now().Before(h.due) }
+
 // ration ends a rationed case at once if too little time is left for it, and otherwise makes its
 // context end with the allowance. A case that the backend does not offer goes on to say that.
 func (t *trial) ration() {

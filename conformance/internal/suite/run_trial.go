@@ -135,6 +135,9 @@ func (t *trial) play() {
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
 			t.end(report.Aborted(report.OutOfTime))
 		}
+		if t.h.pastDue() { // its last calls may have been cut off
+			t.notChecked(noAllowance)
+		}
 	})
 	wg.Wait()
 }

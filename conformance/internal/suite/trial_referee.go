@@ -67,7 +67,7 @@ func (r *referee) overtime() string {
 	if end := r.leaseEnd.Load(); end != nil && !time.Now().Before(*end) {
 		return "the calls were so slow that a term ended"
 	}
-	if !r.h.due.IsZero() && !time.Now().Before(r.h.due) {
+	if r.h.pastDue() {
 		return noAllowance
 	}
 	return ""
