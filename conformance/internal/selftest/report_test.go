@@ -246,7 +246,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 17 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
 	} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
