@@ -29,7 +29,6 @@ func transferHolder(t *trial) {
 		t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
 	}
 	t.lost("Renew by the previous holder", func() error { return t.b.Renew(t.ctx, held) })
-	t.lostRelease("by the previous holder", t.b, held)
 	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("Acquire by the previous holder: %v, want ErrHeld", err)
 	}
@@ -39,6 +38,14 @@ func transferHolder(t *trial) {
 	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("Acquire by the previous holder, when the key is free: %v, want ErrHeld", err)
 	}
+
+	// Release has a hold of its own. A backend may refuse an owner for its Release alone, which would hide a fault above.
+	held = t.acquire(t.b, t.lease(long))
+	next = mustTransfer(t, held, t.lease(long))
+	t.lostRelease("by the previous holder", t.b, held)
+	t.refused(t.b)
+	t.renew(t.peer, next)
+	t.release(t.peer, next)
 	t.free()
 }
 
