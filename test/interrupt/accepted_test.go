@@ -1,11 +1,15 @@
 package interrupt
 
 import (
+	"errors"
 	"slices"
 	"strings"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
 )
 
-// An excuse accepts that a key stays taken for a term in one kind of run. Nothing excuses any other
+// An excuse accepts that a key stays taken for a term in one kind of run. It covers no other
 // finding. It goes by what has happened, and not by the number of a request, since jitter and the order
 // of goroutines vary.
 type excuse struct {
@@ -50,6 +54,34 @@ var accepted = []excuse{
 		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silent })
 		return len(r.wire.plan) == 2 && timesOut && r.afterGap == "the program"
 	}},
+
+	// A request has failed, and the one that was to repeat or undo it has timed out. The lease then ends
+	// with its term at the latest (law 10), also one that was kept for the session's next goroutine.
+	{"a request and its repetition both fail", func(r *run) bool {
+		p := r.wire.plan
+		firstFails := len(p) == 2 && slices.Contains([]mishap{broken, silent, abandoned}, p[0].mishap)
+		sameServer := firstFails && p[0].request.server == p[1].request.server
+		return sameServer && p[1].mishap == silent && r.gap <= ttl+clientTimeout
+	}},
+}
+
+// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. That is an outage of
+// over two seconds, and the first lease after a hand-over tolerates only one: see doc/stores/redis.md.
+func (r *run) expiredInAnOutage(err error) bool {
+	lost, ok := errors.AsType[*mutex.LostError](err)
+	p := r.wire.plan
+	return ok && lost.Reason == mutex.Expired && len(p) == 2 && p[0].mishap == silent && p[1].mishap == silent
+}
+
+// importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If one has
+// missed the Export and another fails during the Import, no majority is left: see doc/limits.md.
+func (r *run) importLostTwoNodes(call string, err error) bool {
+	_, onQuorum := errors.AsType[*backend.QuorumError](err)
+	if r.wire == nil || call != "Import" || !onQuorum || !errors.Is(err, mutex.ErrLost) {
+		return false
+	}
+	p := r.wire.plan
+	return len(p) == 2 && p[0].request.server != p[1].request.server
 }
 
 func excuseFor(r *run) (name string, ok bool) {

@@ -79,7 +79,7 @@ func (r *run) call(name string, m manner, f func() error) (err error) {
 		case !panicked && r.happened(&r.panicked):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
 		case m&foreign == 0:
-			if wrong := r.wrongCause(m, err); wrong != "" {
+			if wrong := r.wrongCause(m, err); wrong != "" && !r.importLostTwoNodes(name, err) {
 				r.failf("%s returned %q, %s", name, err, wrong)
 			}
 			r.checkPrompt(name, m, began)
@@ -227,7 +227,7 @@ func (r *run) checkTokens(c *claim) {
 
 // leave ends a critical section.
 func (r *run) leave(c *claim) {
-	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) {
+	if err := c.err(); r.wire != nil && errors.Is(err, mutex.ErrLost) && !r.expiredInAnOutage(err) {
 		r.failf("%s has lost its hold, although the wire has no outages: %v", c.who, err)
 	}
 	r.checkClaim(c)
