@@ -92,15 +92,17 @@ func TestNodeSetAside(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// A cycle sends each node two requests. It takes no time, since a longer hold would add those of a repair.
 		cycle := func() {
 			t.Helper()
 			if err := m.Lock(t.Context()); err != nil {
 				t.Error(err)
 			}
-			time.Sleep(time.Second)
+			synctest.Wait()
 			if err := m.Unlock(t.Context()); err != nil {
 				t.Error(err)
 			}
+			synctest.Wait()
 		}
 		cycle()
 		r.wantMetrics() // two failures are not enough
@@ -108,6 +110,7 @@ func TestNodeSetAside(t *testing.T) {
 		r.wantMetrics(`node.aside{node=c} 1`)
 		r.server.OnAcquire(nil)
 		r.server.OnRelease(nil)
+		time.Sleep(time.Second) // until the node may be asked again
 		cycle()
 		r.wantMetrics(`node.aside{node=c} 0`)
 		q.Close(t.Context())
