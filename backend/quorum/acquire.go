@@ -30,15 +30,15 @@ import (
 // counts as unavailable, provided that its refusal says how long the key stays locked. A node whose
 // refusal is a [backend.RepeatedError] is released too, since it may still grant a copy of the request.
 //
-// A majority of the configured nodes has stored the token. Any later majority shares a node with
-// that one, and this node grants a larger token.
+// When Acquire succeeds, a majority of the configured nodes has stored the token. Any later majority includes one
+// of those nodes, which then grants a larger token.
 //
-// If a node has refused or missed a lease that a majority granted, the quorum renews the lease early: after
-// 100 ms, or when the node answers again. Like any renewal, that gives the node the lease, but it does not
+// If a node has refused or missed a lease that a majority granted, the quorum renews the lease early: after 100 ms,
+// or when the node answers again. Like any renewal, the early renewal gives the node the lease, but it does not
 // prolong the term. There are up to three tries, until the lease is released, parked or transferred.
 //
-// A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
-// on a token: each has stored that of the lease, or a larger one.
+// A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree on a token:
+// each node of the majority has stored the lease's token or a larger token.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := q.begin(ctx, "acquire", want.Key, q.validate(want)); err != nil {
 		return backend.Lease{}, err
@@ -51,18 +51,22 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return q.start(ctx, want, nil).finish()
 }
 
-// start begins a vote, and finish or end must follow.
+// start asks all nodes for the lease, and returns the ballot that counts their votes. The caller must call the
+// ballot's finish or end. shared is the batch that the attempt belongs to, or nil.
 func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) *ballot {
 	ticket := want.Ticket
 	waited := ticket != ""
 	want.Ticket = parseTicket(ticket).forNodes
-	want.First = 0 // only the nodes' grants decide it
+	// Ignore the caller's First. It is computed from the nodes' grants.
+	want.First = 0
 
 	c := q.order.begin(want.Key, want.Owner)
 	if waited {
-		c.takeTicket() // the caller has the ticket now, and may keep it after a refusal
+		// Forget the ticket that Wait recorded. The caller has it now, and may keep it after a refusal.
+		c.takeTicket()
 	}
-	// A term that has ended means that this call is a retry.
+	// Decide whether this can be the owner's first call. A term that has ended, a ticket and a floor are all signs
+	// of an earlier call.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
 
@@ -70,12 +74,13 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	b.tally = &b.votes.tally
 	b.proposed = backend.Token(want.Start.UnixMicro())
 	if shared != nil {
-		// One goroutine collects for the whole batch, and any vote may wake it.
+		// Let every vote wake the one goroutine that collects the votes for the whole batch.
 		b.votes.wakeUp = shared.wakeUp
 		b.votes.missing = 0
 	}
 
-	// A repeated call has the same answer, unless it asks for a larger token.
+	// If the caller was granted the lease before, aim at the same token again, unless the caller now asks for a
+	// larger token. A repeated call must have the same answer.
 	b.grantedBefore = again && before.granted
 	oldTokenSuffices := before.shared || before.token >= want.Token
 	switch {
@@ -84,12 +89,14 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 		b.token = before.token
 		b.shared = before.shared
 	case want.Start.Before(before.parkEnds):
-		// Nobody relies on a parked lease, and it may be gone. So it keeps its token if a majority still can.
+		// Prefer the token of the parked lease, but allow another token if no majority can still reach it. The
+		// nodes may have lost the lease, and nobody relies on it while it is parked.
 		b.choice = chosen
 		b.token = max(before.token, want.Token)
 	}
 	if want.Reader {
-		// To a node, a reader's floor would be the sign of a repair, which passes the waiters.
+		// Keep a reader's floor from the nodes. A node would take a reader with a floor for a repair, and let
+		// it pass the waiters.
 		b.floor = want.Token
 		b.want.Token = 0
 	}
@@ -102,10 +109,9 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	return b
 }
 
-// askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if
-// the owner was released meanwhile. If holds is set, the owner already has the lock, and its
-// request does not wait for those of other owners. The request joins the batch, if there is one,
-// unless it has to wait for earlier ones.
+// askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if the owner was
+// released meanwhile. If holds is set, the owner already has the lock, and its request does not wait for those of
+// other owners. If shared is not nil, the request joins that batch, unless it has to wait for earlier requests.
 func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
@@ -118,8 +124,9 @@ func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 		shared.parts[i] = append(shared.parts[i], part{b, nr, request})
 		return
 	}
-	// Only a request that has to wait may be dropped. Otherwise the scheduler would decide which nodes see
-	// a short hold, and their counters would drift apart.
+	// If no request is ahead of this one, commit to sending it now. Only a request that has to wait may be dropped
+	// by a later release. Otherwise the scheduler would decide which nodes see a short hold, and their token
+	// counters would drift apart.
 	sent := request.isFirst() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
 		if sent || b.trySend(nr) {
@@ -128,7 +135,8 @@ func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 	})
 }
 
-// trySend reports whether the node is still to be asked. If not, it casts the node's vote.
+// trySend reports whether the node is still to be asked. If the attempt has failed or the owner was released,
+// trySend casts a refusal as the node's vote instead.
 func (b *ballot) trySend(nr nodeRequest) bool {
 	if b.votes.failed() || !b.call.trySend(nr.index) {
 		nr.done()
@@ -176,8 +184,8 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 	return got, nr.judge(c, want, got, err)
 }
 
-// judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. It
-// records the promise of such a grant.
+// judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. For a grant that
+// counts, judge records the node's promise.
 func (nr nodeRequest) judge(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err

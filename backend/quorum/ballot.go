@@ -9,14 +9,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// ballot is one attempt to acquire a lease. It acts on what its vote count decides. Only the
-// collecting goroutine changes it.
+// ballot is one attempt to acquire a lease. It sends the requests, and acts on what its voteCount decides. Only the
+// goroutine that collects the votes changes a ballot.
 type ballot struct {
 	q      *Backend
 	ctx    context.Context
 	call   *call
 	want   backend.Lease // with the ticket that the nodes get
-	ticket string        // the caller's
+	ticket string        // the caller's ticket, which the grant returns unchanged
 	votes  *votes[backend.Lease]
 	held   backend.Lease // the grant; set before the round is won
 	missed atomic.Bool   // a node has failed or refused; any goroutine may set it
@@ -33,13 +33,15 @@ func (b *ballot) advance() bool {
 	if b.count(isOK) >= b.need {
 		b.dropSkewed()
 	}
-	if b.count(isOK) >= b.need { // it may be no majority any more
+	if b.count(isOK) >= b.need { // count again, since dropSkewed may have discarded grants
 		b.choose()
 		if !b.shared {
 			b.raise()
 		}
 	}
-	if b.count(isFailed) > 0 { // otherwise only the tokens matter
+	// Look for duplicate servers and for nodes that are set aside only after a node has failed or refused. Until
+	// then, only the tokens matter.
+	if b.count(isFailed) > 0 {
 		b.dropDuplicates()
 		now := time.Now()
 		b.aside = b.q.nodesWhere(func(n *node) bool {
@@ -49,7 +51,7 @@ func (b *ballot) advance() bool {
 	return b.verdict() != undecided
 }
 
-// raise asks the nodes that granted a smaller token for the chosen one.
+// raise repeats the Acquire on each node that granted less than the chosen token, with that token as the floor.
 func (b *ballot) raise() {
 	raised := b.want
 	raised.Token = b.token
@@ -69,7 +71,7 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	}
 	if err != nil {
 		b.votes.close(false)
-		// A writer needs to know whether it waits for readers.
+		// Report with the error whether readers hold the key, since a writer may have to stop new readers.
 		return backend.Lease{Token: b.holderToken(), Shared: b.countFunc(isRefusalByReaders) > 0}, err
 	}
 
@@ -96,8 +98,8 @@ func (b *ballot) holderToken() backend.Token {
 	return 0
 }
 
-// fail returns the error of an attempt that has not succeeded. ErrHeld is definite, so the attempt is
-// then released wherever it may have left something.
+// fail returns the error of an attempt that has not succeeded. If that error is ErrHeld, fail also releases the
+// attempt on each node that may have granted it, since ErrHeld promises that nothing is left behind.
 func (b *ballot) fail(v verdict) error {
 	failure := b.votes.failure()
 	failure.Verdict = nil // an Acquire never fails with ErrLost
@@ -118,6 +120,6 @@ func (b *ballot) fail(v verdict) error {
 	return failure
 }
 
-// leavesNothing reports whether a node's answer to an Acquire needs no release. If the node has refused a
-// request that was sent again, it may still grant the other copy.
+// leavesNothing reports whether a node's answer to an Acquire needs no release. That is true of a refusal, unless
+// the request was sent twice: the node may then still grant the other copy.
 func leavesNothing(err error) bool { return errors.Is(err, backend.ErrHeld) && !sentAgain(err) }

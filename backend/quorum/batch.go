@@ -15,9 +15,9 @@ func (q *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, lacksBatches)
 }
 
-// AcquireBatch is an Acquire of each lease, and sends each node one request for all of them. Each
-// lease needs a majority of its own. Its token is raised, and its grants are released after a
-// refusal, by single calls. A node that declines the batch gets single calls too.
+// AcquireBatch acquires each lease as Acquire does, but sends each node one request for all of them. Each lease
+// needs a majority of its own. Raising a lease's token, and releasing its grants after a refusal, take single
+// calls. A node that declines the batch gets single calls too.
 func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		}
 	}
 
-	// The ballots have left their requests in the batch instead of sending them.
+	// Send each node the requests that the ballots have added to the batch.
 	for _, parts := range shared.parts {
 		if len(parts) > 0 {
 			q.spawn(func() { shared.send(ctx, parts) })
@@ -63,7 +63,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 
 // batch is one call of AcquireBatch.
 type batch struct {
-	ballots []*ballot // by lease; nil if it has its result
+	ballots []*ballot // by lease; nil once the lease has its result
 	parts   [][]part  // the first requests of the ballots, by node
 	round             // is woken by the votes of all ballots
 }
@@ -84,7 +84,7 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 		return !slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil })
 	})
 
-	// A ballot is left only if the context has ended.
+	// End the remaining ballots with the context's error. A ballot remains only if the context has ended.
 	for i, b := range s.ballots {
 		if b != nil {
 			_, results[i].Err = b.end(b.q.wrap("acquire", b.want.Key, ended))
@@ -92,8 +92,8 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	}
 }
 
-// part is one ballot's request to a node. It has its place in the order of the key's requests, and
-// none is ahead of it.
+// part is one ballot's request to a node. It has its place in the order of the key's requests, and no
+// request is ahead of it.
 type part struct {
 	ballot  *ballot
 	to      nodeRequest
@@ -146,9 +146,9 @@ func (s *batch) send(ctx context.Context, all []part) {
 // errDeclined says that a node has refused a batch as such, without any effect.
 var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
 
-// acquireBatch is acquire for several leases. It returns an error only if nothing was sent, and
-// then empty results. For the node's health it is one request, which has failed if no lease got an
-// answer.
+// acquireBatch verifies which server the node reaches, and then asks it for several leases. It returns an error
+// only if nothing was sent, and the results are then empty. For the node's health the batch is one request, which
+// has failed if no lease got an answer.
 func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results := make([]backend.Result, len(wants))
 	sent := false
@@ -195,7 +195,7 @@ func countError(results, keys int) error {
 	return fmt.Errorf("the number of its results is wrong: %d for %d keys", results, keys)
 }
 
-// forKey returns the error of a request for many keys as that of one of them.
+// forKey returns the error of a request for many keys, changed to name the given key.
 func forKey(key string, err error) error {
 	e, ok := errors.AsType[*backend.Error](err)
 	if !ok {

@@ -12,7 +12,7 @@ type description struct {
 	by   backend.Holder
 }
 
-// Describe succeeds when a majority of the nodes has stored who has the lease. The others get that
+// Describe succeeds when a majority of the nodes has stored who has the lease. The other nodes get the description
 // with the next renewal, and so does a node that loses the lease and is given it again.
 func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
@@ -45,8 +45,9 @@ func (n *node) describe(ctx context.Context, c *call, d *description) error {
 	return err
 }
 
-// catchUp gives the holder's description to a node that has the lease without it. The node may have
-// granted another token, so Inspect could find neither the holder nor its token on a majority.
+// catchUp sends the holder's description, in the background, to a node that has the lease without it. The node
+// may have granted another token, so without the description Inspect might find neither the holder nor its
+// token on a majority.
 func (n *node) catchUp(ctx context.Context, c *call) {
 	if d := c.missingDescription(n.index); d != nil {
 		n.q.spawn(func() {

@@ -19,27 +19,27 @@ const maxFailures = 3
 // connections.
 type health struct {
 	name     string
-	interval time.Duration // the least silence after which it is set aside, and the time between pings
+	interval time.Duration // the least silence after which the node is set aside, and the time between pings
 	timeout  time.Duration // the longest silence that even a far node is allowed
 	onNode   func(backend.NodeState)
 	guarded  bool // the node is a Guard
 
 	mu          sync.Mutex
 	inFlight    int
-	failures    int           // since the last answer
+	failures    int           // the number of failures since the last answer
 	silentSince time.Time     // the start of the current wait for any answer; zero if no request waits
 	answeredAt  time.Time     // when the last answer came
 	latency     time.Duration // what that answer took, or half of the previous value if that is more
 	pinging     bool          // a ping is running
-	pingedAt    time.Time     // when the last one was sent
+	pingedAt    time.Time     // when the last ping was sent
 	lastErr     error         // the last failure
 
 	reportedAside      bool // OnNode was last told that the node is not used
-	reportedQuarantine bool // and has been told of a quarantine since it was last in use
+	reportedQuarantine bool // OnNode was told of a quarantine since the node was last in use
 
 	quarantine     error     // why the node is quarantined; nil if it is not
 	quarantineEnds time.Time // the end of that quarantine; in the past if it is unknown
-	unchecked      bool      // a Guard has failed since that was known, so it may have restarted
+	unchecked      bool      // the node is a Guard and has failed since setQuarantine, so it may have restarted
 	checkedAt      time.Time // when the last recheck began
 
 	identityFailures int   // failures of Identity in a row
@@ -50,8 +50,9 @@ func (h *health) asideLocked(now time.Time) bool {
 	return h.failures >= maxFailures || h.patienceLocked(now) < 0
 }
 
-// patienceLocked returns the further silence that the node is allowed. A far node gets time for a few of
-// its answers, since a request may need a connection and a script first.
+// patienceLocked returns how much longer the node may stay silent before it is set aside. The result is negative
+// once that time is over. A far node gets the time of four of its answers, since a request may first have to open a
+// connection and load a script.
 func (h *health) patienceLocked(now time.Time) time.Duration {
 	limit := min(max(h.interval, 4*h.latency), h.timeout)
 	if h.silentSince.IsZero() {
@@ -68,9 +69,9 @@ func (h *health) usableLocked(now time.Time) bool { return h.countsLocked() && !
 // healthState is a snapshot of a node's health.
 type healthState struct {
 	aside      bool
-	patience   time.Duration // the further silence after which it is set aside
-	usable     bool          // it is not set aside, and its answers count
-	answering  bool          // it is not set aside, and its last request did not fail
+	patience   time.Duration // how much longer the node may stay silent
+	usable     bool          // the node is not set aside, and its answers count
+	answering  bool          // the node is not set aside, and its last request did not fail
 	answeredAt time.Time     // when the last answer came
 	lastErr    error         // the last failure since then
 }
@@ -89,9 +90,9 @@ func (h *health) at(now time.Time) healthState {
 	}
 }
 
-// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to be
-// quarantined, or has come back. It is not back while it may be quarantined: an operator would
-// restart the next one.
+// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to be quarantined,
+// or has come back. out says whether the node is out of use now. A node is not reported as back while it may be
+// quarantined, since an operator would then restart the next node too early.
 func (h *health) unlockAndReport(out bool) {
 	if h.reportedAside && h.unchecked {
 		out = true
@@ -111,7 +112,8 @@ func (h *health) unlockAndReport(out bool) {
 	if h.onNode == nil {
 		return
 	}
-	if newReason { // observers add up the changes, so Aside has to alternate
+	// To report a new reason, first report Aside as false. Observers add up the changes, so Aside has to alternate.
+	if newReason {
 		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
 	}
 	if changed || newReason {
@@ -127,8 +129,8 @@ func (h *health) mayAsk(now time.Time) bool {
 	return !aside
 }
 
-// startPing reports whether a request may be the ping of a node that is set aside. If so, endPing
-// must follow.
+// startPing reports whether a request may be the ping of a node that is set aside. If so, the caller
+// must call endPing.
 func (h *health) startPing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -146,7 +148,7 @@ func (h *health) endPing() {
 	h.pinging = false
 }
 
-// begin counts a request. noteAnswer, noteFailure or cancel must follow.
+// begin counts a request. The caller must then call noteAnswer, noteFailure or cancel.
 func (h *health) begin(now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -177,7 +179,7 @@ func (h *health) noteAnswer(begun time.Time) {
 	h.answeredAt = now
 
 	took := now.Sub(begun)
-	h.latency = max(took, h.latency/2) // one quick answer does not make a far node a near one
+	h.latency = max(took, h.latency/2) // decay slowly, so that one quick answer does not make a far node look near
 	h.endSilenceLocked(now)
 	h.unlockAndReport(h.reportedAside && !h.countsLocked())
 }

@@ -14,7 +14,7 @@ type identity struct {
 
 	mu       sync.Mutex
 	server   string
-	verified bool // the node has reported it since its last failure
+	verified bool // the node has reported the server since the node last failed
 }
 
 // last returns the server that the node last reported, and whether that is still trusted.
@@ -31,15 +31,15 @@ func (i *identity) set(server string, verified bool) {
 	i.verified = verified
 }
 
-// invalidate makes the quorum ask the node again. After a failure, its address may lead to another
-// server.
+// invalidate makes the quorum ask the node for its identity again. After a failure, the node's address may lead
+// to another server.
 func (i *identity) invalidate() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.verified = false
 }
 
-// isAt reports whether the node leads to a server, as far as is known.
+// isAt reports whether the node leads to the given server, as far as is known.
 func (i *identity) isAt(server string) bool {
 	last, verified := i.last()
 	return verified && server != "" && last == server
@@ -112,8 +112,8 @@ func (b *ballot) dropDuplicates() {
 	}
 }
 
-// checkServers refuses a quorum in which two nodes reach one server, before anything else is sent.
-// The first call waits for all nodes. A node that does not answer is verified when it does.
+// checkServers refuses a quorum in which two nodes reach one server, before anything else is sent. The first call
+// waits for all nodes. A node that does not answer then is verified later.
 func (q *Backend) checkServers(ctx context.Context) error {
 	if q.checked.Load() {
 		return nil
@@ -135,7 +135,7 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.force("acquire", "").verify(ctx) // one that does not answer is verified when it does
+			_ = n.force("acquire", "").verify(ctx) // a node that does not answer now is verified later
 		})
 	}
 	all.Wait()

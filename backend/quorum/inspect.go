@@ -14,8 +14,8 @@ import (
 // its holder is a client that takes no tokens. If a majority has readers, Readers is the largest
 // number on one node, and Token is the largest of the nodes' tokens.
 //
-// A quarantined node counts only if it has the key, since it may have lost it. If the answer depends
-// on such a node, Inspect fails as it does for one that is unavailable.
+// A quarantined node counts only if it has the key, since it may have lost it. If the answer depends on such a
+// node, Inspect fails as it does for an unavailable node.
 //
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
@@ -28,7 +28,8 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return seen, nil
 	}
 
-	// The answer may depend on a leftover, so the error says how to remove it.
+	// Report each park as a LeftoverError, which says how to remove it. A leftover may be the reason why
+	// the state is unknown.
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.has(isOK) && r.value.Parked {
@@ -70,9 +71,9 @@ func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, err
 // view has the nodes' replies about one key.
 type view struct {
 	need   int
-	nodes  []backend.Inspection // of those that have answered
-	open   int                  // how many may still answer
-	failed int                  // how many will not
+	nodes  []backend.Inspection // the replies of the nodes that have answered
+	open   int                  // how many nodes may still answer
+	failed int                  // how many nodes have failed
 }
 
 func viewOf(s *votes[backend.Inspection]) view {
@@ -131,7 +132,7 @@ func (v view) decide() (seen backend.Inspection, known bool) {
 		}
 	}
 	switch {
-	case len(held)+undecided+unanswered < v.need: // whatever the others say
+	case len(held)+undecided+unanswered < v.need: // the key is free, whatever the other nodes say
 		return v.free(leftovers), true
 	case v.open == 0 && len(held) >= v.need: // locked, but not with one token
 		return v.hold(0, held), true
@@ -161,7 +162,7 @@ func (v view) free(leftovers []backend.Inspection) backend.Inspection {
 	return seen
 }
 
-// hold describes a hold that these nodes have. It lasts until fewer than a majority do.
+// hold describes a hold that these nodes have. The hold lasts until fewer than a majority of the nodes have it.
 func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Inspection {
 	const endless = time.Duration(math.MaxInt64) // sorts after every term
 	seen := backend.Inspection{Held: true, Token: token, Waiting: v.waiting()}
@@ -193,7 +194,7 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 		seen.Endless = true
 	}
 	seen.Parked = parked >= v.need
-	seen.Revoked = len(nodes)-revoked < v.need // too few are left for a renewal
+	seen.Revoked = len(nodes)-revoked < v.need // too few nodes are left for a renewal
 	if seen.Revoked {
 		seen.Holder = nil
 	}

@@ -8,10 +8,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// LeftoverError says that a node has a key parked, and that no majority was seen to have that park.
-// The node may have missed its end. errors.As finds it in the error of Acquire or Inspect.
+// LeftoverError says that a node has a key parked, and that no majority was seen to have that park. The node may
+// have missed the end of the park. errors.As finds a LeftoverError in the error of Acquire or Inspect.
 type LeftoverError struct {
-	Token backend.Token // of the park; Revoke removes the leftover with it
+	Token backend.Token // the park's token, with which Revoke removes the leftover
 	Left  time.Duration // the rest of the park
 }
 
@@ -25,15 +25,15 @@ func (e *LeftoverError) Error() string {
 // Is reports that the error is backend.ErrUnavailable, since a park ends by itself.
 func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// explainSplit sets the verdict of a split vote. If the attempt would be undecided without the
-// refusals of nodes that have leftovers, it blames those nodes and sets none. A split vote passes by
-// itself, but a leftover can last for days, and a job would be skipped without an error.
+// explainSplit sets the verdict of a split vote. If the attempt would be undecided without the refusals of nodes
+// that have leftovers, it reports those nodes as unavailable and sets no verdict. A split vote passes by itself,
+// but a leftover can last for days, and a job would be skipped without an error.
 //
 // It sends requests only if a node refused for longer than the caller's term, which is rare in
 // ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
-	answers := b.count(isOK|isHeld) - b.countFunc(b.isSuspect) // of nodes that have no leftover
+	answers := b.count(isOK|isHeld) - b.countFunc(b.isSuspect) // the answers of nodes that have no leftover
 	if answers >= b.need {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	s := b.inspectDoubtful()
 	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
 	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
-	hasHolder := func() bool { return viewOf(s).isUnanimous() } // though the nodes' counters differ
+	hasHolder := func() bool { return viewOf(s).isUnanimous() } // a holder can exist although the refusals had different tokens
 	err := s.collect(b.ctx, func() bool { return hasHolder() || isSplit() })
 	switch {
 	case err != nil:
@@ -67,14 +67,14 @@ func (b *ballot) inspectDoubtful() *votes[backend.Inspection] {
 	for i, n := range b.q.nodes {
 		switch r := &b.replies[i]; {
 		case !b.isDoubtful(r):
-			s.skip(n, backend.ErrHeld) // any error keeps it out of the counts
+			s.skip(n, backend.ErrHeld) // any error keeps the node out of the counts
 		case r.has(isOpen) && n.health.at(time.Now()).aside:
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 				seen, err := n.stack.Inspect(ctx, b.want.Key)
 				if b.isSuspect(r) && err != nil {
-					return backend.Inspection{}, nil // its refusal stands
+					return backend.Inspection{}, nil // report no park, so the node's refusal counts
 				}
 				return seen, err
 			})

@@ -14,12 +14,12 @@ import (
 
 const (
 	listTimeouts   = 60 // a node may have to scan all of its keys, so it gets this many NodeTimeouts
-	maxInspections = 32 // of one List at the same time
+	maxInspections = 32 // the most keys that one List inspects at the same time
 )
 
-// List merges the lists of the nodes, of which a majority has to answer without being quarantined.
-// It includes free keys that have leftovers (see Inspect). A key that some nodes have, and whose state
-// depends on nodes that don't answer, is listed as those that have it describe it.
+// List merges the lists of the nodes, of which a majority has to answer without being quarantined. It includes free
+// keys that have leftovers (see Inspect). If some nodes have a key, and its state depends on nodes that don't
+// answer, List reports the key as the node with the most time left describes it.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	views, err := q.listNodes(ctx, prefix)
 	if err != nil {
@@ -35,7 +35,8 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 			all[i].Inspection, _ = v.decide()
 			continue
 		}
-		// A node may have left out a hold that was not described there.
+		// Inspect a key on which no majority agrees. A node may have left a hold out of its list because the hold
+		// was not described there.
 		group.Go(func() (err error) {
 			all[i].Inspection, err = q.inspectListed(ctx, key)
 			return err
@@ -55,7 +56,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	}
 	defer q.inFlight.End()
 
-	// Unlike other requests, a scan is too costly to go on after the call.
+	// Cancel the scans when the call returns. Unlike other requests, a scan is too costly to go on.
 	scans, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	begun := time.Now()
@@ -65,7 +66,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 		if err != nil {
 			return nil, err
 		}
-		return all, n.vouch(ctx) // for the keys that it has left out
+		return all, n.vouch(ctx) // a quarantined node may have lost keys that belong in the list
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
 		return nil, err
@@ -73,7 +74,7 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // for their leftovers
+	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // the remaining nodes may have leftovers
 	views := make(map[string]view)
 	for _, r := range s.replies {
 		for _, l := range r.value {
@@ -84,7 +85,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	return views, nil
 }
 
-// inspectListed is Inspect for a key that a node has listed. One undecided key does not fail a List.
+// inspectListed inspects a key that a node has listed. Unlike Inspect, it returns a result whenever a majority
+// answers, so that one undecided key does not fail a List.
 func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspection, error) {
 	s, err := q.inspect(ctx, key)
 	if err != nil {
@@ -97,7 +99,8 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 	if len(v.nodes) < q.majority {
 		return backend.Inspection{}, s.failure()
 	}
-	// A majority answered, and the key is not known to be free, so one of them has it.
+	// A majority answered, and the key is not known to be free, so at least one node has the key. Report the hold
+	// with the most time left.
 	held := v.where(func(n backend.Inspection) bool { return n.Held })
 	return slices.MaxFunc(held, func(a, b backend.Inspection) int { return cmp.Compare(a.Left, b.Left) }), nil
 }

@@ -19,8 +19,8 @@ type node struct {
 	index   int
 	name    string
 	backend backend.Backend
-	stack   *backend.Stack // for the optional calls: it checks those that may bypass a layer
-	waiter  backend.Waiter // nil if the node has none
+	stack   *backend.Stack // makes the optional calls, and checks those that may bypass a layer
+	waiter  backend.Waiter // nil if the node has no Wait
 	guard   Guard          // nil if only the node's Acquire tells of a quarantine
 	clock   Clock          // nil if the node does not report its clock
 	queuer  Queuer         // nil if the node wakes all waiters
@@ -30,7 +30,7 @@ type node struct {
 	server  identity
 	pending pendingReleases
 
-	straggles atomic.Bool // it was too slow for the last collectRest
+	straggles atomic.Bool // collectRest timed out on the node, and no survey got a prompt reply since
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
@@ -63,12 +63,13 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	return n
 }
 
-// withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two
-// nodes lead to one server, only one of them gets the key, so the server never has two votes. For
-// a reader the node sees to that: see Twins.
+// withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two nodes lead to one
+// server, only one of them gets the key, so the server never has two votes. Readers share a key, so for a reader
+// the node itself has to refuse the second owner: see Twins.
 func (n *node) withOwnerSuffix(l backend.Lease) backend.Lease { return n.withOwnerSuffixAt(l, n.index) }
 
-// withOwnerSuffixAt does the same for a quorum that lists the node at another index.
+// withOwnerSuffixAt is like withOwnerSuffix, but appends the given index, at which another quorum
+// may list the node.
 func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	switch {
 	case n.server.identifier == nil:
@@ -80,13 +81,13 @@ func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	return l
 }
 
-// nodeRequest is one call's request to one node, which may take several messages. done must follow.
+// nodeRequest is one call's request to one node, which may take several messages. Its user must call done.
 type nodeRequest struct {
 	*node
 	op, key string
 	forced  bool   // the requests are sent even if the node is set aside
 	ping    bool   // the call is the node's ping
-	round   *round // of the call that counts the answer; nil if there is none
+	round   *round // the round of the call that counts the answer; nil if there is none
 }
 
 // admit decides whether the node is asked. A node that is set aside is asked only as a ping, or if
@@ -112,23 +113,23 @@ func (n *node) force(op, key string) nodeRequest {
 	return nodeRequest{node: n, op: op, key: key, forced: true}
 }
 
-// done lets the next ping through, if this call was one. It must come before the vote is cast,
-// since the caller may react by asking the node again.
+// done ends the request. If the request was a ping, the node may then get the next ping. Call done before the vote
+// is cast, since the caller may react to the vote by asking the node again.
 func (nr nodeRequest) done() {
 	if nr.ping {
 		nr.health.endPing()
 	}
 }
 
-// run runs one verb on the node. Only the node's time-out ends it, not the caller's context, so
-// that a later release knows what it has to undo.
+// run runs one verb on the node, and records the outcome in the node's health. Only NodeTimeout cancels the verb,
+// not the caller's context, so that a later release knows what it has to undo.
 func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
 	if !nr.takeSlot() {
 		return nr.wrap(errBusy)
 	}
 	defer func() { <-nr.slots }()
 
-	// The node may have been set aside while this request waited.
+	// Check the node's health again, since it may have been set aside while this request waited.
 	begun := time.Now()
 	skippable := !nr.forced && nr.health.at(begun).aside
 	if skippable && !nr.q.tooFewUsable() {
@@ -145,7 +146,8 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	}
 	if isAnswer(err) {
 		nr.health.noteAnswer(begun)
-		// If the node was away, it has missed releases, and may have restarted.
+		// Send the node any releases that it missed while it was away. It may also have restarted, so ask whether
+		// it is quarantined, if that check is due.
 		nr.pending.sendSoon()
 		if nr.guard != nil && nr.health.startRecheck() {
 			nr.q.spawn(nr.recheck)
@@ -188,8 +190,8 @@ func (nr nodeRequest) takeSlot() bool {
 	}
 }
 
-// runCounted is run for a verb that can give the owner the key or extend its term. The caller has
-// counted the request in the owner's state, and runCounted records the outcome there.
+// runCounted calls run for a verb that can give the owner the key or extend its term. The caller has counted the
+// request in the owner's state, and runCounted records the outcome there.
 func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
@@ -204,7 +206,7 @@ func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx con
 func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 	switch {
 	case sent && isAnswer(err):
-		if !sentAgain(err) { // or else a copy is still unanswered
+		if !sentAgain(err) { // if the request was sent twice, one copy is still unanswered
 			c.noteAnswer(nr.index)
 		}
 		c.noteHolds(nr.index, err == nil)
@@ -220,7 +222,8 @@ func (nr nodeRequest) setAsideError() error {
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
 
-// wrap adds the node's name to an error that lacks it, and the rest of its quarantine.
+// wrap adds the node's name to an error that lacks it. To the error of a quarantine it also adds the
+// time that is left.
 func (n *node) wrap(op, key string, err error) error {
 	if err == nil {
 		return nil
@@ -233,7 +236,7 @@ func (n *node) wrap(op, key string, err error) error {
 
 	named := backend.Error{Op: op, Key: key, Err: err}
 	if isWrapped {
-		named = *inner // a copy, since others may have the same error
+		named = *inner // change a copy, since other calls may share the error
 	}
 	named.Node = cmp.Or(named.Node, n.name)
 	if quarantined {
@@ -259,8 +262,8 @@ func (e *asideError) Unwrap() error { return e.last }
 // Is reports a silent node as ErrUnavailable. For a node that failed, its last error decides.
 func (e *asideError) Is(target error) bool { return e.last == nil && target == backend.ErrUnavailable }
 
-// timeoutError is the end of NodeTimeout. It is not context.DeadlineExceeded, which callers would
-// mistake for their own deadline.
+// timeoutError is the error of a request that got no answer in time. It is not context.DeadlineExceeded, which
+// callers would mistake for their own deadline.
 type timeoutError struct{ after time.Duration }
 
 func (e *timeoutError) Error() string { return fmt.Sprintf("no answer within %v", e.after) }
@@ -268,5 +271,5 @@ func (e *timeoutError) Timeout() bool { return true }
 
 func (e *timeoutError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// isAnswer reports whether the outcome is known.
+// isAnswer reports whether err is an answer from the node, so that the outcome of the request is known.
 func isAnswer(err error) bool { return err == nil || backend.IsDefinite(err) || isQuarantined(err) }

@@ -12,8 +12,8 @@ import "sync"
 type order struct {
 	nodes   int
 	mu      sync.Mutex
-	keys    map[string]*keyOrder   // while calls for them are running
-	owners  map[string]*ownerState // while a node may store anything for them
+	keys    map[string]*keyOrder   // the keys for which calls are running
+	owners  map[string]*ownerState // the owners for which a node may store anything
 	sweepAt int                    // the number of owners at which the expired ones are dropped
 }
 
@@ -37,7 +37,7 @@ type call struct {
 	owner *ownerState
 }
 
-// begin starts a call. end must follow.
+// begin starts a call. The caller must call its end method.
 func (o *order) begin(key, owner string) *call {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,7 +71,7 @@ func (c *call) unref() {
 	}
 }
 
-// queued is a request to a node that waits for earlier ones.
+// queued is a request's place in the order of the requests to one node.
 type queued struct {
 	call  *call
 	node  int
@@ -79,8 +79,8 @@ type queued struct {
 	mine  chan struct{}    // closed when this request is done
 }
 
-// queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock
-// and keeps it, and the request waits only for that owner's. done must follow.
+// queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock and keeps it,
+// and the request waits only for that owner's earlier requests. The caller must call done on the result.
 func (c *call) queue(node int, holds bool) *queued {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -118,7 +118,7 @@ func (r *queued) done() {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 
-	// If nothing was queued behind this request, the next one is first.
+	// Clear each record that names this request as the last, so that the next request has nothing to wait for.
 	all := &c.key.last[r.node]
 	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].last, &all.other, &all.holder} {
 		if *last == r.mine {

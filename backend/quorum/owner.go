@@ -19,17 +19,17 @@ type ownerState struct {
 	owner    string
 	refs     int    // calls, their requests and pending releases that are not done
 	released bool   // Release was called, so nothing else is sent
-	ticket   string // of the queue entry that Wait made
+	ticket   string // the ticket of the queue entry that Wait made
 
 	askedAt time.Time     // when the lease was first requested; zero if it never was
 	granted bool          // the caller was told of a grant
-	token   backend.Token // of that grant
-	shared  bool          // it was a shared one
-	ends    time.Time     // the end of that grant, or of one that the caller may have without knowing
+	token   backend.Token // the token of that grant
+	shared  bool          // that grant was shared
+	ends    time.Time     // the end of that grant, or of a grant whose reply may have been lost
 
 	askedUntil time.Time // the latest end of any term that an Acquire or a Renew has asked for
 
-	description *description // the last that a majority has stored
+	description *description // the last description that a majority has stored
 
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
 
@@ -41,18 +41,18 @@ type ownerState struct {
 	nodes    []ownerOnNode
 }
 
-// ownerOnNode is the state of an owner on one node. If the state is not complete, the node
-// may have granted the lease whatever this says.
+// ownerOnNode is the state of an owner on one node. Unless ownerState.complete is set, the node may have granted
+// the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
-	requests    int           // that may have reached the node, other than releases
-	unanswered  int           // how many of them were sent since its last answer
-	holds       bool          // its last answer was that the owner has the lease
+	requests    int           // how many requests, other than releases, may have reached the node
+	unanswered  int           // how many of those were sent since the node's last answer
+	holds       bool          // the node's last answer was that the owner has the lease
 	refusedIn   *call         // the call whose Acquire was the last request, if the node has refused it
 	released    bool          // the owner was released on this node, while the hold goes on elsewhere
-	promise     promise       // the one that ends last
-	described   *description  // the last that the node has stored, unless it has lost the lease since
+	promise     promise       // the node's promise that ends last
+	described   *description  // the last description that the node stored; nil after it lost the lease
 	repairTries int           // early renewals for this node since its last promise
-	last        chan struct{} // closed when the last request is done; nil if it is
+	last        chan struct{} // closed when the last request is done; nil if none is in progress
 }
 
 // owner returns the state of an owner, and creates it if there is none.
@@ -75,7 +75,8 @@ func (o *order) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
 		forgetAt := s.forgetAt
 		unanswered := slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 })
-		if unanswered && !s.askedAt.IsZero() { // a node may grant the lease much later
+		// Keep the owner longer if an Acquire may be unanswered, since a node may grant it much later.
+		if unanswered && !s.askedAt.IsZero() {
 			forgetAt = forgetAt.Add(maxDelay)
 		}
 		if s.refs == 0 && !now.Before(forgetAt) {
@@ -84,7 +85,8 @@ func (o *order) dropExpired(now time.Time) {
 	}
 }
 
-// unref forgets an owner when nothing refers to it, and no node can have anything for it.
+// unref drops one reference to an owner. It forgets the owner if no reference is left, and no node can have a lease
+// or a queue entry for it.
 func (o *order) unref(s *ownerState) {
 	s.refs--
 	mayHaveLease := !s.released && !s.forgetAt.IsZero()
@@ -161,8 +163,8 @@ func (c *call) noteRenewal(held backend.Lease) {
 	c.owner.askedUntil = latest(c.owner.askedUntil, time.Now().Add(held.TTL))
 }
 
-// noteGrant records that the caller is told of its lease. A renewal may assert a smaller token than
-// it was told before, or none.
+// noteGrant records that the caller is told of its lease. It keeps the largest token so far, since a renewal may
+// carry a smaller token than the caller was granted, or no token.
 func (c *call) noteGrant(l backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -236,7 +238,7 @@ func (c *call) notePark(held backend.Lease, d time.Duration) (repeated bool) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
-	s.cancelRepairs() // Park makes its own
+	s.cancelRepairs() // Park repairs the nodes itself
 	repeated = !s.parkEnds.IsZero()
 	s.askedAt = cmp.Or(s.askedAt, held.Start)
 	s.keepParked(held.Start.Add(d))
@@ -281,11 +283,11 @@ func (c *call) on(node int) ownerView {
 
 // isParked reports whether any node may have the key parked for the owner.
 func (c *call) isParked() bool {
-	return time.Now().Before(c.on(0).parkEnds) // the same for all nodes
+	return time.Now().Before(c.on(0).parkEnds) // parkEnds is the same for all nodes
 }
 
-// mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term
-// that it can have granted so far.
+// mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term that it can
+// have granted so far. If a request is unanswered, the node may still run it up to maxDelay later.
 func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	if v.unanswered > 0 {
 		return latest(v.parkEnds, termEnds).Add(maxDelay)
@@ -293,8 +295,8 @@ func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	return latest(v.parkEnds, termEnds)
 }
 
-// trySend reports whether the node may be asked to grant or extend the lease, and counts the
-// request.
+// trySend reports whether the node may be asked to grant or extend the lease, which is true until the owner is
+// released. If so, trySend counts the request.
 func (c *call) trySend(node int) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -312,7 +314,8 @@ func (c *call) noteRefusal(node int) {
 	c.owner.nodes[node].refusedIn = c
 }
 
-// adoptRepair makes r the owner's repair. It reports false if the owner has one, or wants none any more.
+// adoptRepair makes r the owner's repair. It reports false if the owner has a repair already, or if its
+// repairs were cancelled.
 func (c *call) adoptRepair(r *repair) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -324,7 +327,7 @@ func (c *call) adoptRepair(r *repair) bool {
 	return true
 }
 
-// setRepairTimer has f called after d, unless r is cancelled first.
+// setRepairTimer arranges for f to be called after d, unless r is cancelled first.
 func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -333,7 +336,7 @@ func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 	}
 }
 
-// noteRepairTry counts an early renewal for the nodes. It returns the least number that any of them has had.
+// noteRepairTry counts an early renewal for each of the nodes. It returns the smallest of their counts.
 func (c *call) noteRepairTry(nodes []int) (least int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -346,7 +349,7 @@ func (c *call) noteRepairTry(nodes []int) (least int) {
 	return least
 }
 
-// endRepair makes room for another repair.
+// endRepair removes r from its owner, so that another repair can be planned.
 func (c *call) endRepair(r *repair) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -377,17 +380,17 @@ func (s *ownerState) cancelRepairs() {
 	}
 }
 
-// undoSend takes back a send whose request never left this process.
+// undoSend takes back the count of a request that never left this process.
 func (c *call) undoSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	n := &c.owner.nodes[node]
 	n.requests--
-	n.unanswered = max(n.unanswered-1, 0) // an answer may have reset it
+	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteSend is trySend for a Wait or a Transfer, which are sent in any case. The node may give the
-// owner an entry in its queue, or the lease, which a Release has to undo.
+// noteSend counts the request of a Wait or a Transfer, which is sent even if the owner is released. The node may
+// give the owner an entry in its queue, or the lease, which a Release has to undo.
 func (c *call) noteSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -433,13 +436,13 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	return untouched
 }
 
-// noteTicket records the owner's ticket, if it has one. Release gives up that queue entry
+// noteTicket records the owner's ticket, if it has one, so that Release gives up the owner's place in the queue
 // even if the caller does not pass the ticket.
 func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
-	c.owner.keep(time.Now().Add(time.Minute)) // a caller that is silent for so long is gone
+	c.owner.keep(time.Now().Add(time.Minute)) // a caller that makes no call for a minute is gone
 }
 
 // takeTicket returns the ticket, and forgets it.

@@ -32,7 +32,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	held.Ticket = ""
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	if len(q.nodes) > q.majority { // else a node that loses the park ends it
+	// Have the session repeat the Park, which repairs nodes that have lost it. If a majority needs every node, one
+	// such node ends the park, and no repair is possible.
+	if len(q.nodes) > q.majority {
 		backend.RepeatPark(ctx, q.repairEvery())
 	}
 	repeated := c.notePark(held, d)
@@ -49,7 +51,8 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	case err == nil:
 		q.awaitRequests(ctx, c)
 	case errors.Is(err, backend.ErrLost) && repeated:
-		// Another process may be halfway through a Transfer, and need the remaining nodes.
+		// Release the remaining nodes only after a delay. Another process may be halfway through a Transfer,
+		// and need those nodes.
 		time.AfterFunc(q.opts.NodeTimeout, func() { _ = q.Release(context.WithoutCancel(ctx), held) })
 	case errors.Is(err, backend.ErrLost):
 		q.releaseInBackground(ctx, c, held, q.allNodes())
@@ -82,7 +85,8 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	if unsupported != nil {
 		return nr.wrap(unsupported)
 	}
-	c.keepParked(time.Now().Add(d)) // even after an error, since the request may have arrived
+	// Record the park even after an error, since the request may have arrived.
+	c.keepParked(time.Now().Add(d))
 	return err
 }
 
@@ -98,7 +102,7 @@ func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 			select {
 			case <-last:
 				last = nil
-			case <-time.After(state.patience): // an answer to another request may have given it more time
+			case <-time.After(state.patience): // look again: an answer to another request gives the node more time
 			case <-ctx.Done():
 				return
 			}

@@ -24,24 +24,24 @@ type pendingReleases struct {
 
 	mu      sync.Mutex
 	queue   releaseQueue
-	byOwner map[string]*pendingRelease // of queue
+	byOwner map[string]*pendingRelease // indexes the releases in queue
 	timer   *time.Timer                // the next attempt to send them; nil if none is planned
 	sending bool
 	closed  bool
 }
 
-// pendingRelease keeps its call open, so that the owner is known to be released until the release
-// is sent or forgotten.
+// pendingRelease is a release that has yet to reach a node. It keeps its call open, so that the owner is known to
+// be released until the release is sent or forgotten.
 type pendingRelease struct {
 	lease backend.Lease
 	call  *call
 	ends  time.Time // when a term that the node had granted before the release is over
 	since time.Time // when the lease was first requested, or this release was last sent in vain
-	index int       // in the queue
+	index int       // the position in the releaseQueue
 }
 
-// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a
-// release that waits behind a silent request is missed no earlier than those that were made after it.
+// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a release that waits
+// behind an unanswered request may be added to the queue after releases that were made later.
 type releaseQueue []*pendingRelease
 
 func (q releaseQueue) Len() int { return len(q) }
@@ -72,11 +72,13 @@ func (q *releaseQueue) Pop() any {
 
 // add remembers a release that did not reach the node.
 //
-// The node can have the lease only if a request of this owner is unanswered, or if the node has
-// answered anything since the lease was first requested. So the list does not grow with the number
-// of holds that come and go while the node is set aside.
+// It skips the release if the node can't have the lease. The node can have the lease only if a request of this
+// owner is unanswered, or if the node has answered anything since the lease was first requested. So the list does
+// not grow with the number of holds that come and go while the node is set aside.
 func (p *pendingReleases) add(l backend.Lease, c *call) {
-	owner := c.on(p.node.index) // before the health: an answer may come between
+	// Read the owner's state before the node's health, so that an answer that arrives between the two
+	// reads is not missed.
+	owner := c.on(p.node.index)
 	answeredAt := p.node.health.at(time.Now()).answeredAt
 	if owner.unanswered == 0 && owner.askedAt.After(answeredAt) {
 		return
@@ -114,7 +116,7 @@ func (p *pendingReleases) removeLocked(r *pendingRelease) {
 	heap.Remove(&p.queue, r.index)
 	delete(p.byOwner, r.lease.Owner)
 	if p.queue.Len() == 0 {
-		// Neither shrinks by itself, and an outage can make them large.
+		// Free the slice and the map. An outage can make them large, and neither shrinks by itself.
 		p.queue = nil
 		p.byOwner = nil
 	}
@@ -128,8 +130,8 @@ func (p *pendingReleases) armLocked(after time.Duration) {
 	}
 }
 
-// sendSoon is called when the node has answered. It leaves a moment for the requests that follow
-// from that answer.
+// sendSoon brings the next attempt forward, after the node has answered. The short delay lets the requests that
+// follow from that answer go first.
 func (p *pendingReleases) sendSoon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -154,8 +156,8 @@ func (p *pendingReleases) startLocked() {
 	}
 }
 
-// send sends the releases until one fails. The first goes alone, since the node may still be
-// unavailable.
+// send sends the releases until one fails. It sends the first release alone, since the node may still be
+// unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
 	defer p.node.q.inFlight.End()
 	for size := 1; ; size = min(2*size, maxRedeliver) {
@@ -183,7 +185,8 @@ func (p *pendingReleases) send() {
 	}
 }
 
-// take removes up to n releases that still matter. If there is none, sending ends.
+// take removes and returns up to n releases, and drops those whose lease the node can no longer have. If it returns
+// none, it marks sending as ended.
 func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -205,22 +208,26 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 // deliver sends one release, and puts it back if that fails. It reports whether sending goes on.
 func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	l := p.node.withOwnerSuffix(r.lease)
-	l.Start = time.Now() // the node may have granted the lease just now, whenever it was requested
+	// Count the term from now. The node may have granted the lease just now, however old the request was.
+	l.Start = time.Now()
 	err := p.node.force("release", l.Key).run(context.Background(), func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
 	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// A later release of the same owner replaces this one, since it may carry a ticket too.
+	// Don't put this release back if a later release of the same owner is pending, since the later release may
+	// also carry a ticket.
 	replaced := p.byOwner[r.lease.Owner] != nil
 	if isAnswer(err) || p.closed || replaced {
 		r.call.end()
 	} else {
-		r.since = time.Now() // the others get their turn
+		r.since = time.Now() // move to the back, so that the other releases get their turn
 		p.pushLocked(r)
 	}
-	return isAnswer(err) || p.closed && alive // one lost request must not end the last attempt
+	// After close there is no further attempt, so go on despite a lost request if the node has answered another
+	// request meanwhile.
+	return isAnswer(err) || p.closed && alive
 }
 
 // pause stops sending after a batch has failed, and plans the next attempt. Attempts are rare once
@@ -236,7 +243,7 @@ func (p *pendingReleases) pause(batch []*pendingRelease) {
 	p.armLocked(after)
 }
 
-// close makes a last attempt if the node is answering, and plans no further one.
+// close makes a last attempt to send the releases if the node is answering, and plans no further attempt.
 func (p *pendingReleases) close() {
 	answers := p.node.health.at(time.Now()).answering
 	p.mu.Lock()

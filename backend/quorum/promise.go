@@ -8,11 +8,11 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// promise is the term of a node's grant or renewal that has counted. During it the node gives no rival
-// a vote that counts: it either has the lease, or has lost it and is quarantined.
+// promise is the term of a node's grant or renewal that has counted. During that term the node gives no rival a
+// vote that counts: the node either has the lease, or has lost it and is quarantined.
 //
-// Having the lease is not enough. A repair may have put it in the place of a grant that the node has
-// forgotten, and that a rival still counts.
+// A node that merely has the lease has made no promise. A repair may have put the lease in the place of a grant
+// that the node has forgotten, and that a rival still counts.
 type promise struct {
 	start, until time.Time
 }
@@ -25,7 +25,8 @@ func promiseOf(want, got backend.Lease) promise {
 	return promise{got.Start, got.Until()}
 }
 
-// lasts reports whether the promise still holds. The node's time runs on while this machine sleeps.
+// lasts reports whether the promise still holds. It includes the time for which this machine was suspended, since
+// the node's clock runs on meanwhile.
 func (p promise) lasts(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
@@ -50,7 +51,7 @@ func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
 		return nr.wrap(why)
 	}
 	if nr.guard == nil {
-		return nr.wrap(nr.vouch(ctx)) // only compares clocks
+		return nr.wrap(nr.vouch(ctx)) // without a Guard, vouch only compares clocks
 	}
 	err := nr.run(ctx, nr.vouch)
 	if isQuarantined(err) {

@@ -17,11 +17,10 @@ const (
 	ClockAhead = "clock"      // its clock ran ahead, so it may have ended leases early
 )
 
-// UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may
-// have lost leases or ended them early. Its grants and refusals do not count until those leases
-// would have ended. Its releases count, and a renewal does if it comes within the term of the node's
-// last grant or renewal that counted. errors.As finds this error in the errors of the quorum's
-// Acquire and Renew.
+// UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may have lost leases or
+// ended them early. Its grants and refusals do not count until those leases would have ended. Its releases count,
+// and its renewal counts if it comes within the term of the node's last grant or renewal that counted. errors.As
+// finds this error in the errors of the quorum's Acquire and Renew.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // the rest of the quarantine; zero if it is unknown
@@ -61,13 +60,13 @@ type Guard interface {
 // repairKey marks the context of a repair.
 type repairKey struct{}
 
-// IsRepair reports whether ctx is that of an Acquire by which a quorum gives a node a lease that a
-// majority has just confirmed. A quarantined node should grant no other. Its tokens may still be below
-// those that it has lost, and a call that is repeated after the quarantine would win with such a token.
+// IsRepair reports whether ctx is that of an Acquire by which a quorum gives a node a lease that a majority has
+// just confirmed. A quarantined node should grant no other Acquire. The node's tokens may still be below those that
+// it has lost, and a call that is repeated after the quarantine would win with such a token.
 func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }
 
-// vouch is called after an answer that is no evidence if the node has lost a lease, such as that a key
-// is free. It returns nil if the node can't have lost one that is still valid.
+// vouch returns nil if the node can't have lost a lease that is still valid. Call it after an answer that such a
+// loss would make wrong, such as that a key is free.
 func (n *node) vouch(ctx context.Context) error {
 	if n.guard != nil {
 		if err := n.guard.Quarantined(ctx); err != nil {
@@ -80,8 +79,8 @@ func (n *node) vouch(ctx context.Context) error {
 	return nil
 }
 
-// recheck finds out whether a node that was out of use counts again. Only an Acquire would show that
-// otherwise, and a process that just renews makes none.
+// recheck finds out whether a node that was out of use counts again. Without recheck only an Acquire would show
+// that, and a process that only renews sends no Acquire.
 func (n *node) recheck() {
 	if n.q.beforeRequest != nil {
 		n.q.beforeRequest("")
@@ -92,7 +91,7 @@ func (n *node) recheck() {
 		return
 	}
 	if err := nr.run(ctx, n.guard.Quarantined); isAnswer(err) {
-		_ = n.checkCounts(err) // it records the result
+		_ = n.checkCounts(err) // called only to record the result
 	}
 }
 
@@ -106,9 +105,9 @@ type Clock interface {
 	Clock() (ahead, within time.Duration, ok bool)
 }
 
-// checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more
-// than the possible errors of both. If the number of clocks is even, the client's own is added.
-// Otherwise one clock that is behind, which is harmless, could make a correct one look ahead.
+// checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more than the
+// possible errors of both. If the number of clocks is even, the client's own clock is added. Otherwise one clock
+// that is behind, which is harmless, could make a correct one look ahead.
 func (q *Backend) checkSkew(n *node) error {
 	type reading struct{ ahead, within time.Duration }
 	var own reading
@@ -167,8 +166,8 @@ func (n *node) setQuarantine(why error) {
 	}
 }
 
-// dropSkewed runs once a majority has granted. It discards the grants of nodes whose clocks turned
-// out to be ahead when the clocks of the others became known.
+// dropSkewed discards the grants of nodes whose clocks are ahead. It runs once a majority has granted, since a
+// clock may turn out to be ahead only when the other nodes' clocks have become known.
 func (b *ballot) dropSkewed() {
 	for i, n := range b.q.nodes {
 		if n.clock == nil {
@@ -178,7 +177,8 @@ func (b *ballot) dropSkewed() {
 		if err == nil {
 			continue
 		}
-		b.call.dropPromise(i) // even if its vote is unread, or was for an earlier call
+		// Drop the node's promise even if its vote is unread, or the promise is from an earlier call.
+		b.call.dropPromise(i)
 		if b.replies[i].has(isOK) {
 			n.setQuarantine(err)
 			b.replies[i].discard(n.wrap("acquire", b.want.Key, err))

@@ -10,7 +10,17 @@
 // [Backend.Park] and [Backend.Inspect].
 package quorum
 
-// To read the code, begin with the outline in acquire.go. All verbs collect replies with votes.go.
+// To read the code, begin with the outline in acquire.go. All verbs collect replies with votes.go. The
+// comments use these words:
+//
+//	set aside    a node is silent or keeps failing, so most requests skip it (health.go)
+//	ping         the occasional request that finds out whether such a node is back (health.go)
+//	quarantined  a node answers but may have lost leases, so its grants don't count (quarantine.go)
+//	promise      the term during which a node gives no rival a vote that counts (promise.go)
+//	floor        the least token that an Acquire asks for (backend.Lease.Token)
+//	repair       giving a lease that a majority holds to a node that lacks it (repair.go)
+//	park         a lease that stays locked without renewals (backend.Parker)
+//	leftover     a park that only a minority of the nodes has (leftover.go)
 
 import (
 	"cmp"
@@ -31,9 +41,9 @@ import (
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
 type Options struct {
-	// NodeTimeout limits one request to one node. It does not delay the caller while a majority
-	// answers. A node is set aside when it is silent for an eighth of it, and for four times as long
-	// as its answers take. The default is 1 s.
+	// NodeTimeout limits one request to one node. It does not delay the caller while a majority answers. A node is
+	// set aside, which means that most requests skip it, when it has been silent for an eighth of NodeTimeout and
+	// for four times as long as its answers take. The default is 1 s.
 	NodeTimeout time.Duration
 
 	// MaxInFlight limits the requests in flight to one node. A further request waits for
@@ -41,11 +51,12 @@ type Options struct {
 	// unless the node keeps answering and the call is still undecided. The default is 1024.
 	MaxInFlight int
 
-	// OnNode is called when a node is set aside or quarantined, and when it is in use again. Aside
-	// alternates. So if a node that is set aside turns out to be quarantined, there are two calls, both
-	// with that Err. The node is in use again only if Aside is false and Err is nil.
+	// OnNode is called when a node is set aside or quarantined, and when it is in use again. Aside alternates
+	// between true and false from one call to the next. So if a node that is set aside turns out to be
+	// quarantined, there are two calls, both with the quarantine as Err. The node is in use again only if Aside
+	// is false and Err is nil.
 	//
-	// It runs on many goroutines, and delays the request that caused it. It must not call the quorum.
+	// OnNode runs on many goroutines, and delays the request that caused the call. It must not call the quorum.
 	OnNode func(backend.NodeState)
 }
 
@@ -69,10 +80,11 @@ type Backend struct {
 	order    order
 	repairs  repairs
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
-	closedAt atomic.Pointer[time.Time] // of the first Close
+	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
-	// beforeRequest is nil except in test/sim, which has to fix the order of requests that begin in one
-	// instant: those for the keys of a batch, and a recheck, whose key is empty.
+	// beforeRequest is a hook that runs in sendInOrder before a request, with the request's key, and
+	// before a recheck, with an empty key. Only test/sim sets it, to fix the order of requests that begin
+	// in the same instant.
 	beforeRequest func(key string)
 
 	identityMu sync.Mutex  // held while the nodes' servers are compared
@@ -129,7 +141,7 @@ func checkNodes(nodes []backend.Backend) error {
 			return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has a nil node at %d", i)}
 		}
 		for j, b := range nodes[:i] {
-			// Comparing values of some types would panic.
+			// Compare only nodes of a comparable type, since == panics on other types.
 			if reflect.TypeOf(a).Comparable() && a == b {
 				return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one node twice, at %d and %d", j, i)}
 			}
@@ -141,8 +153,8 @@ func checkNodes(nodes []backend.Backend) error {
 // Close waits until all calls and requests of the quorum have finished, or until ctx ends. It does
 // not wait for calls of Wait, and does not close the nodes.
 //
-// Later calls fail with ErrClosed. Only Release still works while Close is waiting, for at most
-// NodeTimeout, since a running call may still be granted a lease that nobody wants.
+// Later calls fail with ErrClosed. Only Release still works while Close is waiting, for at most NodeTimeout, since
+// a running call may still be granted a lease that its caller then has to release.
 func (q *Backend) Close(ctx context.Context) error {
 	for _, n := range q.nodes {
 		n.pending.close()
@@ -158,8 +170,8 @@ func (q *Backend) Close(ctx context.Context) error {
 // ErrClosed is returned by calls that begin after Close.
 var ErrClosed = errors.New("the quorum is closed")
 
-// begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended.
-// inFlight.End must follow.
+// begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended. If begin returns nil,
+// the caller must call inFlight.End.
 func (q *Backend) begin(ctx context.Context, op, key string, invalid error) error {
 	if invalid != nil {
 		return invalid
@@ -194,8 +206,8 @@ func (q *Backend) largestTermOfMajority() time.Duration {
 	return onMajority(all, q.majority)
 }
 
-// validate refuses a lease that no majority would grant. The nodes' own refusals would look like
-// failures, after which the caller tries again.
+// validate refuses a lease that no majority would grant. If the nodes refused the lease instead, their errors would
+// look like an outage, and the caller would try again.
 func (q *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -219,8 +231,8 @@ func (q *Backend) tooFewUsable() bool {
 	return used < q.majority
 }
 
-// silenceLimit is the silence after which a near node is set aside. Calls that should reach all nodes
-// wait that long for those that a decision did not need.
+// silenceLimit returns how long a node that usually answers quickly may be silent before it is set aside. A call
+// that should reach all nodes also waits this long for the nodes that its decision did not need.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 
 // nodesWhere returns the indexes of the nodes for which is reports true.

@@ -44,7 +44,8 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 		q.awaitRequests(ctx, c)
 	}
 	if errors.Is(err, backend.ErrLost) {
-		// A node that got the request twice may have been freed by the first copy.
+		// Mark the error as the answer to a repeated request, unless enough nodes have surely lost the lease. A
+		// node that got the request twice may report ErrLost because the first copy freed the key.
 		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
 		if surelyLost <= len(q.nodes)-q.majority {
 			return errmask.Repeated(err)
@@ -55,7 +56,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 
 // finding is what a node has found at a release.
 type finding struct {
-	gone bool // it had confirmed the lease, and did not have it any more
+	gone bool // the node had confirmed the lease, but no longer had it
 }
 
 // wasGone reports whether so many nodes had lost the lease that the rest is no majority. It waits
@@ -84,17 +85,19 @@ func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Le
 	untouched := c.noteRelease(l)
 	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
 	v := newVotes[finding](q, "release", l.Key)
-	v.close(false) // nobody waits for them
+	v.close(false) // nobody waits for these votes
 	q.sendRelease(ctx, c, l, asked, v)
 }
 
-// sendRelease queues the release on each of the nodes, and has their votes cast.
+// sendRelease queues the release on each of the nodes, and casts each node's vote in v.
 func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[finding]) {
 	for _, i := range nodes {
 		nr, err := q.nodes[i].admit("release", l.Key, &v.round)
 		switch {
 		case err == nil:
-		case c.isParked(): // the node may be back, and would keep a leftover if this process exits
+		case c.isParked():
+			// Release a park even on a node that is set aside. The node may be back, and would keep the park if
+			// this process exited before a later attempt.
 			nr.forced = true
 		default:
 			v.cast(i, finding{}, nr.missedRelease(l, c, err))
@@ -105,10 +108,12 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			var found finding
 			switch before := c.on(i); {
 			case before.refusedIn == c:
-				// A failed attempt leaves nothing on a node that has refused it, even after the verdict. That
-				// node would take a release for the end of the caller's wait, and wake the other waiters.
+				// Send nothing to a node that has refused this attempt, even if the refusal came after the verdict.
+				// The attempt left nothing there, and the node would take a release for the end of the caller's
+				// wait, and wake the other waiters.
 			case before.isUntouched && v.isClosed():
-				// Only its vote was of use. A far node would otherwise fall further behind with each short hold.
+				// This node never had the lease, and the vote is over, so send nothing. A far node would otherwise
+				// fall further behind with each short hold.
 			default:
 				ctx, onNode := backend.WithReceipt(ctx)
 				err = nr.release(ctx, l, c)

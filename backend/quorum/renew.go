@@ -52,7 +52,8 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	if !nr.refill(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
-	// A quarantined node's grant extends no promise, and the next renewal may be too late for that.
+	// If the node is quarantined but its promise still lasts, renew the lease there at once. A quarantined node's
+	// grant does not extend the promise, and the caller's next renewal may come after the promise has ended.
 	_, quarantine := nr.health.lastQuarantine()
 	if quarantine != nil && c.on(nr.index).promise.lasts(time.Now()) {
 		_ = nr.renew(ctx, c, held) // the next renewal tries again
@@ -61,8 +62,8 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	nr.catchUp(ctx, c)
 }
 
-// extend is the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for
-// each that has lost the lease.
+// extend runs the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for each node that
+// has lost the lease.
 func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, restore func(nodeRequest)) error {
 	v := newVotes[struct{}](q, op, c.key.key)
 	for i, n := range q.nodes {
@@ -75,7 +76,8 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			err := ask(nr)
 			nr.done()
 			v.cast(i, struct{}{}, err)
-			// Without a Guard, only an Acquire shows that a quarantine is over.
+			// Also restore a quarantined node that is no Guard, since only an Acquire shows that its
+			// quarantine is over.
 			needsAcquire := nr.guard == nil && isQuarantined(err)
 			if errors.Is(err, backend.ErrLost) || needsAcquire {
 				restore(nr)
@@ -85,9 +87,9 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 	return v.settle(ctx)
 }
 
-// admitHolder is admit for a call that extends a lease. A node that may be restarting is asked for as long
-// as its promise lasts, even if it is set aside: once the promise has ended, it would not count for the
-// whole quarantine. A silent node is left alone, since requests would pile up.
+// admitHolder is like admit, for a call that extends a lease. A node that may be restarting is asked for as long as
+// its promise lasts, even if it is set aside: once the promise has ended, the node would not count for the whole
+// quarantine. A silent node is left alone, since requests would pile up.
 func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	nr, err := n.admit(op, c.key.key, r)
 	if err == nil || n.guard == nil {
@@ -102,13 +104,14 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	return nr, nil
 }
 
-// refill gives the key to a node that does not have it, and reports whether it may have it now. It does
-// so only after a majority has confirmed the lease, before until, and if the owner is not released.
-// It runs as a part of a queued request, so that a release queues behind it.
+// refill sends an Acquire to a node that lacks the key, and reports whether the node may have the key now. It sends
+// the Acquire only after a majority has confirmed the lease, before until, and if the owner is not released. It
+// runs as a part of a queued request, so that a release queues behind it.
 func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
 	case <-r.closed:
-	case <-time.After(n.q.opts.NodeTimeout): // the majority may wait for a call that is queued behind this one
+	case <-time.After(n.q.opts.NodeTimeout):
+		// Give up, since the majority may depend on a request that is queued behind this one.
 		return false
 	}
 	nr, err := n.admit("acquire", held.Key, nil)
@@ -123,10 +126,12 @@ func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, 
 	held.Shared = false
 	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {
-		return err == nil || isQuarantined(err) // such a node may have granted it, although that does not count
+		// A quarantined node may have granted the lease, although its grant does not count.
+		return err == nil || isQuarantined(err)
 	}
 
-	// The grant may have come after the majority's lease was over.
+	// Release the lease on this node, and ask the node no more. Its grant may have come after the
+	// majority's lease was over.
 	c.noteReleaseOn(n.index)
 	_ = nr.release(ctx, held, c)
 	return false

@@ -10,9 +10,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A node lacks a lease if a loser of the race had it, or if it was away. The lease may then be on a bare
-// majority, and the death of one more node would end it. Each renewal repairs such nodes (renew.go), but the
-// caller's next one is seconds away. So the quorum makes an early renewal, for the rest of the term only.
+// This file gives a lease to the nodes that lack it. A node lacks a lease if a rival that lost the race had the key
+// there, or if the node was away. The lease may then be on a bare majority, and the death of one more node would
+// end it. Each renewal repairs such nodes (renew.go), but the caller's next renewal is seconds away. So the quorum
+// makes an early renewal, for the rest of the term only.
 //
 // A repair goes through these steps:
 //
@@ -21,11 +22,13 @@ import (
 //	check   pings the nodes for which repairs wait, and places those repairs again
 //	work    renews the leases that are ready, a few at a time, and plans the next try
 const (
-	// repairDelay gives losers time to release, and spares short holds the requests. It doubles with each try.
+	// repairDelay is the pause before an early renewal, and doubles with each try. It gives rivals that lost the
+	// race time to release, and lets short holds end without a repair.
 	repairDelay = 100 * time.Millisecond
 
-	// repairTries allows for a loser that is slow, or has tried again. After that, only the caller's renewals
-	// repair, so a node that keeps failing does not multiply the load on the others.
+	// repairTries limits the early renewals of one lease for one node. Several tries allow for a rival that
+	// releases slowly, or has tried again. After the last try, only the caller's renewals repair, so a node that
+	// keeps failing does not multiply the load on the others.
 	repairTries = 3
 
 	// maxRepairs limits the early renewals in flight, so that other calls don't queue behind them.
@@ -34,8 +37,8 @@ const (
 
 // repair is the task of giving one lease to the nodes that lack it. An owner has at most one.
 type repair struct {
-	// call is the one that has planned the repair. It has ended, but still knows of a release after the
-	// order has forgotten the owner.
+	// call is the call that planned the repair. It has ended, but still points to the owner's state, so the repair
+	// sees a release even after the order has forgotten the owner.
 	call *call
 	held backend.Lease
 
@@ -51,12 +54,12 @@ type repairs struct {
 	mu      sync.Mutex
 	ready   []*repair // oldest first
 	workers int
-	waiting []*repair   // for a node that does not answer, or has not yet answered the owner's last request
-	timer   *time.Timer // of the next check; nil while no repair waits
-	checks  int         // made so far
+	waiting []*repair   // repairs whose node does not answer, or still has a request of the owner
+	timer   *time.Timer // starts the next check; nil while no repair waits
+	checks  int         // the number of checks so far
 }
 
-// noteMiss records that a node has not granted the lease, which may happen after the ballot was won.
+// noteMiss records that a node has not granted the lease. If the ballot was won already, it plans a repair.
 func (b *ballot) noteMiss(node int, err error) {
 	if leavesNothing(err) {
 		b.call.noteRefusal(node)
@@ -67,7 +70,7 @@ func (b *ballot) noteMiss(node int, err error) {
 	}
 }
 
-// plan is called after a majority has confirmed the lease. It starts a repair if a node lacks the lease.
+// plan starts a repair if a node lacks the lease. Call it only after a majority has confirmed the lease.
 func (rs *repairs) plan(ctx context.Context, c *call, held backend.Lease) {
 	if !slices.ContainsFunc(rs.q.nodes, func(n *node) bool { return n.needsRepair(c, held) }) {
 		return
@@ -80,15 +83,16 @@ func (rs *repairs) plan(ctx context.Context, c *call, held backend.Lease) {
 }
 
 // needsRepair reports whether the node lacks the lease, and an early renewal can change that. A node that has
-// missed one renewal keeps the lease until the next, so the node lacks it only if its promise ends much sooner
-// than the term. A quarantined node's grant would not count.
+// missed one renewal keeps the lease until the next renewal, so a node lacks the lease only if its promise ends
+// more than half a term before the lease does. A quarantined node gets no repair, since its grant would not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
 	owner := c.on(n.index)
 	halfway := owner.ends.Add(-held.TTL / 2)
 	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= repairTries {
 		return false
 	}
-	// An answer after the end of the term would cost the hold this node for good: see refill.
+	// Don't repair in the second half of the term. If the node's grant came after the end of the term, refill would
+	// have to give up the node for the rest of the hold.
 	isLate := time.Now().After(halfway)
 	_, quarantine := n.health.lastQuarantine()
 	return !isLate && quarantine == nil
@@ -109,7 +113,8 @@ func (rs *repairs) placeAfter(r *repair, d time.Duration) {
 	r.call.setRepairTimer(r, d, func() { rs.place(r) })
 }
 
-// place decides what becomes of a repair next.
+// place ends a repair that is no longer needed. Otherwise it passes the repair to the workers if a node is ready
+// for it, or puts it on the waiting list.
 func (rs *repairs) place(r *repair) {
 	q := rs.q
 	isNeeded := func(n *node) bool { return n.needsRepair(r.call, r.held) }
@@ -135,14 +140,15 @@ func (rs *repairs) place(r *repair) {
 	}
 }
 
-// check finds out whether the nodes are back. Nothing else would if the process only holds its locks.
+// check pings each node that does not answer and that a repair waits for, and then places the waiting repairs
+// again. A process that only holds its locks may send nothing else that would show that the node is back.
 func (rs *repairs) check() {
 	rs.mu.Lock()
 	waiting := rs.waiting
 	rs.waiting = nil
 	rs.timer = nil
 	rs.checks++
-	first := rs.checks // another lease each time, since a node may fail for one key only
+	first := rs.checks // ping with another lease each time, since a node may fail for one key only
 	rs.mu.Unlock()
 
 	for _, n := range rs.q.nodes {
@@ -161,8 +167,8 @@ func (rs *repairs) check() {
 	}
 }
 
-// pingFor renews the lease on this node alone, unless the node's next ping is not due. That creates no key,
-// and costs the other nodes nothing.
+// pingFor pings the node by renewing r's lease on that node alone, if a ping is allowed now. A renewal creates no
+// key, and costs the other nodes nothing.
 func (n *node) pingFor(r *repair) {
 	q := n.q
 	if !q.inFlight.Begin() {
@@ -185,7 +191,8 @@ func (n *node) pingFor(r *repair) {
 	})
 }
 
-// checkSoon is called when a node has answered a ping. It leaves a moment for that request to end.
+// checkSoon brings the next check forward, after a node has answered a ping. The short delay lets the ping's
+// request end first.
 func (rs *repairs) checkSoon() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -198,7 +205,7 @@ func (rs *repairs) checkSoon() {
 func (rs *repairs) work() {
 	defer rs.q.inFlight.End()
 	for r := rs.takeReady(); r != nil; r = rs.takeReady() {
-		// A node may have failed again while the repair was in the queue.
+		// Check the nodes again, since a node may have failed while the repair was in the queue.
 		nodes := rs.q.nodesWhere(func(n *node) bool { return n.isReadyFor(r) })
 		if len(nodes) == 0 {
 			rs.place(r)
@@ -210,12 +217,13 @@ func (rs *repairs) work() {
 	}
 }
 
-// takeReady returns the next repair. If there is none, the worker has to end.
+// takeReady returns the next repair. If there is none, it returns nil and stops counting the worker,
+// which then has to end.
 func (rs *repairs) takeReady() *repair {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if len(rs.ready) == 0 {
-		rs.ready = nil // an outage can make it large
+		rs.ready = nil // free the array, which an outage can make large
 		rs.workers--
 		return nil
 	}
@@ -227,8 +235,8 @@ func (rs *repairs) takeReady() *repair {
 // renewEarly has a majority confirm the lease, and then gives it to the nodes that lack it. It returns when
 // the given nodes have answered.
 //
-// The grant alone would not do. The lease may have lost a node since, and a rival may have come and gone. A
-// repair would then restore the majority, and the holder would never learn of its loss.
+// The original grant is not enough to justify a repair. The lease may have lost a node since, and a rival may have
+// come and gone. A repair would then restore the majority, and the holder would never learn of its loss.
 func (q *Backend) renewEarly(r *repair, nodes []int) {
 	c := q.order.begin(r.held.Key, r.held.Owner)
 	defer c.end()
@@ -245,8 +253,8 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 	}
 }
 
-// renewEarly sends one node the renewal of a repair. It works out the term only when it is the request's
-// turn. The caller may have renewed meanwhile, and some nodes would let an older term cut that one short.
+// renewEarly sends one node the renewal of a repair. It works out the term only when it is the request's turn. The
+// caller may have renewed meanwhile, and some nodes would let an older term cut the renewed term short.
 func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 	if err := r.ctx.Err(); err != nil {
 		return err

@@ -10,21 +10,21 @@ import (
 
 // revocation is the result of Revoke on one node.
 type revocation struct {
-	left   time.Duration // of the holder's term
+	left   time.Duration // the rest of the holder's term
 	parked bool          // the key was parked there
 }
 
-// Revoke takes a key from its holder on all nodes that answer, even those that are set aside. It
-// succeeds when a majority has done so, since no renewal can succeed after that. After an error
-// other than ErrLost fewer may have: the hold can go on, and the same call finishes the work.
+// Revoke takes a key from its holder on all nodes that answer, even those that are set aside. It succeeds when a
+// majority has done so, since no renewal can succeed after that. After an error other than ErrLost, only a minority
+// may have revoked the key: the hold can go on, and repeating the call finishes the work.
 //
-// The holder's validity rests on a majority too, which shares a node with this one. So Revoke
-// returns the longest of the terms that it took.
+// Revoke returns the longest of the terms that it took from the nodes. That covers the holder's validity, which
+// rests on a majority too, and so on at least one of those nodes.
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
 //
-// Readers may have another token on each node. Any of these names them all, unless it looks like that
-// of the hold before them: a node that has missed a hold can be one token behind the others.
+// Readers may have another token on each node. Any of these tokens names all the readers, unless it looks like the
+// token of the hold before them: a node that has missed a hold can be one token behind the others.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
@@ -32,8 +32,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 
-	// A node with readers can't tell alone whether they are meant. It waits until the inspections of
-	// the nodes have been compared.
+	// Inspect the key on each node first. One node's answer can't show whether the token names its readers, so the
+	// request to a node with readers waits until the inspections have been compared.
 	looks := newSurvey[backend.Inspection](q, "revoke", key)
 	compared := make(chan struct{}) // closed when mismatch is set
 	var mismatch error
@@ -47,7 +47,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			looks.cast(n.index, before, err)
 			own := token
 			switch {
-			case err != nil: // a writer or a leftover can be revoked without it
+			case err != nil: // a writer or a leftover can be revoked without the inspection
 			case before.Readers > 0:
 				<-compared
 				if mismatch != nil {
@@ -55,8 +55,8 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 				}
 				own = before.Token
 			case !before.Held, 0 < before.Token && before.Token < token:
-				// A node that lags may be about to give this token to later readers. It is asked for one
-				// that nobody has, since its answer may be that it can't revoke at all.
+				// Send a token that nobody has, since a node that lags may be about to give the caller's token to
+				// later readers. The node is still asked, since it may answer that it can't revoke at all.
 				own = backend.MaxToken
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
@@ -66,7 +66,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := s.collect(ctx, s.definite); err != nil {
 		return 0, err
 	}
-	s.collectRest(ctx, q.silenceLimit(), never) // the process may exit next
+	s.collectRest(ctx, q.silenceLimit(), never) // wait briefly for the other nodes, since the process may exit next
 
 	parked := false
 	for _, r := range s.replies {
@@ -85,12 +85,13 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 // errOtherReaders is a node's vote if its readers may or may not be those that the token names.
 var errOtherReaders = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
-// checkReadersToken returns nil if the token names the present readers: one node has it for them, and a
-// majority has readers whose token is not the next one. It returns ErrLost if the missing nodes can't
-// make that true.
+// checkReadersToken returns nil if the token names the present readers: at least one node has readers with
+// this token, and a majority has readers whose token is not token+1. It returns ErrLost if the missing nodes
+// can't make that true.
 //
-// One node is not enough. If it has missed a writer, it may give that writer's token to later readers.
-// The writer's own majority gives them the next. Other differences are normal, as between clocks.
+// One node with the token is not enough. A node that has missed a writer may give that writer's token to later
+// readers, while the writer's own majority gives those readers token+1. Other differences between the nodes' tokens
+// are normal, for example because their clocks differ.
 func checkReadersToken(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) error {
 	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
 	isNotNext := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token != token+1 }
@@ -100,7 +101,7 @@ func checkReadersToken(ctx context.Context, looks *votes[backend.Inspection], to
 	named := func() bool { return namedWith(0) }
 	ruledOut := func() bool { return !namedWith(looks.count(isOpen | isFailed)) }
 
-	// The other half of the time is for the revocation.
+	// Wait for at most half of NodeTimeout, to leave the other half for the revocation.
 	looks.collectFor(ctx, looks.q.opts.NodeTimeout/2, func() bool { return named() || ruledOut() })
 	switch {
 	case named():

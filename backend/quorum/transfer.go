@@ -14,9 +14,9 @@ import (
 // so that a majority has the same token. It asks the other nodes too, even those that are set
 // aside, and does not wait for them.
 //
-// Two calls for the same from.Owner could share out the nodes so that neither has a majority. So
-// each call first asks one node, which all choose in the same way, and the call that this node
-// refuses lets the other go ahead. A call that fails with ErrLost releases the nodes that it took.
+// Two calls for the same from.Owner could share out the nodes so that neither has a majority. So each call first
+// asks one node, which all calls choose in the same way. The call that this node refuses lets the other call go
+// ahead. A call that fails with ErrLost releases the nodes that it took.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	for _, n := range q.nodes {
 		if !n.stack.CanTransfer() {
@@ -40,15 +40,15 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	case err != nil:
 		return backend.Lease{}, err
 	case s.verdict() == refused:
-		to.Token = 0 // it was never granted
+		to.Token = 0 // release it as a lease that was never granted
 		q.releaseInBackground(ctx, c, to, q.allNodes())
 		return backend.Lease{}, s.failure()
 	case !s.agreed():
 		return backend.Lease{}, s.failure()
 	}
 
-	// Each node has chosen a token of its own. An Acquire brings a majority to the largest that counts. Its
-	// floor is the smallest, since any other may come from a clock that is ahead.
+	// Each node has chosen a token of its own, so run an Acquire to bring a majority to the largest token that
+	// counts. Use the smallest of the tokens as the floor, since any other may come from a clock that is ahead.
 	var tokens []backend.Token
 	for _, r := range s.replies {
 		if r.has(isOK) {
@@ -56,7 +56,9 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		}
 	}
 	to.Token = max(to.Token, slices.Min(tokens))
-	if granted > 0 { // the call is repeated, and a late node may have a larger token by now
+	// A repeated call asks for the token that was granted before, although a late node may have a
+	// larger token by now.
+	if granted > 0 {
 		to.Token = granted
 	}
 	got, err := q.start(ctx, to, nil).finish()
@@ -67,13 +69,14 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	return got, err
 }
 
-// transferOnNodes asks the arbiter and then the other nodes, until a majority has agreed or can't.
-// The replies have the nodes' tokens.
+// transferOnNodes asks the arbiter (see chooseArbiter) and then the other nodes, until a majority has agreed or
+// can't. The replies have the nodes' tokens.
 func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*votes[backend.Token], error) {
 	begun := time.Now()
 	s := newSurvey[backend.Token](q, "transfer", to.Key)
 	ask := func(n *node) {
-		// A Release of the new owner queues behind this, and so frees the node whoever has it now.
+		// Queue the request as the new owner's, so that a Release by that owner runs after the transfer
+		// and frees the node.
 		q.sendInOrder(c.queue(n.index, true), func() {
 			token, err := n.force("transfer", to.Key).transfer(ctx, c, from, to)
 			s.cast(n.index, token, err)
@@ -86,8 +89,8 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isOpen) }
 		s.collectFor(ctx, patience+time.Since(begun), hasAnswered)
 		if s.replies[arbiter.index].has(isLost) {
-			// The winner needs about as long for the other nodes as this call has taken so far. If
-			// there is none, the other nodes are still a majority.
+			// The arbiter has refused, so pause to let a rival Transfer take the other nodes, which takes about as
+			// long as this call has taken so far. If there is no rival, the other nodes are still a majority.
 			sleep.For(ctx, patience+time.Since(begun))
 		}
 	}
@@ -125,7 +128,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	if err := s.collect(ctx, decided); err != nil {
 		return nil
 	}
-	// Callers should choose among the same nodes, so those that are a little slower get time too.
+	// Wait a moment for the nodes that are a little slower, so that all callers choose among the same nodes.
 	const leastWait = 2 * time.Millisecond
 	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), never)
 

@@ -24,11 +24,11 @@ type kind uint8
 
 const (
 	isAwaited kind = 1 << iota // there is no reply yet
-	isRaising                  // a further reply will replace this one
+	isRaising                  // the node was asked for a larger token, and will reply again
 	isOK                       // the node has succeeded
-	isFailed                   // it has returned any error
+	isFailed                   // the node has returned an error
 	isHeld                     // that error is ErrHeld
-	isLost                     // or ErrLost
+	isLost                     // that error is ErrLost
 	isOpen    = isAwaited | isRaising
 )
 
@@ -46,7 +46,8 @@ func kindOf(err error) kind {
 	return isFailed
 }
 
-// discard turns a reply into a failure. A raise that is under way will still replace it.
+// discard turns a reply into a failure. If the node was asked for a larger token, its next reply still
+// replaces this one.
 func (r *reply[T]) discard(why error) {
 	r.kind &= isRaising
 	r.kind |= isFailed
@@ -59,7 +60,7 @@ type verdict uint8
 const (
 	undecided verdict = iota
 	agreed
-	refused // definitely: ErrHeld for an Acquire, and otherwise ErrLost
+	refused // the call has definitely failed: with ErrHeld for an Acquire, and otherwise with ErrLost
 	split   // an Acquire is refused, but no other client was seen to have a majority
 	unknown // too many nodes have failed for any other verdict
 )
@@ -93,7 +94,7 @@ func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
 	return n
 }
 
-// verdict decides a call about a lease that the nodes should have. It is refused if so many have lost
+// verdict decides a call about a lease that the nodes should have. The call is refused if so many nodes have lost
 // the lease that no majority can agree.
 func (t *tally[T]) verdict() verdict {
 	yes := t.count(isOK)
@@ -105,7 +106,7 @@ func (t *tally[T]) verdict() verdict {
 		return agreed
 	case no > spare:
 		return refused
-	case yes+more < t.need && no+more <= spare: // the missing replies can bring about neither
+	case yes+more < t.need && no+more <= spare: // the missing replies can't lead to agreed or refused
 		return unknown
 	}
 	return undecided
@@ -134,7 +135,7 @@ type voteCount struct {
 	choice        choice
 	token         backend.Token // the token that a majority must reach
 	proposed      backend.Token // the token that nodes which follow the time draw from the attempt's Start
-	floor         backend.Token // a reader's, which the nodes get only in a raise
+	floor         backend.Token // a reader's floor, which the nodes get only from ballot.raise
 	shared        bool          // the lease is a shared one
 }
 
@@ -147,7 +148,8 @@ const (
 	fixed // the caller was told the token before, so it can't change
 )
 
-// verdict decides an Acquire. A failure is reported only when it is clear whether a majority answers.
+// verdict decides an Acquire. It reports a failure only when it is clear whether a majority answers, since that
+// tells a held key from an outage.
 //
 // A caller that was granted the lease before is refused only by a majority, since the nodes that did
 // not answer may still hold the key for it.
@@ -190,7 +192,7 @@ func (s *voteCount) stillPossible() (n int) {
 		var possible bool
 		switch {
 		case r.has(isOK):
-			// A node's token can be raised, but not lowered.
+			// A node above a fixed token can't reach it, since a node's token can only be raised.
 			tooHigh := !s.shared && s.choice == fixed && r.value.Token > s.token
 			possible = r.has(isOpen) || !tooHigh
 		case r.has(isOpen):
@@ -227,8 +229,9 @@ func (s *voteCount) seesHolder() bool {
 	})
 }
 
-// choose decides, once a majority has granted, whether the lease is shared, and what its token is.
-// That of a shared lease is one that a majority has reached, so every later writer gets a larger one.
+// choose decides, once a majority has granted, whether the lease is shared, and what its token is. A shared lease
+// gets the largest token that a majority of the nodes has reached. Any later writer asks one of those nodes, and so
+// gets a larger token.
 func (s *voteCount) choose() {
 	if s.choice == fixed {
 		return
@@ -248,8 +251,9 @@ func (s *voteCount) choose() {
 	s.choice = chosen
 }
 
-// nextToken returns the token that an exclusive lease aims at: the largest that was granted at first,
-// and again whenever no majority can reach the last choice.
+// nextToken returns the token that an exclusive lease aims at. It keeps the previous choice while a majority can
+// still reach that token. Otherwise, and the first time, it chooses the largest token granted so far, or the floor
+// if that is larger.
 //
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
@@ -269,9 +273,9 @@ func (s *voteCount) nextToken() (top backend.Token) {
 	return max(top, s.floor)
 }
 
-// lease returns the grant of want. It ends when fewer than a majority of the nodes that are at the
-// token still hold the key. Its First is the largest of theirs: the token of any other hold was on a
-// majority, and so on one of these nodes, where it is smaller than that node's first token.
+// lease returns the grant of want. The grant ends when fewer than a majority of the nodes that are at the token
+// still hold the key. Its First is the largest First of those nodes. Any earlier hold had its token on a majority,
+// and so on one of those nodes, where that token is smaller than the node's First.
 func (s *voteCount) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
@@ -295,7 +299,7 @@ func (s *voteCount) lease(want backend.Lease) backend.Lease {
 	return want
 }
 
-// onMajority returns the largest value that at least need of the values reach. It sorts them.
+// onMajority returns the largest value that at least need of the values reach. It sorts values in place.
 func onMajority[T cmp.Ordered](values []T, need int) T {
 	slices.Sort(values)
 	return values[len(values)-need]

@@ -19,16 +19,16 @@ type votes[T any] struct {
 	unread  []reply[T] // guarded by round.mu
 }
 
-// round is the course of one call: it wakes the collecting goroutine, and tells the call's requests
-// whether it has ended. It wakes only for a vote that can decide something. While all nodes agree,
-// that is the vote which completes a majority.
+// round coordinates one call with its requests: it wakes the goroutine that collects the votes, and tells the
+// requests whether the call has ended. It wakes that goroutine only for a vote that can decide something. While all
+// nodes agree, that is the vote which completes a majority.
 type round struct {
 	mu      sync.Mutex
-	missing int // the number of further votes that decide nothing if they agree
+	missing int // how many more successful votes may arrive without a wake-up
 	wakeUp  chan struct{}
 
 	closed chan struct{} // closed when the call has ended
-	won    atomic.Bool   // set before closed is
+	won    atomic.Bool   // the call has succeeded; set before the channel is closed
 }
 
 func newRound(need int) round {
@@ -55,7 +55,8 @@ func (v *votes[T]) cast(node int, value T, err error) {
 	}
 }
 
-// castQuietly is cast without the wake-up, and reports whether one is due.
+// castQuietly delivers a node's reply without waking the collecting goroutine. It reports whether that goroutine
+// needs to be woken.
 func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -73,7 +74,8 @@ func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 	return v.q.wrap(v.op, v.key, err)
 }
 
-// drain is collect for the votes that have arrived, one at a time. It reports whether they suffice.
+// drain counts the votes that have arrived, one at a time, and never waits. It reports whether collecting is over,
+// because enough has reported true or no node is left to answer.
 func (v *votes[T]) drain(enough func() bool) bool {
 	for !enough() && v.count(isOpen) > 0 {
 		if !v.hasUnread() {
@@ -99,7 +101,8 @@ func (v *votes[T]) hasUnread() bool {
 func (v *votes[T]) settle(ctx context.Context) (err error) {
 	defer func() { v.close(err == nil) }()
 	if err := ctx.Err(); err != nil {
-		return v.q.wrap(v.op, v.key, err) // even if the answers have arrived already
+		// Fail with the context's error, even if the answers have arrived already.
+		return v.q.wrap(v.op, v.key, err)
 	}
 	err = v.collect(ctx, func() bool { return v.verdict() != undecided })
 	if err != nil || v.agreed() {
@@ -108,7 +111,8 @@ func (v *votes[T]) settle(ctx context.Context) (err error) {
 	return v.failure()
 }
 
-// failure returns the error of a call that did not succeed. It is ErrLost if no majority can agree.
+// failure returns the error of a call that did not succeed. The error is ErrLost if so many nodes have lost the
+// lease that no majority can agree.
 func (v *votes[T]) failure() *backend.QuorumError {
 	err := &backend.QuorumError{Op: v.op, Key: v.key, Need: v.need, Nodes: make([]error, len(v.replies))}
 	for i, r := range v.replies {
@@ -133,7 +137,8 @@ func (r *round) await(ctx context.Context, done func() bool) (err error) {
 	return err
 }
 
-// wake does not block: one pending wake-up is enough for any number of votes.
+// wake wakes the collecting goroutine. It does not block, since one pending wake-up is enough for
+// any number of votes.
 func (r *round) wake() {
 	select {
 	case r.wakeUp <- struct{}{}:
