@@ -64,7 +64,7 @@ bench:
 	@scripts/servers-heavy.sh >&2 || true
 	@mkdir -p .cache
 	@go build -o .cache/bench-run ./test/bench
-	@go test -c -vet=off -o .cache/bench-stores ./test/stores || true # only its own table needs it
+	@go test -c -vet=off -o .cache/bench-stores ./test/stores/command || true # only its own table needs it
 	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -limit 10m30s $(BENCHFLAGS)
 	@go test -count=1 -vet=off -v -run='Quorum|Queue' ./test/bench/internal/contest -waiters=10000 | sed -n 's/^ *virtual_test.go:[0-9]*: /virtual time: /p'
 
@@ -83,13 +83,13 @@ fuzz:
 SOAKSEED ?= $(shell echo $$(($$(date +%s) / 86400 * 100000000)))
 
 soak:
-	@go test ./test/sim -run='^TestSoak$$' -v -count=1 -timeout=0 -soak=$(SOAKTIME) -first=$(SOAKSEED)
+	@go test ./test/faults/sim -run='^TestSoak$$' -v -count=1 -timeout=0 -soak=$(SOAKTIME) -first=$(SOAKSEED)
 
 # Such as -seed 7 or -acquisitions 1000000. The default is 20,000 acquisitions for each lock and flavour.
 CHAOSFLAGS ?=
 
 chaos:
-	@mkdir -p .cache && go build -o .cache/chaos-run ./test/chaos
+	@mkdir -p .cache && go build -o .cache/chaos-run ./test/faults/chaos
 	@.cache/chaos-run -nodes 5,1,sentinels,cluster -client ours,redlock,redsync -mode minority,beyond -out .cache/chaos $(CHAOSFLAGS)
 
 servers:

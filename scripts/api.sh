@@ -44,7 +44,7 @@ if [ -d "$released/cmd/dmutex" ]; then
   comm -23 "$work/command.released" "$work/command.today" | sed 's/^/- /; s/$/: removed or changed/' >>"$work/breaks"
 fi
 
-if grep -vxFf test/released/exceptions.txt "$work/breaks"; then
+if grep -vxFf test/compat/released/exceptions.txt "$work/breaks"; then
   cat <<'TEXT'
 
 api: These changes break programs that were written against the last released commit.

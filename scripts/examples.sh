@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the examples of the last released commit, as programs of another module,
 # against today's code. Their output has to be unchanged, except for the
-# texts in test/released/exceptions.txt. Harnesses of that commit's conformance suite
+# texts in test/compat/released/exceptions.txt. Harnesses of that commit's conformance suite
 # run too: today's suite has to accept them and pass.
 #
 #   scripts/examples.sh [COMMIT]    that commit's examples, without exceptions
@@ -9,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 top=$PWD work=$PWD/.cache/examples
-released=$(scripts/released.sh "${1:-last}") exceptions=$PWD/test/released/exceptions.txt
+released=$(scripts/released.sh "${1:-last}") exceptions=$PWD/test/compat/released/exceptions.txt
 [ -z "${1:-}" ] || exceptions=/dev/null
 cd "$released"
 
@@ -50,15 +50,15 @@ awk -v work="$work" '
     print >(work "/" FILENAME)
   }
   END {
-    for (line in unused) { print "examples: test/released/exceptions.txt lists a line that no example prints: " line; status = 1 }
+    for (line in unused) { print "examples: test/compat/released/exceptions.txt lists a line that no example prints: " line; status = 1 }
     exit status
   }' "$exceptions" "${files[@]}" "${helpers[@]}"
 
 # An example that fails against its own commit proves nothing, so its set-up is corrected.
-patch=test/released/${released##*/}.patch
+patch=test/compat/released/${released##*/}.patch
 [ ! -f "$top/$patch" ] || git -C "$top" apply --directory="${work#"$top"/}" "$patch"
 
-go build -C "$top" -o "$work/prune" ./test/released/prune
+go build -C "$top" -o "$work/prune" ./test/compat/released/prune
 for folder in "${folders[@]}"; do
   wanted=Example
   [[ " ${harnesses[*]} " != *" $folder "* ]] || wanted+='|TestConformance'
@@ -75,6 +75,6 @@ for module in $(git -C "$top" ls-files 'adapters/*/go.mod' 'backend/*/go.mod'); 
 done
 go test -mod=mod -vet=off -count=1 "${folders[@]}" || {
   echo "examples: a program that was written against the released commit fails today, or does something else."
-  echo "examples: Fix the code. If only the text of an error or a log differs, list it in test/released/exceptions.txt."
+  echo "examples: Fix the code. If only the text of an error or a log differs, list it in test/compat/released/exceptions.txt."
   exit 1
 }

@@ -2,7 +2,7 @@
 # Runs a package's test binary for go test -exec. If the list names the package, only the tests that
 # make test has left out are run. go test -run can't do that, since it applies to all packages alike.
 #
-#   left-out.sh LIST BINARY ARGUMENT…    test/testrun writes the list
+#   left-out.sh LIST BINARY ARGUMENT…    test/repo/testrun writes the list
 set -euo pipefail
 
 package=$(go list -find .)

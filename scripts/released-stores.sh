@@ -6,7 +6,7 @@ set -euo pipefail
 shopt -s nullglob
 cd "$(dirname "$0")/.."
 
-mapfile -t commits < <(grep -oE '^[0-9a-f]{40}' test/released/commits.txt)
+mapfile -t commits < <(grep -oE '^[0-9a-f]{40}' test/compat/released/commits.txt)
 mapfile -t today < <(go list -m -f '{{.Dir}}')
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -2,11 +2,11 @@
 # Unpacks a released commit into a folder of the user's cache, once, and prints
 # the folder.
 #
-#   scripts/released.sh [first|last|COMMIT]    first or last of test/released/commits.txt; the default is last
+#   scripts/released.sh [first|last|COMMIT]    first or last of test/compat/released/commits.txt; the default is last
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-listed() { sed -nE 's/^([0-9a-f]{40})( .*)?$/\1/p' test/released/commits.txt; }
+listed() { sed -nE 's/^([0-9a-f]{40})( .*)?$/\1/p' test/compat/released/commits.txt; }
 case ${1:-last} in
   first) commit=$(listed | head -1) ;;
   last) commit=$(listed | tail -1) ;;

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Brings the servers and tools that only the long tests need into the folder of scripts/servers.sh:
-# etcd is built from its Go module, in the version of test/servers/etcd/go.mod. promtool is Debian's.
+# etcd is built from its Go module, in the version of test/stores/servers/etcd/go.mod. promtool is Debian's.
 # The others are conda-forge's builds, which takes micromamba on PATH. Nothing is installed and no root
 # is needed.
 #
@@ -37,11 +37,11 @@ conda() {
 
 etcd() {
   local module=go.etcd.io/etcd/server/v3 version program
-  version=$(GOWORK=off go list -C test/servers/etcd -m -f '{{.Version}}' $module) || return 1
+  version=$(GOWORK=off go list -C test/stores/servers/etcd -m -f '{{.Version}}' $module) || return 1
   program=$dir/etcd-$version
   if [ ! -x "$program" ]; then
     say "etcd: building $version"
-    GOWORK=off go build -C test/servers/etcd -o "$program.new" $module && mv "$program.new" "$program" || return 1
+    GOWORK=off go build -C test/stores/servers/etcd -o "$program.new" $module && mv "$program.new" "$program" || return 1
   fi
   ln -sf "$program" "$dir/bin/etcd"
   echo "etcd: ${version#v}"

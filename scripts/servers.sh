@@ -11,7 +11,7 @@
 #
 #   scripts/servers.sh           fetches what is missing; prints one line a flavour
 #   scripts/servers.sh promtool  does the same for the tool that tests alert rules
-#   scripts/servers.sh spin      and for the model checker of test/model
+#   scripts/servers.sh spin      and for the model checker of test/faults/model
 #
 # It exits with 0 if all are there, else with 1 after having said what is
 # missing and why. internal/testing/redistest and test/internal/sqltest look in the same

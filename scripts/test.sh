@@ -36,7 +36,7 @@ fetch_all() {
 # idle at the end. Tests on real servers mostly sleep, so eight run in parallel, however few cores there are.
 # The runner is built with -race too, so that the standard library is compiled only once.
 run() {
-  go run -race ./test/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
+  go run -race ./test/repo/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
     -race -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 "$@"
 }
 
@@ -46,7 +46,7 @@ run_long() { DISTMUTEX_LONG=1 DISTMUTEX_REPORTS=${DISTMUTEX_REPORTS-$PWD/doc/sto
 # run_comparison names no package, so that go test shows the table of a test that passes.
 run_comparison() { go test -C "$compare" -vet="${VET:-off}" -timeout=60m; }
 
-# run_search takes flags for test/interrupt. It names no package either, and goes without the race detector,
+# run_search takes flags for test/faults/interrupt. It names no package either, and goes without the race detector,
 # under which it would take too long.
 run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
 
@@ -54,14 +54,14 @@ run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
 redis='./backend/redis/...'
-sim='./test/sim'
-interrupt='./test/interrupt'
+sim='./test/faults/sim'
+interrupt='./test/faults/interrupt'
 searches='^(TestSearch|TestPlantedFaultsAreFound)$'
-model='./test/model'
-progress='./test/progress/...'
-compare='./test/compare'
-chaos='./test/chaos/... ./test/endtoend'
-stores='./test/stores ./test/kubernetes ./test/etcd ./test/s3 ./test/sql'
+model='./test/faults/model'
+progress='./test/loads/progress/...'
+compare='./test/loads/compare'
+chaos='./test/faults/chaos/... ./test/stores/endtoend'
+stores='./test/stores/command ./test/stores/kubernetes ./test/stores/etcd ./test/stores/s3 ./test/stores/sql'
 
 case $level in
   test)

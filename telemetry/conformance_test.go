@@ -42,7 +42,7 @@ func TestConformance(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if strings.HasSuffix(name, " retry") {
-				effort.Long(t, "each order of the layers. test/endtoend runs one")
+				effort.Long(t, "each order of the layers. test/stores/endtoend runs one")
 			}
 			conformance.Run(t, conformance.Harness{
 				New:    func(t testing.TB) backend.Backend { return backend.Wrap(memory.New(nil), layers(t)...) },

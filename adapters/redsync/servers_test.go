@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// These tests are about the timing of requests. test/dropin runs the scripts on real servers.
+// These tests are about the timing of requests. test/compat/dropin runs the scripts on real servers.
 
 // server is a pool with one key that never expires. Like go-redis, it finishes a request whose
 // context has ended.

@@ -11,7 +11,7 @@ import (
 
 // The queue of a key is a record of its own, so that waiters don't compete with the holder
 // for the lock's record. Exclusion does not depend on the queue: its errors reach no caller, and a
-// waiter without a queue entry polls. doc/dev/record.md has the rules.
+// waiter without a queue entry polls. doc/dev/formats/record.md has the rules.
 const (
 	queuePrefix = "distmutex-line/"
 

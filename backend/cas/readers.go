@@ -11,7 +11,7 @@ const (
 )
 
 // group is the readers of a key. It is stored as one ordinary lease, whose owner is a placeholder,
-// and whose term covers those of all readers. doc/dev/record.md has the proof of exclusion.
+// and whose term covers those of all readers. doc/dev/formats/record.md has the proof of exclusion.
 //
 // Its methods never change it.
 type group []reader

@@ -26,7 +26,7 @@ const (
 	maxHolder   = 8 << 10 // bytes of JSON
 )
 
-// record is what is stored for a key. It is a released format: see doc/dev/record.md.
+// record is what is stored for a key. It is a released format: see doc/dev/formats/record.md.
 type record struct {
 	Format int           `json:"format"`
 	Nonce  string        `json:"nonce"` // new in each write

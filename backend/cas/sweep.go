@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// This file decides when a client sweeps. doc/dev/sweep.md has the design.
+// This file decides when a client sweeps. doc/dev/parts/sweep.md has the design.
 
 // closingTime is the time for which Close lets a sweep go on.
 const closingTime = time.Second

@@ -10,7 +10,7 @@
 // can become free late, but never early. A park starts anew too, unless the cluster checkpoints its
 // leases.
 //
-// doc/stores/etcd.md has the rights that a user needs, and doc/dev/etcd.md what is stored.
+// doc/stores/etcd.md has the rights that a user needs, and doc/dev/formats/etcd.md what is stored.
 package etcd
 
 import (

@@ -22,7 +22,7 @@ import (
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
-// These tests need no etcd. Those that do are in test/etcd.
+// These tests need no etcd. Those that do are in test/stores/etcd.
 
 // untrusted returns a client of a TLS server whose certificate it does not accept.
 func untrusted(t *testing.T) *clientv3.Client {

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file is the stored format, which doc/dev/etcd.md describes. Released clients rely on it.
+// This file is the stored format, which doc/dev/formats/etcd.md describes. Released clients rely on it.
 
 const format = 1
 

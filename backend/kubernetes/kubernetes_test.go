@@ -30,7 +30,7 @@ import (
 )
 
 // fake is enough of an API server to lock, in memory. It is for timing and for rare replies;
-// test/kubernetes checks the rest on a real server.
+// test/stores/kubernetes checks the rest on a real server.
 type fake struct {
 	mu       sync.Mutex
 	leases   map[string]coordinationv1.Lease

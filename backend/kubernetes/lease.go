@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// This file has what is stored in a Lease. It is a released format: see doc/dev/objects.md.
+// This file has what is stored in a Lease. It is a released format: see doc/dev/formats/objects.md.
 const (
 	format = "1"
 

@@ -21,7 +21,7 @@ func TestConformance(t *testing.T) {
 		"bubble": synctest.Test, "real time": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			effort.Long(t, "the suite on a quorum of memory backends") // test/endtoend and backend/redis run it on other quorums
+			effort.Long(t, "the suite on a quorum of memory backends") // test/stores/endtoend and backend/redis run it on other quorums
 			conformance.Run(t, conformance.Harness{New: ofMemory, Peer: peer, Around: around, Wakes: true, Faults: conformance.Faults{
 				LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 					var lost []func() bool

@@ -83,7 +83,7 @@ type Backend struct {
 	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
 	// beforeRequest is a hook that runs in sendInOrder before a request, with the request's key, and
-	// before a recheck, with an empty key. Only test/sim sets it, to fix the order of requests that begin
+	// before a recheck, with an empty key. Only test/faults/sim sets it, to fix the order of requests that begin
 	// in the same instant.
 	beforeRequest func(key string)
 

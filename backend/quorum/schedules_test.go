@@ -11,7 +11,7 @@ import (
 
 const ms = time.Millisecond
 
-// Most of these schedules broke simpler rules: doc/dev/cases.md has each beside its rule.
+// Most of these schedules broke simpler rules: doc/dev/background/cases.md has each beside its rule.
 
 func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	t.Helper()

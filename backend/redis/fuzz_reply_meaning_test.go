@@ -12,7 +12,7 @@ type said struct {
 	deleted bool // a native command says that it has deleted the lock
 }
 
-// means lists what a verb may take the answer for, by doc/dev/wire.md.
+// means lists what a verb may take the answer for, by doc/dev/formats/wire.md.
 func (s said) means(verb string) []string {
 	all := []string{s.script(verb)}
 	if s.plain {

@@ -115,7 +115,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	})
 }
 
-// The least that doc/dev/wire.md asks for is enough, and no script is sent.
+// The least that doc/dev/formats/wire.md asks for is enough, and no script is sent.
 func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()

@@ -24,7 +24,7 @@ import (
 )
 
 // fake is a bucket that answers as the documentation of Amazon S3 says. The SDK calls it in place
-// of an HTTP client, so it works in virtual time. The tests on real servers are in test/s3.
+// of an HTTP client, so it works in virtual time. The tests on real servers are in test/stores/s3.
 type fake struct {
 	mu       sync.Mutex
 	objects  map[string]object

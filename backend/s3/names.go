@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// These define format 1 of the objects, which is stored: see doc/dev/objects.md.
+// These define format 1 of the objects, which is stored: see doc/dev/formats/objects.md.
 const (
 	subfolder = "distmutex-v1/"
 	maxLabel  = 64

@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 )
 
-// The tests on real databases are in test/sql. These need a driver that misbehaves on request.
+// The tests on real databases are in test/stores/sql. These need a driver that misbehaves on request.
 
 // fake is a driver whose every statement ends with the error of a function.
 type fake func(ctx context.Context, query string) error

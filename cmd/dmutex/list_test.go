@@ -64,7 +64,7 @@ func TestListShowsAnAuxiliaryLockOnlyByItsName(t *testing.T) {
 }
 
 func TestListOnServers(t *testing.T) {
-	effort.Long(t, "list on a server, a quorum and a cluster; test/stores checks the first two")
+	effort.Long(t, "list on a server, a quorum and a cluster; test/stores/command checks the first two")
 	if ranApart(t) {
 		return
 	}

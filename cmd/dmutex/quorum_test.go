@@ -41,7 +41,7 @@ func (h host) die(t *testing.T) {
 // Three hosts have the same line in their crontabs. Each tick one of them runs the job, though a
 // lock server has died, and though the host that ran it last has.
 func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
-	effort.Long(t, "cron on a quorum that loses a server and a host; test/stores checks the job and a killed holder")
+	effort.Long(t, "cron on a quorum that loses a server and a host; test/stores/command checks the job and a killed holder")
 	if ranApart(t) {
 		return
 	}

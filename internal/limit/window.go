@@ -2,7 +2,7 @@ package limit
 
 import "slices"
 
-// The sizes of an adaptive window. doc/dev/limiter.md has the reasons.
+// The sizes of an adaptive window. doc/dev/parts/limiter.md has the reasons.
 const (
 	openWindow   = 128 // the least size while it is open
 	closedWindow = 8   // the least size while it is closed

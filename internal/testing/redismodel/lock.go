@@ -1,6 +1,6 @@
 // Package redismodel is a model of one lock on a Redis server, for tests in virtual time: what the
 // server stores, and what the scripts acquire, renew, park and release do with it
-// (doc/dev/wire.md). A test of package redis compares it with those scripts on real servers.
+// (doc/dev/formats/wire.md). A test of package redis compares it with those scripts on real servers.
 //
 // It has no clock and no mutex. All times are readings of the server's clock, since any moment.
 package redismodel

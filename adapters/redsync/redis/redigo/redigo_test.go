@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )
 
-// test/dropin compares the other calls with the original's.
+// test/compat/dropin compares the other calls with the original's.
 func TestLoadedScriptRunsByItsHash(t *testing.T) {
 	server := miniredis.RunT(t)
 	lender := &client.Pool{Dial: func() (client.Conn, error) { return client.Dial("tcp", server.Addr()) }}

@@ -30,7 +30,7 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
-// These tests use fakes, for the states that are hard to bring a real server into. test/stores has the others.
+// These tests use fakes, for the states that are hard to bring a real server into. test/stores/command has the others.
 
 // finds checks that the findings which are not healthy match the patterns, in their order. It
 // ignores a slow answer, which a loaded machine can cause.

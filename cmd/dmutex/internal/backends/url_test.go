@@ -126,7 +126,7 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 					url := start + separator + param
 					_, err := Flags{URLs: []string{url}}.Resolve(nil)
 					isRight := separator == right && param == c.param
-					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right) // see test/stores
+					serverRefuses := strings.HasPrefix(url, "postgres") && strings.HasPrefix(separator, right) // see test/stores/command
 					if isRight && err != nil || !isRight && !serverRefuses && err == nil {
 						t.Errorf("%s: got the error %v", url, err)
 					}

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	counterPrefix   = "distmutex:1:token\x00" // doc/dev/wire.md
+	counterPrefix   = "distmutex:1:token\x00" // doc/dev/formats/wire.md
 	counterOverhead = 85                      // bytes that a counter takes besides its key
 
 	sampledKeys   = 1000

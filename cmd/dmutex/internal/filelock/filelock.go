@@ -4,7 +4,7 @@
 // So it can neither park nor transfer a lock. A note in the file would not do: released versions of
 // dmutex take every file that is not locked.
 //
-// doc/dev/files.md describes the files.
+// doc/dev/formats/files.md describes the files.
 package filelock
 
 import (

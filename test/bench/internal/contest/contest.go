@@ -96,7 +96,7 @@ func parse() settings {
 	seconds := flags.Float64("seconds", 0.15, "length of a round, unless the scenario needs longer ones")
 	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
 	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
-	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores makes, for the scenario stores")
+	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores/command makes, for the scenario stores")
 	flavour := flags.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
 	flags.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
 	flags.BoolVar(&s.profile, "profile", false, "have the first process of each peer write a profile of its CPU time and allocations")

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// everyStore is the scenario that runs BenchmarkStores of test/stores. That is a program of its own,
+// everyStore is the scenario that runs BenchmarkStores of test/stores/command. That is a program of its own,
 // so that the processes of the other scenarios don't carry the clients of all stores.
 const everyStore = "stores"
 

@@ -1,0 +1,197 @@
+package interop
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	driver "github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// A released writer waits for readers, stops new ones, and gets its turn. The readers that wait for
+// it then enter together. The long level has every released commit, and the others the first and the last.
+func TestReleasedWritersAmongReaders(t *testing.T) {
+	effort.Full(t, "released clients beside today's")
+	programs := build(t)
+	delete(programs, "today's")
+	if effort.IsLong() {
+		list, err := os.ReadFile("../released/commits.txt")
+		if err != nil {
+			t.Fatal(err)
+		}
+		clear(programs)
+		for _, commit := range regexp.MustCompile(`(?m)^[0-9a-f]{40}`).FindAllString(string(list), -1) {
+			programs[commit[:7]] = compile(t, output(t, ".", "../../../scripts/released.sh", commit), "client")
+		}
+	}
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		for _, setup := range []struct {
+			nodes int
+			mode  string
+		}{{1, "default"}, {1, "unordered"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
+			for side, program := range programs {
+				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
+					writeAmongReaders(t, side, program, setup.mode, start(t, f, setup.nodes))
+				})
+			}
+		}
+	})
+}
+
+// reading returns today's backend, and a function that makes one attempt to read.
+func reading(t *testing.T, mode string, servers []*redistest.Server) (backend.Backend, func() (backend.Lease, error)) {
+	o := patient()
+	o.Unordered = mode != "default"
+	b, err := driver.Open(t.Context(), o, urls(servers)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { must(t, b.Close(context.Background())) })
+	return b, func() (backend.Lease, error) {
+		return b.Acquire(t.Context(), backend.Lease{Key: name, Owner: rand.Text(), TTL: ttl, Start: time.Now(), Reader: true})
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func within(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(ttl * 3 / 4); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("it does not happen that %s", what)
+		}
+	}
+}
+
+func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redistest.Server) {
+	ctx, answers := t.Context(), make(chan answer)
+	b, read := reading(t, mode, servers)
+	first, err := read()
+	must(t, err)
+	writer := launch(t, answers, side, program, mode, servers)[0]
+	writer.tell("lock")
+	within(t, "the waiting writer stops new readers", func() bool {
+		got, err := read()
+		if err == nil {
+			must(t, b.Release(ctx, got))
+		}
+		return errors.Is(err, backend.ErrHeld)
+	})
+	must(t, b.Renew(ctx, first))
+	select {
+	case a := <-answers:
+		t.Fatalf("while a reader holds the lock: %s", a.line)
+	default:
+	}
+	must(t, b.Release(ctx, first))
+	if held, _ := expect(t, answers, "held"); held.token <= int64(first.Token) {
+		t.Errorf("the writer has token %d after a reader's %d", held.token, first.Token)
+	}
+
+	const readers = 3
+	entered := make(chan error, readers)
+	var all []*mutex.RWMutex
+	for range readers {
+		own, _ := reading(t, mode, servers)
+		s, err := mutex.NewSession(own, &mutex.Options{TTL: ttl})
+		must(t, err)
+		t.Cleanup(func() { must(t, s.Close(context.Background())) })
+		m := s.RWMutex(name)
+		all = append(all, m)
+		go func() { entered <- m.RLock(ctx) }()
+	}
+	within(t, "the readers wait", func() bool {
+		seen, err := backend.Resolve(b).Inspect(ctx, name)
+		return err == nil && (seen.Waiting == readers || mode != "default")
+	})
+	if len(entered) > 0 {
+		t.Fatalf("RLock has returned %v while the writer holds the lock", <-entered)
+	}
+	writer.tell("unlock")
+	within(t, "all readers are inside", func() bool { return len(entered) == readers })
+	for _, m := range all {
+		must(t, <-entered)
+		must(t, m.RUnlock(ctx))
+	}
+}
+
+// A client of dd2b8bc, the last release without readers, sees them as one holder. Its Revoke ends them all.
+func TestReleasedOperatorRevokesReaders(t *testing.T) {
+	effort.Full(t, "released clients beside today's")
+	program := compile(t, output(t, ".", "../../../scripts/released.sh", "dd2b8bc"), "verb")
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		servers := start(t, f, 1)
+		b, read := reading(t, "default", servers)
+		one, err := read()
+		must(t, err)
+		two, err := read()
+		must(t, err)
+		must(t, backend.Resolve(b).Describe(t.Context(), two, backend.Holder{Label: "two"}))
+		call := func(verb string) string {
+			return output(t, ".", program, verb, name, "operator", fmt.Sprint(one.Token), urls(servers)[0])
+		}
+		var seen backend.Inspection
+		must(t, json.Unmarshal([]byte(call("inspect")), &seen))
+		if !seen.Held || seen.Token != one.Token {
+			t.Errorf("it sees %+v, want a holder with token %d", seen, one.Token)
+		}
+		call("refused")
+		call("revoke")
+		for _, held := range []backend.Lease{one, two} {
+			if err := b.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
+				t.Errorf("renewal after the Revoke: got %v, want ErrLost", err)
+			}
+		}
+		if _, err := read(); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("a reader during the revoked term: got %v, want ErrHeld", err)
+		}
+	})
+}
+
+// Other Redlock clients stay out until the last reader has left, and then keep readers out.
+func TestRedlockClientsAmongReaders(t *testing.T) {
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		for make, open := range map[string]func(testing.TB, []*redistest.Server) locker{"redsync": newTheirs, "plain": newPlain} {
+			t.Run(make, func(t *testing.T) {
+				ctx, servers := t.Context(), start(t, f, 3)
+				b, read := reading(t, "default", servers)
+				other := open(t, servers)
+				var held []backend.Lease
+				for range 2 {
+					got, err := read()
+					must(t, err)
+					held = append(held, got)
+				}
+				for _, one := range held {
+					brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+					defer cancel()
+					if open(t, servers).lock(brief) == nil {
+						t.Fatal("it has the lock beside a reader")
+					}
+					must(t, b.Release(ctx, one))
+				}
+				must(t, other.lock(ctx))
+				if _, err := read(); !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("a reader beside it: got %v, want ErrHeld", err)
+				}
+			})
+		}
+	})
+}

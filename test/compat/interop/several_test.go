@@ -1,0 +1,92 @@
+package interop
+
+import (
+	"bufio"
+	"fmt"
+	"os/exec"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// Today's client takes groups and finds slots by batches, and the released one key by key. They
+// exclude each other, don't deadlock, and both get their turns.
+func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
+	effort.Full(t, "released clients beside today's")
+	released, today := compile(t, output(t, ".", "../../../scripts/released.sh", "last"), "several"), compile(t, "../../..", "several")
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		for _, c := range []struct {
+			nodes           int
+			released, today string
+			turns           int64
+		}{
+			{1, "group", "group", 40},
+			{3, "group", "group", 40},
+			{1, "acquire", "acquire", 40},
+			{3, "acquire", "acquire", 10},
+			{1, "try", "acquire", 3}, // a waiter that is overtaken queues after a second
+			{1, "acquire", "try", 3},
+		} {
+			t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.released, c.today), func(t *testing.T) {
+				servers := start(t, f, c.nodes)
+				for _, client := range clients(t, servers) {
+					for slot := 2; slot < 100; slot++ { // two of the semaphore's slots are left
+						if err := client.Set(t.Context(), fmt.Sprint("pool#", slot), "taken", time.Hour).Err(); err != nil {
+							t.Fatal(err)
+						}
+					}
+				}
+				old, fresh := doJobs(t, released, c.released, servers), doJobs(t, today, c.today, servers)
+				await := func(turns int64) {
+					for deadline := time.Now().Add(time.Minute); min(old.Load(), fresh.Load()) < turns; time.Sleep(10 * time.Millisecond) {
+						if t.Failed() || time.Now().After(deadline) {
+							t.Fatalf("the released client did %d jobs and today's %d, want %d each", old.Load(), fresh.Load(), turns)
+						}
+					}
+				}
+				await(1)
+				old.Store(0) // only jobs count that were done while both were running
+				fresh.Store(0)
+				await(c.turns)
+				t.Logf("the released client did %d jobs and today's %d", old.Load(), fresh.Load())
+			})
+		}
+	})
+}
+
+// doJobs runs the command several until the test ends, and counts its jobs.
+func doJobs(t *testing.T, program, job string, servers []*redistest.Server) *atomic.Int64 {
+	cmd := exec.Command(program, append([]string{job}, urls(servers)...)...)
+	cmd.Stderr = t.Output()
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	var jobs atomic.Int64
+	var running sync.WaitGroup
+	running.Go(func() {
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			jobs.Add(1)
+		}
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("%s: %v", job, err)
+		}
+	})
+	t.Cleanup(func() {
+		in.Close()
+		running.Wait()
+	})
+	return &jobs
+}

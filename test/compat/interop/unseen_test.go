@@ -1,0 +1,82 @@
+package interop
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+type unseenSetup struct{ writerMode, readerMode, right string }
+
+var unseenSetups = map[string]unseenSetup{
+	"plain":                {"plain", "default", "+pubsub"},
+	"plain without pubsub": {"plain", "default", "-pubsub"},
+	"polling":              {"polling", "gaps", "+pubsub"},
+	"plain polling":        {"plain polling", "gaps", "+pubsub"},
+}
+
+// These released writers write nothing while they wait. They get turns among the readers of 8b9103b, so they
+// have to get them among today's. Those that only poll need Options.Gaps for that.
+func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
+	effort.Full(t, "released clients beside today's")
+	released := func(commit string) string { return output(t, ".", "../../../scripts/released.sh", commit) }
+	readers := map[string]string{"today's": "../../.."}
+	commits := []string{"f9e81ba"}
+	if effort.IsLong() {
+		readers["8b9103b's"] = released("8b9103b")
+		commits = append(commits, "2d45637", "dd2b8bc", "8b9103b")
+	}
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		for side, tree := range readers {
+			for _, commit := range commits {
+				for name, setup := range unseenSetups {
+					t.Run(fmt.Sprintf("%s readers/%s/%s", side, commit, name), func(t *testing.T) {
+						writeUnseen(t, f, compile(t, tree, "reader"), compile(t, released(commit), "client"), setup)
+					})
+				}
+			}
+		}
+	})
+}
+
+func writeUnseen(t *testing.T, f redistest.Flavour, readerProgram, writerProgram string, setup unseenSetup) {
+	servers := redistest.StartClocked(t, f, 1)
+	if err := servers[0].FixedClock(); err != nil {
+		t.Skipf("not checked: %v", err)
+	}
+	must(t, servers[0].Look().Do(t.Context(), "acl", "setuser", "default", setup.right).Err())
+
+	reads, writes := make(chan answer), make(chan answer, 1)
+	reader := launch(t, reads, "reading", readerProgram, setup.readerMode, servers)[0]
+	reader.tell("read")
+	expect(t, reads, "admitted")
+	writer := launch(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
+	writer.tell("lock")
+
+	// The server's clock runs fast while readers get in, and at its own pace while they make way. A poll may
+	// miss a gap, so there is time for many.
+	for read := time.Duration(0); len(writes) == 0; {
+		if read > 30*time.Minute {
+			t.Fatalf("the writer has no turn in %v of reading", read)
+		}
+		reader.tell("read")
+		select {
+		case a := <-reads:
+			if a.verb == "admitted" {
+				servers[0].MoveClock(time.Second)
+				read += time.Second
+			} else {
+				time.Sleep(20 * time.Millisecond)
+			}
+		case <-time.After(time.Minute):
+			t.Fatal("the reader does not answer")
+		}
+	}
+	expect(t, writes, "held")
+	reader.tell("read")
+	expect(t, reads, "refused")
+}

@@ -1,0 +1,71 @@
+// Package history records and checks what the clients of a lock saw: who held which key when, by
+// one clock of the machine, whether two clients ever held a key at once, and whether tokens rose.
+package history
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/distmutex/distmutex/test/faults/chaos/internal/machine"
+)
+
+// Clock reads CLOCK_BOOTTIME, which all processes of a machine share, and which keeps running while
+// a client's machine is suspended. Go's own monotonic clock stops then, and has its own origin.
+type Clock struct {
+	origin time.Time
+	base   int64 // of CLOCK_MONOTONIC at the origin
+}
+
+// NewClock determines the origin of this process's monotonic clock.
+func NewClock() Clock {
+	var c Clock
+	closest := time.Hour
+	for range 100 { // the process may be stopped between any two readings
+		before := time.Now()
+		now := machine.Read(unix.CLOCK_MONOTONIC)
+		if gap := time.Since(before); gap < closest {
+			closest, c = gap, Clock{before, now}
+		}
+	}
+	return c
+}
+
+// Now is the machine's time in nanoseconds.
+func (c Clock) Now() int64 { return machine.Read(unix.CLOCK_BOOTTIME) }
+
+// sleep is longer than the measuring error of asleep, and shorter than any suspension.
+const sleep = 10 * time.Millisecond
+
+// Of converts the instant that ask returns from this process's clock to the machine's. If the
+// machine was suspended meanwhile, it calls ask again, since the instant could be on either side of
+// the suspension.
+func (c Clock) Of(ask func() time.Time) int64 {
+	for before := asleep(); ; {
+		t := ask()
+		after := asleep()
+		if after-before < int64(sleep) {
+			return c.base + int64(t.Sub(c.origin)) + after
+		}
+		before = after
+	}
+}
+
+// asleep returns how long the machine has been suspended. The process may be descheduled between
+// two readings, so the closest pair of several counts. Package mutex has similar code, which the
+// checker must not depend on.
+func asleep() (best int64) {
+	narrow := int64(time.Hour)
+	for range 20 {
+		before := machine.Read(unix.CLOCK_MONOTONIC)
+		boot := machine.Read(unix.CLOCK_BOOTTIME)
+		width := machine.Read(unix.CLOCK_MONOTONIC) - before
+		if width < narrow {
+			best, narrow = boot-before-width/2, width
+		}
+		if narrow < int64(100*time.Microsecond) {
+			break
+		}
+	}
+	return best
+}

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
+	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
+)
+
+// config is one run.
+type config struct {
+	Flavour      redistest.Flavour
+	Topology     topology
+	Nodes        int // servers: a quorum of five or three, or one; other topologies set it themselves
+	Make         string
+	Mode         string
+	Seed         uint64
+	Acquisitions int           // the run ends after so many
+	Least        time.Duration // but not before
+	Limit        time.Duration // and not later
+	Clients      int
+	Workers      int // in each client
+	Keys         int
+	Long         int           // how many of a hundred holds are long
+	Hold         time.Duration // if set, it replaces Long during the faults: each hold lasts up to this time
+	TTL          time.Duration
+	Dir          string   // what was seen is kept here
+	Only         []string // names of faults; empty: all that the mode has
+}
+
+// world is everything that takes part in a run.
+type world struct {
+	config
+	tb       testing.TB
+	clock    history.Clock
+	counts   network.Counts
+	resource *resource
+	clients  []*slot
+	moves    bool    // the servers' clocks can be set
+	special  []fault // of the topology; a run goes on until each has happened
+
+	mu    sync.Mutex
+	hosts []*host
+	spare *host
+}
+
+// delay returns how long a node is quarantined.
+func (c config) delay() time.Duration { return c.TTL + backend.Drift(c.TTL) + 2*time.Second }
+
+// newWorld starts everything but the clients' processes.
+func newWorld(tb testing.TB, c config) *world {
+	tb.Helper()
+	w := &world{config: c, tb: tb, clock: history.NewClock()}
+	if err := errors.Join(os.RemoveAll(c.Dir), os.MkdirAll(c.Dir, 0o700)); err != nil {
+		tb.Fatal(err)
+	}
+	file, err := os.Create(filepath.Join(c.Dir, "resource.log"))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	if w.resource, err = newResource(history.NewLog(file, w.clock)); err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(w.resource.close)
+	w.startServers()
+	for i := range c.Clients {
+		w.clients = append(w.clients, w.newSlot(i))
+	}
+	return w
+}
+
+// declare calls DeclareNew for the servers of a quorum.
+func (w *world) declare() error {
+	if w.Nodes == 1 {
+		return nil
+	}
+	var clients []goredis.UniversalClient
+	for _, h := range w.hosts {
+		clients = append(clients, goredis.NewClient(&goredis.Options{Addr: h.Addr}))
+	}
+	q, err := redis.NewQuorum(clients, serverOptions(w.TTL))
+	if err != nil {
+		return err
+	}
+	errs := []error{q.DeclareNew(w.tb.Context()), q.Close(w.tb.Context())}
+	for _, c := range clients {
+		errs = append(errs, c.Close())
+	}
+	return errors.Join(errs...)
+}
+
+func (w *world) newSlot(number int) *slot {
+	s := &slot{number: number, clock: w.clock, deaths: make(map[string]int64)}
+	s.config = clientConfig{
+		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
+		Hold: w.Hold, Sleeps: sleeps(number), Seed: w.Seed*1000 + uint64(number)*100,
+	}
+	for i, h := range w.hosts {
+		p, err := network.New(h.Addr, w.Seed*1000+uint64(number*w.Nodes+i), &w.counts)
+		if err != nil {
+			w.tb.Fatal(err)
+		}
+		w.tb.Cleanup(p.Close)
+		s.proxies = append(s.proxies, p)
+	}
+	for _, node := range w.entrances() {
+		s.config.Nodes = append(s.config.Nodes, s.proxies[node].Addr)
+	}
+	if w.Topology != independent {
+		w.hideServers(s)
+	}
+	w.tb.Cleanup(s.kill) // before its networks and the resource close
+	return s
+}
+
+// host returns the server that currently is a node.
+func (w *world) host(node int) *host {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.hosts[node]
+}
+
+// replace swaps a node's server with the spare one, for all clients.
+func (w *world) replace(node int) {
+	w.mu.Lock()
+	w.hosts[node], w.spare = w.spare, w.hosts[node]
+	addr := w.hosts[node].Addr
+	w.mu.Unlock()
+	for _, s := range w.clients {
+		s.proxies[node].Lead(addr)
+		s.proxies[node].Cut()
+	}
+}
+
+// networks calls f for the networks between all clients and one node.
+func (w *world) networks(node int, f func(*network.Proxy)) {
+	for _, s := range w.clients {
+		f(s.proxies[node])
+	}
+}

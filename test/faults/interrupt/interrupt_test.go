@@ -1,0 +1,170 @@
+package interrupt
+
+import (
+	"flag"
+	"fmt"
+	"regexp"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+var all = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
+
+// usual are the scenarios that get faults without -all. Outside make long, only the first does. All
+// others still run once without a fault.
+var usual = []scenario{
+	{nodes: 1, contention: process, minHold: true, park: true},
+	{nodes: 1, contention: free, park: true},
+	{nodes: 1, contention: goroutine, minHold: true},
+	{nodes: 3, contention: process, minHold: true, park: true},
+	{nodes: 1, contention: process, minHold: true, park: true, batch: true},
+	{nodes: 1, contention: free, park: true, batch: true},
+	{nodes: 3, contention: free, park: true, batch: true},
+}
+
+// getsFaults reports whether this run of the test interrupts a row in a scenario.
+func getsFaults(row row, sc scenario) bool {
+	chosen := usual
+	if !effort.IsLong() {
+		chosen = usual[:1]
+	}
+	return *all || slices.ContainsFunc(chosen, func(c scenario) bool {
+		if row.noHold {
+			c.minHold, c.park = false, true
+		}
+		return c == sc
+	})
+}
+
+func TestInterrupt(t *testing.T) {
+	previous := debug.SetGCPercent(800) // the heap is small, and collecting it took a quarter of the time
+	t.Cleanup(func() { debug.SetGCPercent(previous) })
+	for _, row := range slices.Concat(rows, readerRows) {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			for _, sc := range scenarios(row) {
+				t.Run(sc.String(), func(t *testing.T) { interruptEachStep(t, row, sc) })
+			}
+		})
+	}
+}
+
+// scenarios returns the settings that make a difference to a row.
+func scenarios(row row) (list []scenario) {
+	for _, nodes := range []int{1, 3} {
+		for _, c := range []contention{free, process, goroutine} {
+			list = append(list, scenario{nodes: nodes, contention: c, park: true})
+			if row.parks {
+				list = append(list, scenario{nodes: nodes, contention: c})
+			}
+			if !row.noHold {
+				list = append(list, scenario{nodes: nodes, contention: c, minHold: true, park: true}, scenario{nodes: nodes, contention: c, minHold: true})
+			}
+		}
+		if row.collects {
+			list = append(list, scenario{nodes: nodes, contention: hung, park: true})
+		}
+	}
+	if row.batches {
+		for _, sc := range slices.Clone(list) {
+			if sc.batch = true; sc.park {
+				list = append(list, sc)
+			}
+		}
+	}
+	if len(row.lock.keys) == probed { // the others would show nothing new, with a step for each slot
+		list = slices.DeleteFunc(list, func(sc scenario) bool {
+			return !sc.batch || sc.contention != free && (sc.contention != process || sc.nodes > 1)
+		})
+	}
+	return list
+}
+
+// interruptEachStep runs a row without a fault to learn its steps, and then once for each step and
+// each fault that applies to it. It stops after the first step that fails.
+func interruptEachStep(t *testing.T, row row, sc scenario) {
+	undisturbed := &run{row: row, sc: sc}
+	if check(t, undisturbed); t.Failed() || !getsFaults(row, sc) {
+		return
+	}
+	for _, s := range append(undisturbed.steps, pauses(undisturbed.steps, undisturbed.took)...) {
+		ok := t.Run(s.String(), func(t *testing.T) {
+			for _, f := range faults {
+				if f.applies(s) {
+					t.Run(f.name, func(t *testing.T) { interrupt(t, row, sc, s, f) })
+				}
+			}
+		})
+		if !ok {
+			return
+		}
+	}
+}
+
+// interrupt runs a row with one fault. Random pauses and the order of goroutines vary the steps a
+// little, so it may take several runs to reach the step.
+func interrupt(t *testing.T, row row, sc scenario, s step, f fault) {
+	const attempts = 5
+	for range attempts {
+		r := &run{row: row, sc: sc, target: s, fault: f}
+		if check(t, r); t.Failed() || r.hasStruck() {
+			return
+		}
+	}
+	t.Skipf("step %v did not occur again in %d runs", s, attempts)
+}
+
+// check executes r, and reports its problems.
+func check(t *testing.T, r *run) {
+	if inBubble(t, r); len(r.problems) > 0 {
+		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -all -run '%s'", r.report(), patternOf(t.Name()))
+	}
+}
+
+// patternOf returns the value of -run that selects one test.
+func patternOf(name string) string {
+	return "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$"
+}
+
+// inBubble executes r in virtual time.
+func inBubble(t *testing.T, r *run) {
+	defer func() {
+		if p := recover(); p != nil { // synctest panics if goroutines outlive the bubble
+			r.problems = append(r.problems, fmt.Sprintf("%v\n%s", p, stacksOf(r.bubble)))
+		}
+	}()
+	synctest.Test(t, func(t *testing.T) {
+		if r.wire != nil {
+			cryptotest.SetGlobalRandom(t, 1) // owners decide most of the jitter, so this makes runs alike
+		}
+		r.bubble = currentBubble()
+		r.execute()
+	})
+}
+
+// currentBubble returns the words by which stack traces name the bubble of this goroutine.
+func currentBubble() string {
+	buf := make([]byte, 100)
+	header, _, _ := strings.Cut(string(buf[:runtime.Stack(buf, false)]), "\n")
+	_, bubble, _ := strings.Cut(header, ", ")
+	return bubble
+}
+
+// stacksOf returns the stacks of the goroutines in a bubble.
+func stacksOf(bubble string) string {
+	buf := make([]byte, 1<<22)
+	var stacks []string
+	for stack := range strings.SplitSeq(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+		if strings.Contains(stack, bubble) {
+			stacks = append(stacks, stack)
+		}
+	}
+	return strings.Join(stacks, "\n\n")
+}

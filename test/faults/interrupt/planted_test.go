@@ -1,0 +1,80 @@
+package interrupt
+
+import (
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/test/internal/plant"
+)
+
+// root is the directory of the root module.
+const root = "../../.."
+
+// A plantedFault takes out the mend of a fault that once allowed two holders.
+type plantedFault struct {
+	name string
+	cell string // of the search, which finds it with one fault on the wire
+	edit plant.Edit
+}
+
+var plantedFaults = []plantedFault{
+	{
+		name: "a late Obtain shortens a refreshed lock", // mended by 671f5290
+		cell: "plain-resending/redislock.New/ahead-in-a-race",
+		edit: plant.Edit{Dir: root + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
+	},
+	{
+		// A client of Redis or cas would hide this one, since it guards against its own late release.
+		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
+		cell: "move-from-careless/Hold/ahead-in-a-race",
+		edit: plant.Edit{Dir: root + "/backend/move", Old: "b.spent.add(l, f)"},
+	},
+	{
+		name: "all tries of redsync have one value", // mended by 84c62b7e
+		cell: "plain/redsync.New/behind-in-a-race",
+		edit: plant.Edit{Dir: root + "/adapters/redsync", Old: "c.prefix, c.tries", New: "c.prefix, 1"},
+	},
+	{
+		name: "the reply to a release hides a copy that is under way", // mended by 6102c371
+		cell: "redis-resending/Acquire-after-Release/free",
+		edit: plant.Edit{Dir: root + "/backend/redis", Function: "drop", Old: "case s.strayRelease:", New: "case false:"},
+	},
+}
+
+// Only make long runs the planted faults, so this tells at once that a change has left one without its text.
+func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
+	for _, f := range plantedFaults {
+		t.Run(f.name, func(t *testing.T) { plant.Overlay(t, f.edit) })
+	}
+}
+
+func TestPlantedFaultsAreFound(t *testing.T) {
+	effort.Long(t, "the faults that are planted for the search")
+	for _, f := range plantedFaults {
+		t.Run(f.name, func(t *testing.T) {
+			binary := filepath.Join(t.TempDir(), "planted")
+			build := exec.CommandContext(t.Context(), "go", "test", "-c", "-race=false", "-vet=off", "-ldflags=-s -w",
+				"-overlay", plant.Overlay(t, f.edit), "-o", binary)
+			if out, err := build.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %v\n%s", build, err, out)
+			}
+			found := searchInChild(t, binary, "TestSearch/"+f.cell, 1)
+			i := slices.IndexFunc(found.Failures, breaksExclusion)
+			if i < 0 {
+				t.Fatalf("%v runs of %s have not found it", found.Runs, f.cell)
+			}
+			t.Logf("%s: %s", found.Failures[i].Plan, found.Failures[i].Problems)
+		})
+	}
+}
+
+// breaksExclusion reports whether a fault has left a caller relying on a key that another has, or can get.
+func breaksExclusion(f failure) bool {
+	return f.Plan != "" && slices.ContainsFunc(f.Problems, func(problem string) bool {
+		return strings.Contains(problem, "both have") || strings.Contains(problem, "does not keep it that long")
+	})
+}

@@ -1,0 +1,300 @@
+package interrupt
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+var (
+	depth  = flag.Int("faults", 0, "the search puts up to so many faults into one run")
+	sample = flag.Int("sample", 1, "the search adds a further fault only to one in so many runs")
+	replay = flag.String("plan", "", "the search makes only the run with these faults, and prints it")
+	worker = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
+)
+
+// searchRows are the rows of TestInterrupt, and those that need a wire or whose errors it can't check.
+var searchRows = slices.Concat(rows, readerRows, sequenceRows, adapterRows)
+
+// TestSearch plays rows on stores with real clients, and gives each request each mishap. A subtest is
+// named store/row/scenario.
+func TestSearch(t *testing.T) {
+	effort.Full(t, "the search for late and repeated requests")
+	if *depth < 0 || *depth > 2 || *sample < 1 {
+		t.Fatal("-faults must be 0, 1 or 2, and -sample at least 1")
+	}
+	silenceLogs(t)
+	previous := debug.SetGCPercent(800)
+	t.Cleanup(func() { debug.SetGCPercent(previous) })
+
+	var all summary
+	t.Cleanup(func() { all.check(t) })
+	for _, s := range stores {
+		for _, row := range searchRows {
+			if !s.plays(row) {
+				continue
+			}
+			for _, sc := range scenariosOnWire(s, row) {
+				all.cells++
+				t.Run(cellName(row, sc), func(t *testing.T) { searchCell(t, row, sc, &all) })
+			}
+		}
+	}
+}
+
+func cellName(row row, sc scenario) string {
+	name := fmt.Sprintf("%s/%s/%s", sc.store.name, row.name, sc.contention)
+	if sc.minHold {
+		name += ",minhold"
+	}
+	return name
+}
+
+// silenceLogs stops what go-redis and our layers would log about each fault.
+func silenceLogs(t *testing.T) {
+	logging.Disable()
+	previous := slog.Default()
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	t.Cleanup(func() { slog.SetDefault(previous) })
+}
+
+// scenariosOnWire returns the settings in which the search plays a row.
+func scenariosOnWire(s *store, row row) []scenario {
+	with := func(c contention) scenario { return scenario{store: s, contention: c, park: !s.plain} }
+	switch {
+	case row.contentions != nil:
+		var list []scenario
+		for _, c := range row.contentions {
+			list = append(list, with(c))
+		}
+		return list
+	case row.prepare != nil: // somebody has the lock already
+		return []scenario{with(process)}
+	case row.name == "TryHold":
+		kept := with(ahead)
+		kept.minHold = true
+		return []scenario{with(ahead), with(behind), kept}
+	}
+	return []scenario{with(ahead), with(behind)}
+}
+
+// searchCell searches one row in one scenario. Runs fix the random numbers of the whole process, so a
+// search with faults gets a process of its own, and several of those run at a time.
+func searchCell(t *testing.T, row row, sc scenario, all *summary) {
+	if *replay != "" {
+		p, err := parsePlan(*replay)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := play(t, row, sc, p)
+		if t.Log(r.report()); len(r.problems) > 0 {
+			t.Fail()
+		}
+		return
+	}
+	var found result
+	if *worker || *depth == 0 {
+		found = search(t, row, sc)
+	} else {
+		t.Parallel()
+		found = searchInChild(t, must(os.Executable()), t.Name(), *depth)
+	}
+	if *worker {
+		fmt.Printf("%s%s\n", resultMark, must(json.Marshal(found)))
+		return
+	}
+	t.Logf("%d runs in %v, accepted: %v", found.Runs, found.CPU, found.Accepted)
+	all.add(found)
+	for _, f := range found.Failures {
+		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -v -run '%s' -plan '%s'", f.Report, patternOf(t.Name()), f.Plan)
+	}
+}
+
+// A result is what the search of one cell has found.
+type result struct {
+	Runs     [3]int         // by the number of their faults
+	Accepted map[string]int // runs, by the name of their entry in accepted
+	Failures []failure
+	CPU      time.Duration // of a child
+}
+
+type failure struct {
+	Plan     string
+	Problems []string
+	Report   string
+}
+
+// maxFailures limits the failures of each of the two kinds in a cell, since further ones mostly repeat
+// the first. The search goes on after keys that stay taken, which might hide something worse.
+const maxFailures = 3
+
+// resultMark begins the line with a child's result.
+const resultMark = "result "
+
+// searchInChild has a test binary search one cell, on one core.
+func searchInChild(t *testing.T, binary, test string, faults int) (found result) {
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+patternOf(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sample))
+	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+	out, err := cmd.CombinedOutput()
+	for line := range bytes.Lines(out) {
+		if text, ok := bytes.CutPrefix(line, []byte(resultMark)); ok && err == nil {
+			must(0, json.Unmarshal(text, &found))
+			found.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+			return found
+		}
+	}
+	t.Fatalf("the search of %s has no result: %v\n%s", test, err, out[:min(len(out), 4000)])
+	return found
+}
+
+// play makes one run.
+func play(t *testing.T, row row, sc scenario, p plan) *run {
+	r := &run{row: row, sc: sc}
+	r.wire = &wire{r: r, plan: p}
+	inBubble(t, r)
+	return r
+}
+
+// A searcher makes every run of a cell, depth first. Each run shows the choices from which the next ones differ.
+type searcher struct {
+	t     *testing.T
+	row   row
+	sc    scenario
+	wrong int // runs that have failed a check
+	gaps  int // runs in which a key stayed taken without an excuse
+	result
+}
+
+func search(t *testing.T, row row, sc scenario) result {
+	s := searcher{t: t, row: row, sc: sc, result: result{Accepted: map[string]int{}}}
+	s.visit(nil, 0)
+	return s.result
+}
+
+// visit makes the run of a plan, and all runs that differ from it at its choices from the given one on.
+func (s *searcher) visit(p plan, from int) {
+	if s.wrong >= maxFailures {
+		return
+	}
+	r := play(s.t, s.row, s.sc, p)
+	s.Runs[len(p)]++
+	addsFault := s.judge(r) && len(p) < *depth
+	if addsFault && len(p) > 0 {
+		addsFault = rand.N(*sample) == 0
+	}
+	choices := r.wire.choices
+	for i, c := range choices {
+		switch {
+		case i < from:
+		case c.arrives:
+			later := slices.Clone(p)
+			later[p.index(c.request)].yields = c.yielded + 1
+			s.visit(later, i)
+		case addsFault && isNear(p, choices[:i+1]):
+			for _, m := range mishapsAfter(p) {
+				if m != abandoned || c.during != "" {
+					s.visit(append(slices.Clone(p), wireFault{request: c.request, mishap: m}), i+1)
+				}
+			}
+		}
+	}
+}
+
+// mishapsAfter returns what may happen to a request after the faults of p. A second fault is always a
+// late request, which halves the number of pairs.
+func mishapsAfter(p plan) []mishap {
+	if len(p) > 0 {
+		return []mishap{broken, silent}
+	}
+	return mishaps
+}
+
+// isNear reports whether the last of the choices may get a fault after those of p: it is the next
+// request, or the next one to the same server.
+func isNear(p plan, choices []choice) bool {
+	if len(p) == 0 {
+		return true
+	}
+	last := p[len(p)-1].request
+	sent := slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return c.arrives })
+	isNext := len(sent) > 1 && sent[len(sent)-2].request == last
+	return isNext || sent[len(sent)-1].request == requestID{last.server, last.n + 1}
+}
+
+// judge records what a run has found, and reports whether that is nothing.
+func (s *searcher) judge(r *run) (clean bool) {
+	var count *int
+	switch name, excused := excuseFor(r); {
+	case len(r.problems) > 0:
+		count = &s.wrong
+	case r.gap == 0:
+		return true
+	case excused:
+		s.Accepted[name]++
+		return false
+	default:
+		r.problems = append(r.problems, "a key stayed taken although nobody used it: mend that, or give the reason in accepted_test.go")
+		count = &s.gaps
+	}
+	if *count++; *count <= maxFailures {
+		s.Failures = append(s.Failures, failure{r.wire.plan.String(), r.problems, r.report()})
+	}
+	return false
+}
+
+// summary adds up the results of all cells.
+type summary struct {
+	cells int // in the whole search
+
+	mu       sync.Mutex
+	searched int
+	runs     [3]int
+	cpu      time.Duration
+	accepted map[string]int
+}
+
+func (s *summary) add(found result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.accepted == nil {
+		s.accepted = map[string]int{}
+	}
+	s.searched++
+	s.cpu += found.CPU
+	for i, n := range found.Runs {
+		s.runs[i] += n
+	}
+	for name, n := range found.Accepted {
+		s.accepted[name] += n
+	}
+}
+
+// check prints the figures. After a complete search with pairs, each accepted finding must have occurred.
+func (s *summary) check(t *testing.T) {
+	if *worker || *depth == 0 {
+		return
+	}
+	fmt.Printf("%d of %d cells: %d runs with one fault and %d with two, in %v of CPU time\n",
+		s.searched, s.cells, s.runs[1], s.runs[2], s.cpu.Round(time.Second))
+	complete := s.searched == s.cells && *depth == 2 && *sample == 1 && !t.Failed()
+	for _, a := range accepted {
+		fmt.Printf("%7d accepted: %s\n", s.accepted[a.name], a.name)
+		if complete && s.accepted[a.name] == 0 {
+			t.Errorf("%q no longer occurs: remove it from accepted_test.go, and from the manual", a.name)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package sim_test
+
+import (
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/test/faults/sim"
+)
+
+// duelsInFull is the number of duels that make full runs.
+const duelsInFull = 1000
+
+// faultsForDuels are the faults that the plans of sim.Make don't show.
+var faultsForDuels = []fault{
+	{"every renewal of a quarantined node counts", sim.Exclusion, duelsInFull, []edit{
+		{quorumPkg.in("judgeRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
+	}},
+}
+
+// All laws hold in duels.
+func TestDuels(t *testing.T) {
+	alone(t)
+	effort.Full(t, "duels")
+	var all tally
+	for i := range effort.Rounds[int64](10 * duelsInFull) {
+		p := sim.Duel(*first + i)
+		all.add(p, sim.Run(t, p, false))
+	}
+	t.Log(all.String())
+	if all.Holds <= all.Schedules {
+		t.Errorf("got %d holds in %d duels, want that the lock changes hands", all.Holds, all.Schedules)
+	}
+	for _, b := range all.Broken {
+		t.Errorf("%s: %s\ngo test ./test/faults/sim -run TestSchedules -duels -seed=%d", b.Law, b.Text, b.Seed)
+	}
+}

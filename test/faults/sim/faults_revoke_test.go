@@ -1,0 +1,16 @@
+package sim_test
+
+import "github.com/distmutex/distmutex/test/faults/sim"
+
+// revocations are faults in how a lock is taken from its holder.
+var revocations = []fault{
+	{"a revocation deletes the lock", sim.Exclusion, 300, []edit{
+		{simPkg, "l.Holder = nobody", "l.Delete()"},
+	}},
+	{"a revocation is over when the first node has said so", sim.Exclusion, 2000, []edit{
+		{quorumPkg.in("Revoke"), "s.collect(ctx, s.definite)", "s.collect(ctx, func() bool { return s.count(isOK) > 0 })"},
+		{quorumPkg.in("Revoke"), "s.collectRest(ctx, q.silenceLimit(), never)", "_ = ctx"},
+		{quorumPkg, "if s.agreed() ||", "if s.count(isOK) > 0 ||"},
+		revokeOnce,
+	}},
+}

@@ -1,0 +1,109 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/testing/redismodel"
+)
+
+// This file has what a node does for readers, by the rules of doc/dev/parts/quorum.md. n.mu is held.
+
+// revokedReaders is the client of the owner that keeps a lock after its readers were revoked.
+const revokedReaders = -1
+
+// reads reports whether the node treats the owner as a reader.
+func (n *node) reads(o owner) bool { return n.shares && n.w.isReader(o) }
+
+// acquireShared is the rest of acquire for a reader.
+func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, term time.Duration, r reply) reply {
+	l, q := n.lock(o.key), n.queue(o.key)
+	repair := want.Token > 0 && want.Ticket == ""
+	if l.RefusesReader(o, r.clock) || l.ReadsUntil(o) == 0 && !repair && q.writerAhead(want.Ticket) {
+		r.status, r.token, r.shared = no, l.Counter, len(l.Readers()) > 0
+		if !l.IsFree() {
+			r.left = l.Ends - r.clock
+		}
+		return r
+	}
+	n.checkNotReleased(o)
+	if q.drop(want.Ticket); q.turn == want.Ticket {
+		q.turn = ""
+	}
+	r.token, r.shared = l.GrantShared(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(r.clock), reach)), true
+	n.save()
+	if r.until > 0 {
+		r.status = quarantined
+	}
+	return r
+}
+
+// writerAhead reports whether a writer waits before the ticket, or has its turn.
+func (q *queue) writerAhead(ticket string) bool {
+	before := func(other string) bool { return other != "" && !q.readers[other] && ahead(other, ticket) < 0 }
+	return before(q.turn) || slices.ContainsFunc(q.tickets, before)
+}
+
+// mayRead notes that the ticket is a reader's, and reports whether that need not wait.
+func (n *node) mayRead(key int, ticket string) bool {
+	q := n.queue(key)
+	if q.readers == nil {
+		q.readers = make(map[string]bool)
+	}
+	q.readers[ticket] = true
+	if n.lock(key).Holder != none || q.writerAhead(ticket) {
+		return false
+	}
+	q.drop(ticket)
+	return true
+}
+
+// callReaders tells the readers at the head of the queue that it is their turn, unless a writer is
+// before them.
+func (n *node) callReaders(key int) {
+	q := n.queue(key)
+	for len(q.tickets) > 0 && q.readers[q.tickets[0]] && n.lock(key).Holder == none && !q.writerAhead(q.tickets[0]) {
+		n.tell(key, news{ticket: q.tickets[0]})
+		q.tickets = q.tickets[1:]
+	}
+}
+
+// revokeReaders is revoke for a lock that readers have.
+func (n *node) revokeReaders(key int, token backend.Token) reply {
+	l, now := n.lock(key), n.clock()
+	if l.ReadersToken != token {
+		return reply{status: gone, clock: now}
+	}
+	for _, o := range l.Readers() {
+		n.forgot[o] = true
+		n.addTombstone(o)
+	}
+	l.ReplaceReaders(owner{revokedReaders, key, -int(token)})
+	n.save()
+	return reply{status: yes, clock: now, left: l.Ends - now}
+}
+
+// shortenReaders ends the terms of a client's readers so much earlier.
+func shortenReaders(l *redismodel.Lock[owner], client int, by time.Duration) {
+	for _, o := range l.Readers() {
+		if o.client == client {
+			was := *l
+			l.ReleaseShared(o)
+			l.GrantShared(o, redismodel.Term{Now: was.ReadsUntil(o) - by}, 0, 0)
+			l.ReadersToken, l.Counter, l.CounterEnds = was.ReadersToken, was.Counter, was.CounterEnds
+		}
+	}
+}
+
+// holdersOf returns the writer or the readers of a lock, with the ends of their terms.
+func holdersOf(l *redismodel.Lock[owner]) map[owner]time.Duration {
+	if l.Holder != none {
+		return map[owner]time.Duration{l.Holder: l.Ends}
+	}
+	all := make(map[owner]time.Duration)
+	for _, o := range l.Readers() {
+		all[o] = l.ReadsUntil(o)
+	}
+	return all
+}

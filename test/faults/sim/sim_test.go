@@ -1,0 +1,212 @@
+package sim_test
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/test/faults/sim"
+)
+
+var (
+	seed    = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
+	first   = flag.Int64("first", 1, "the first seed")
+	count   = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
+	until   = flag.String("until", "", "end at the first breach of this law")
+	twice   = flag.Bool("twice", false, "run each seed twice, and compare")
+	sum     = flag.Bool("tally", false, "print the sum of all runs as JSON")
+	readers = flag.Bool("readers", false, "skip the seeds that have no readers")
+	duels   = flag.Bool("duels", false, "draw plans with sim.Duel")
+	former  = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
+)
+
+// planOf is a seed's plan, as the flags have it.
+func planOf(seed int64) sim.Plan {
+	if *duels {
+		return sim.Duel(seed)
+	}
+	p := sim.Make(seed)
+	if *former {
+		p = p.Former()
+	}
+	return p
+}
+
+// tally is the sum of many runs.
+type tally struct {
+	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
+
+	Hash   uint64 // of all events; a change that keeps the behaviour keeps it too
+	Net    sim.Net
+	Faults map[string]int
+	Broken []broken `json:",omitempty"`
+}
+
+// broken is a seed that broke a law.
+type broken struct {
+	Seed int64
+	Law  sim.Law
+	Text string
+}
+
+func (s *tally) add(p sim.Plan, r sim.Report) {
+	s.Schedules++
+	s.Hash += r.Hash
+	s.Attempts += r.Attempts
+	s.Holds += r.Holds
+	s.Turns += r.Turns
+	s.Reads += r.Reads
+	s.Together += r.Together
+	s.Writes += r.Writes
+	s.Stale += r.Stale
+	s.Net.Add(r.Net)
+	if s.Faults == nil {
+		s.Faults = make(map[string]int)
+	}
+	for _, f := range p.Faults {
+		s.Faults[f.Kind.String()]++
+	}
+	for _, b := range r.Breaches {
+		s.Broken = append(s.Broken, broken{p.Seed, b.Law, b.Text})
+	}
+}
+
+func (s *tally) merge(o tally) {
+	s.Schedules += o.Schedules
+	s.Hash += o.Hash
+	s.Attempts += o.Attempts
+	s.Holds += o.Holds
+	s.Turns += o.Turns
+	s.Reads += o.Reads
+	s.Together += o.Together
+	s.Writes += o.Writes
+	s.Stale += o.Stale
+	s.Net.Add(o.Net)
+	if s.Faults == nil {
+		s.Faults = maps.Clone(o.Faults)
+	} else {
+		for kind, n := range o.Faults {
+			s.Faults[kind] += n
+		}
+	}
+	s.Broken = append(s.Broken, o.Broken...)
+}
+
+func (s *tally) String() string {
+	return fmt.Sprintf("%d schedules: %d attempts, %d holds (%d of a lease handed over, %d of readers), %d writes, %d of them stale and refused;\n"+
+		"%d messages (%d lost, %d without an answer, %d twice); faults: %v",
+		s.Schedules, s.Attempts, s.Holds, s.Turns, s.Reads, s.Writes, s.Stale, s.Net.Messages, s.Net.Lost, s.Net.Mute, s.Net.Twice, s.Faults)
+}
+
+// broke is the first breach of a law.
+func (s *tally) broke(law sim.Law) *broken {
+	for i := range s.Broken {
+		if s.Broken[i].Law == law {
+			return &s.Broken[i]
+		}
+	}
+	return nil
+}
+
+// All laws hold on every schedule, under the race detector if that is on, which
+// makes it slow: TestReplay and TestManySchedules run more without it. With -seed it
+// runs one again.
+func TestSchedules(t *testing.T) {
+	if *seed != 0 {
+		replay(t, *seed)
+		return
+	}
+	var all tally
+	for s := *first; s < *first+*count; s++ {
+		p := planOf(s)
+		if *readers && !p.Readers {
+			continue
+		}
+		r := sim.Run(t, p, *twice)
+		all.add(p, r)
+		if *twice {
+			all.again(t, p, r)
+		}
+		if all.broke(sim.Law(*until)) != nil {
+			break
+		}
+	}
+	if *sum {
+		text, err := json.Marshal(all)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Printf("%s%s\n", tallyMark, text)
+		return
+	}
+	t.Log(all.String())
+	judge(t, all)
+}
+
+// In this seed, two requests ask a node for its identity in the same instant.
+func TestIdentityRequestsOfOneInstantReplay(t *testing.T) {
+	long(t)
+	p := sim.Make(677)
+	first := sim.Run(t, p, false)
+	for range 3 {
+		if sim.Run(t, p, false).Hash != first.Hash {
+			t.Fatal("two runs differ")
+		}
+	}
+}
+
+// These seeds once broke a law. Each runs with the features that the simulation had at that time.
+func TestSeedsThatBrokeALaw(t *testing.T) {
+	alone(t)
+	for _, s := range []int64{
+		100000293, 100000752, 100059936, 100189880, // acquired behind a refill that was undone
+		100074268, 100189612, 100371180, // MinHold of a grant that came late
+		100020348, 100365712, 100029991, 100345424, // misjudged
+	} {
+		for _, b := range sim.Run(t, sim.Make(s).Former(), false).Breaches {
+			t.Errorf("former seed %d: %v", s, b)
+		}
+	}
+	for _, s := range []int64{
+		7030036039,             // a raise took tokens that were another's for its own
+		7110012488, 7110141747, // renewed what a clean-up was on its way to
+		7090016184, // misjudged
+	} {
+		for _, b := range sim.Run(t, sim.Make(s).Prompt(), false).Breaches {
+			t.Errorf("seed %d: %v", s, b)
+		}
+	}
+	for _, s := range []int64{
+		8800003683, // misjudged, with queues
+		1011433,    // misjudged: stopped between a grant and its holder's knowing
+	} {
+		for _, b := range sim.Run(t, sim.Make(s).Single(), false).Breaches {
+			t.Errorf("seed %d: %v", s, b)
+		}
+	}
+	for _, s := range []int64{
+		7259, // MinHold took a longer term than a node that forgot stays away for
+	} {
+		for _, b := range sim.Run(t, sim.Make(s), false).Breaches {
+			t.Errorf("seed %d: %v", s, b)
+		}
+	}
+}
+
+// judge fails the test if a law was broken, and shows the schedule of the first.
+func judge(t *testing.T, all tally) {
+	t.Helper()
+	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0
+	if len(all.Faults) == 0 || narrow && !*duels { // a duel has one goroutine for each client
+		t.Errorf("the schedules show too little: %v", &all)
+	}
+	for _, b := range all.Broken {
+		t.Errorf("seed %d: %s: %s", b.Seed, b.Law, b.Text)
+	}
+	if len(all.Broken) > 0 {
+		explain(t, all.Broken[0].Seed, all.Broken[0].Law)
+	}
+}

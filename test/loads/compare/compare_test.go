@@ -1,0 +1,135 @@
+// Package compare_test runs seeded loads on today's code and on released commits. It fails if a kind of load is
+// clearly worse than on the last release, or misses a bound. doc/dev/testing.md explains it.
+package compare_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"text/tabwriter"
+
+	"github.com/distmutex/distmutex/internal/testing/effort"
+)
+
+const (
+	// mark has no limiter, and keeps no place without a caller. Its figures show what those cost.
+	mark = "8b9103b"
+
+	// regressed is known to be worse than mark.
+	regressed = "6083a70f"
+)
+
+func TestReleases(t *testing.T) {
+	effort.Full(t, "today's figures beside those of the releases")
+	seeds := 2
+	if effort.IsLong() {
+		seeds = 8
+	}
+	built := make(map[string]*version)
+	released := func(commit string) *version {
+		root := unpack(t, commit)
+		if built[root] == nil {
+			built[root] = build(t, root, seeds)
+		}
+		return built[root]
+	}
+	c := comparison{today: build(t, "../../..", seeds), last: released("last"), mark: released(mark)}
+	c.lastCommit = filepath.Base(unpack(t, "last"))
+	bad := released(regressed)
+
+	t.Run("today", c.run)
+	t.Run("known regressions", func(t *testing.T) { findKnownRegressions(t, bad, c.mark) })
+}
+
+type comparison struct {
+	today, last, mark *version
+	lastCommit        string
+}
+
+func (c comparison) run(t *testing.T) {
+	kinds := c.today.kinds(t)
+	for _, p := range prices {
+		if !slices.ContainsFunc(kinds, p.kinds.covers) || p.reason == "" {
+			t.Errorf("the price for %q needs a kind of load that exists, and a reason", p.kinds)
+		}
+	}
+	for _, b := range bounds {
+		if !slices.ContainsFunc(kinds, b.kinds.covers) {
+			t.Errorf("the bound for %q needs a kind of load that exists", b.kinds)
+		}
+	}
+	rows := make([]string, len(kinds))
+	t.Cleanup(func() { c.printTable(rows) })
+	for i, kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			today := c.today.runsOf(t, kind)
+			last := c.last.runsOf(t, kind)
+			accepted := acceptedFor(kind, c.lastCommit)
+			rows[i] = row(kind, accepted, today(0), last(0), c.mark.runsOf(t, kind)(0))
+			for f, best := range clearlyWorse(today, last, accepted) {
+				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
+					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, bySeed(f, today(0), last(0)))
+			}
+			for f, worst := range outOfBounds(today, boundsFor(kind)) {
+				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, bySeed(f, today(0), last(0)))
+			}
+		})
+	}
+}
+
+// findKnownRegressions shows that the loads and the margins are sharp enough.
+func findKnownRegressions(t *testing.T, bad, good *version) {
+	for kind, f := range map[string]figure{
+		"slowdown/cas":     lost,   // the limiter takes uneven answers for overload
+		"hiccup/memory":    failed, // and does not recover
+		"crowd/memory":     use,    // places without a caller keep the lock idle
+		"long-read/memory": failed, // and stop readers
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			after := bad.runsOf(t, kind)
+			before := good.runsOf(t, kind)
+			if _, found := clearlyWorse(after, before, nil)[f]; !found {
+				t.Errorf("%q of %s passes beside %s:\n%s", f, regressed, mark, bySeed(f, after(0), before(0)))
+			}
+		})
+	}
+}
+
+func (c comparison) printTable(rows []string) {
+	fmt.Printf("In percent: today / the last release, %.8s / the mark, %s. A chosen price has a *.\n", c.lastCommit, mark)
+	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
+	fmt.Fprintln(table, "load\tlost locks\tfailed calls\tuse of the lock\tsmallest share")
+	fmt.Fprint(table, strings.Join(rows, ""))
+	table.Flush()
+}
+
+func row(kind string, accepted map[figure]float64, runs ...run) string {
+	cells := []string{kind}
+	for _, f := range figures {
+		var means []string
+		for _, r := range runs {
+			if mean, applies := r.mean(f); applies {
+				means = append(means, fmt.Sprintf("%3.0f", mean))
+			}
+		}
+		cell := strings.Join(means, " /")
+		if _, ok := accepted[f]; ok {
+			cell += " *"
+		}
+		cells = append(cells, cell)
+	}
+	return strings.Join(cells, "\t") + "\n"
+}
+
+func bySeed(f figure, after, before run) string {
+	var lines strings.Builder
+	for seed, r := range after {
+		fmt.Fprintf(&lines, "seed %d: %5.1f, before %5.1f: %s\n", seed, r.Figures[f], before[seed].Figures[f], r.Drawn)
+	}
+	return lines.String()
+}

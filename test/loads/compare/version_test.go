@@ -1,0 +1,110 @@
+package compare_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// version is the program in ./measure, built against one version of the root module.
+type version struct {
+	program string
+	seeds   int
+
+	mu   sync.Mutex
+	runs map[string][]run // by kind of load
+}
+
+// run has a result for each seed of one kind of load.
+type run []result
+
+type result struct {
+	Drawn   string
+	Figures map[figure]float64
+}
+
+// mean returns the mean of a figure over the seeds, and whether the kind of load has that figure.
+func (r run) mean(f figure) (mean float64, applies bool) {
+	for _, seed := range r {
+		value, ok := seed.Figures[f]
+		mean += value / float64(len(r))
+		applies = applies || ok
+	}
+	return mean, applies
+}
+
+// unpack returns a folder with the source of a released commit. Its name is the commit's hash.
+func unpack(t *testing.T, commit string) string {
+	t.Helper()
+	return strings.TrimSpace(output(t, "../../../scripts/released.sh", commit))
+}
+
+// build compiles without the race detector, which would make the loads too slow.
+func build(t *testing.T, root string, seeds int) *version {
+	t.Helper()
+	pattern, err := filepath.Abs("measure/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := filepath.Glob(pattern)
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(t.TempDir(), "measure")
+	// Files that are named one by one get their imports from the module in root, wherever they are.
+	output(t, "go", append([]string{"build", "-C", root, "-buildvcs=false", "-o", program}, files...)...)
+	return &version{program: program, seeds: seeds, runs: make(map[string][]run)}
+}
+
+func (v *version) kinds(t *testing.T) []string {
+	t.Helper()
+	return strings.Fields(output(t, v.program))
+}
+
+// runsOf returns a function that returns the nth run of a kind of load, and makes it if necessary.
+func (v *version) runsOf(t *testing.T, kind string) func(n int) run {
+	return func(n int) run {
+		v.mu.Lock()
+		runs := v.runs[kind]
+		v.mu.Unlock()
+		for len(runs) <= n {
+			runs = append(runs, v.measure(t, kind))
+		}
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.runs[kind] = runs
+		return runs[n]
+	}
+}
+
+func (v *version) measure(t *testing.T, kind string) run {
+	t.Helper()
+	// With one thread, virtual time is fastest, and the schedules depend least on the machine.
+	printed := output(t, v.program, "-test.cpu=1", "-test.timeout=15m", fmt.Sprint("-seeds=", v.seeds), kind)
+	lines := json.NewDecoder(strings.NewReader(printed))
+	r := make(run, v.seeds)
+	for i := range r {
+		if err := lines.Decode(&r[i]); err != nil || len(r[i].Figures) == 0 {
+			t.Fatalf("seed %d has no figures (%v):\n%s", i, err, printed)
+		}
+	}
+	return r
+}
+
+func output(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	var complaints strings.Builder
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Env = append(os.Environ(), "GOWORK=off", "GOGC=400")
+	cmd.Stderr = &complaints
+	printed, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v: %v\n%s%.5000s", cmd, err, printed, &complaints)
+	}
+	return string(printed)
+}

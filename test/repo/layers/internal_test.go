@@ -1,0 +1,63 @@
+package layers
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A helper with one user belongs beside that user, and a rig that only test/ uses belongs there.
+func TestInternalHasOnlyWhatIsShared(t *testing.T) {
+	for _, v := range misplaced(list(t, ".")) {
+		t.Error(v)
+	}
+}
+
+func misplaced(pkgs []listed) (all []string) {
+	for _, p := range pkgs {
+		name, _ := below(p.ImportPath)
+		if !within(name, "internal") || slices.Contains(frozen, name) {
+			continue
+		}
+		users := usersOf(name, pkgs)
+		switch {
+		case len(users) == 0:
+			all = append(all, name+" has no user outside test/: move it there")
+		case len(users) == 1 && layerOf(name) == helper:
+			all = append(all, name+" has one user: move it to "+users[0])
+		}
+	}
+	return all
+}
+
+// usersOf returns the components outside test/ whose code or tests import a package.
+func usersOf(name string, pkgs []listed) (components []string) {
+	for _, p := range pkgs {
+		user, _ := below(p.ImportPath)
+		if user == name || layerOf(user) == test {
+			continue
+		}
+		if slices.Contains(oursAmong(p.Imports, p.TestImports, p.XTestImports), name) {
+			components = append(components, componentOf(user))
+		}
+	}
+	slices.Sort(components)
+	return slices.Compact(components)
+}
+
+func TestMisplacedPackagesAreFound(t *testing.T) {
+	const tool = "internal/tool"
+	for want, users := range map[string][]string{
+		"":                                       {"mutex", "retry"},
+		tool + " has one user: move it to mutex": {"mutex", "mutex/internal/lease"},
+		tool + " has no user outside test/: move it there": {"test/faults/sim"},
+	} {
+		pkgs := []listed{madeUp(tool)}
+		for _, user := range users {
+			pkgs = append(pkgs, madeUp(user, tool))
+		}
+		if got := strings.Join(misplaced(pkgs), "; "); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package manual_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+var firstOutput = regexp.MustCompile(`^[\d/]+ [\d:]+ the report is ours\n$`)
+
+func TestFirstProgramNeedsNoServer(t *testing.T) {
+	if out := goRun(t, "./test/repo/manual/first"); !firstOutput.MatchString(out) {
+		t.Errorf("it prints %q", out)
+	}
+}
+
+func TestFirstProgramOnRedis(t *testing.T) {
+	program := buildFirstForRedis(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+
+	t.Run("with a server", func(t *testing.T) {
+		server := redistest.Start(t, redistest.Flavours()[0], 1)[0]
+		out, err := exec.CommandContext(ctx, program, server.Addr).CombinedOutput()
+		if err != nil || !firstOutput.Match(out) {
+			t.Errorf("it prints %q, and ends with %v", out, err)
+		}
+	})
+
+	t.Run("without", func(t *testing.T) {
+		address := redistest.Unused(t)
+		cmd := exec.CommandContext(ctx, program, address)
+		stderr, err := cmd.StderrPipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		defer cmd.Wait()
+		defer cmd.Process.Kill()
+		want := "distmutex: the lock server " + address + " can't be used, and Lock keeps waiting for it"
+		for lines := bufio.NewScanner(stderr); lines.Scan(); {
+			t.Log(lines.Text())
+			if strings.Contains(lines.Text(), want) {
+				if strings.Count(lines.Text(), "keeps waiting") > 1 {
+					t.Error("the line repeats itself")
+				}
+				return
+			}
+		}
+		t.Errorf("it never says %q", want)
+	})
+}
+
+// buildFirstForRedis builds the program with the README's call for one Redis server, and with its Locker.
+// The program takes the server's address as its argument.
+func buildFirstForRedis(t *testing.T) (program string) {
+	t.Helper()
+	path, err := filepath.Abs("first/main.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	readme := pages(t)["README.md"]
+	open := regexp.MustCompile("`(redis.Open\\(.*)localhost:\\d+\"\\)`").FindStringSubmatch(readme)
+	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
+	if open == nil || locker == "" {
+		t.Fatal("the README does not show the call for Redis, or the Locker")
+	}
+	changed := strings.NewReplacer(
+		"b := memory.New(nil)", "b, err := "+open[1]+`" + os.Args[1]); if err != nil { log.Fatal(err) }`,
+		`backend/memory"`, `backend/redis"; "os"; "sync"`,
+		"var m mutex.Mutex", locker+"var m mutex.Mutex",
+	).Replace(string(text))
+
+	dir := t.TempDir()
+	write := func(name string, text []byte) string {
+		file := filepath.Join(dir, name)
+		if err := os.WriteFile(file, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {path: write("main.go", []byte(changed))}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	program = filepath.Join(dir, "first")
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-ldflags=-w",
+		"-overlay", write("overlay.json", overlay), "-o", program, "./first")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return program
+}

@@ -1,0 +1,166 @@
+package manual_test
+
+import (
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const root = "../../.."
+
+// pages are the texts of all Markdown files at the root, in doc/ and beside the rigs of test/, by
+// their paths from the root.
+func pages(t *testing.T) map[string]string {
+	t.Helper()
+	all := map[string]string{}
+	for _, pattern := range []string{"*.md", "doc/*.md", "doc/*/*.md", "doc/dev/*/*.md", "test/*.md", "test/*/*.md", "test/*/*/*.md"} {
+		paths, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			name, _ := filepath.Rel(root, path)
+			all[filepath.ToSlash(name)] = string(text)
+		}
+	}
+	if all["README.md"] == "" || all["doc/dev/design.md"] == "" {
+		t.Fatalf("README.md or doc/dev/design.md is missing among %d pages", len(all))
+	}
+	return all
+}
+
+var fenced = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+
+// blocks returns the fenced blocks of a page in a language.
+func blocks(page, language string) (all []string) {
+	for _, m := range fenced.FindAllStringSubmatch(page, -1) {
+		if m[1] == language {
+			all = append(all, m[2])
+		}
+	}
+	return all
+}
+
+// sources returns the Go files here, which the tests compile and run.
+func sources(t *testing.T) map[string]string {
+	t.Helper()
+	all := map[string]string{}
+	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || filepath.Ext(path) != ".go" {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		all[path] = string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// A block is whole lines of one file, from the left margin or out of a function;
+// one with a package clause is a whole file.
+func TestEveryGoBlockIsCompiledAndRun(t *testing.T) {
+	files := sources(t)
+	find := func(block string) bool {
+		for _, text := range files {
+			if strings.HasPrefix(block, "package ") || strings.Contains(block, "\npackage ") {
+				if text == block {
+					return true
+				}
+			} else if strings.Contains("\n"+text, "\n"+block) || strings.Contains("\n"+text, "\n"+indent(block)) {
+				return true
+			}
+		}
+		return false
+	}
+	found := 0
+	for name, page := range pages(t) {
+		for _, block := range blocks(page, "go") {
+			found++
+			if !find(block) {
+				t.Errorf("no file in test/repo/manual has this block of %s:\n%s", name, block)
+			}
+		}
+	}
+	if found < 6 {
+		t.Errorf("%d Go blocks were found; were the pages read correctly?", found)
+	}
+}
+
+func indent(block string) string {
+	return regexp.MustCompile(`(?m)^(.)`).ReplaceAllString(block, "\t$1")
+}
+
+// These pages show the real output of each command, except for times and for names that may vary. A
+// line "…" stands for any lines.
+func TestCommandsPrintWhatThePagesShow(t *testing.T) {
+	const prompt = "$ go run "
+	ran := 0
+	all := pages(t)
+	for _, block := range blocks(all["README.md"]+all["doc/middleware.md"], "text") {
+		command, want, _ := strings.Cut(block, "\n")
+		path, ok := strings.CutPrefix(command, prompt)
+		if !ok {
+			t.Errorf("a text block does not begin with a command: %q", command)
+			continue
+		}
+		ran++
+		var out string
+		for range 3 { // a machine that stalls for a second changes the story
+			if out = goRun(t, path); shows(plain(out), plain(want)) {
+				break
+			}
+		}
+		if !shows(plain(out), plain(want)) {
+			t.Errorf("%s prints\n%s\nthe page shows\n%s", command, out, want)
+		}
+	}
+	if ran == 0 {
+		t.Error("no command was run")
+	}
+}
+
+func goRun(t *testing.T, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"run"}, args...)...)
+	cmd.Dir = root
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("go run %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+	return string(out)
+}
+
+func plain(out string) string {
+	out = regexp.MustCompile(` +\d+\.\d ms  `).ReplaceAllString(out, ": ") // of a span
+	return regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
+}
+
+// shows says whether want is out, where a line "…" of want may be any lines.
+func shows(out, want string) bool {
+	pattern := "\n" + regexp.QuoteMeta(want)
+	pattern = strings.ReplaceAll(pattern, "\n…\n", "\n(?:.*\n)*?")
+	return regexp.MustCompile("^" + pattern + "$").MatchString("\n" + out)
+}
+
+func TestOmittedLinesMayBeAny(t *testing.T) {
+	const out = "a\nb\nc\nd\n"
+	for want, ok := range map[string]bool{
+		out: true, "a\n…\nd\n": true, "…\nc\nd\n": true, "a\nb\nc\nd\n…\n": true, "…\n": true,
+		"a\n…\nc\n": false, "b\n…\n": false, "a\n…\nx\nd\n": false, "": false,
+	} {
+		if shows(out, want) != ok {
+			t.Errorf("%q shows %q: %v", want, out, !ok)
+		}
+	}
+}

@@ -1,0 +1,227 @@
+package monitoring
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/mutex"
+)
+
+const (
+	rulesFile     = "../../../telemetry/deploy/alerts.yaml"
+	dashboardFile = "../../../telemetry/deploy/dashboard.json"
+)
+
+// situation has all the alerts that fire in it.
+type situation struct {
+	name   string
+	alerts []string
+	happen func(*program)
+}
+
+// situations are those of a program that runs a job each minute.
+var situations = []situation{
+	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
+		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
+		p.work.Go(func() { p.job(p.Mutex("leader"), time.Hour) })
+		p.job(p.Mutex("leader"), time.Hour)
+	}},
+	{"a node restarts", nil, func(p *program) { p.outage(2*time.Minute, p.nodes[0]) }},
+	{"a node stays down", []string{"DistmutexNodeAside"}, func(p *program) { p.outage(time.Hour, p.nodes[0]) }},
+	{"the store is away for most of a term", []string{"DistmutexLockNearlyLost"}, func(p *program) {
+		outageUnderLock(p, 6*time.Second)
+	}},
+	{"the store is away for longer than a term", []string{"DistmutexLockLost"}, func(p *program) {
+		outageUnderLock(p, 15*time.Second)
+	}},
+	{"the store stays away", []string{"DistmutexNodeAside", "DistmutexStoreFails", "DistmutexStoreUnavailable"}, func(p *program) { p.outage(time.Hour, p.nodes...) }},
+	{"a job hangs", []string{"DistmutexHolderHangs"}, func(p *program) {
+		p.job(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
+	}},
+	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.job(p.Mutex("usual"), time.Hour) }},
+}
+
+// nightlySituations are those of a program that has taken no lock before, so its series begin with the trouble.
+var nightlySituations = []situation{
+	{"a nightly job runs", nil, func(p *program) { p.job(p.Mutex("job"), time.Minute) }},
+	{"a nightly job nearly loses its lock", []string{"DistmutexLockNearlyLost"}, func(p *program) {
+		outageUnderLock(p, 6*time.Second)
+	}},
+	{"a nightly job gets no lock", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) {
+		p.work.Go(func() { p.outage(time.Hour, p.nodes...) })
+		p.sleep(time.Second)
+		p.job(p.Mutex("job"), time.Minute)
+	}},
+	{"a nightly job gets its lock at the second attempt", nil, func(p *program) {
+		p.work.Go(func() { p.outage(time.Minute, p.nodes...) })
+		p.sleep(time.Second)
+		p.job(p.Mutex("job"), time.Minute)
+		p.sleep(2 * time.Minute)
+		p.job(p.Mutex("job"), time.Minute)
+	}},
+}
+
+// outageUnderLock begins the outage a second after the grant.
+func outageUnderLock(p *program, d time.Duration) {
+	p.work.Go(func() { p.job(p.Mutex("job"), 30*time.Second) })
+	p.sleep(time.Second)
+	p.outage(d, p.nodes...)
+}
+
+// someOfEverything gives each metric and label a value.
+func someOfEverything(p *program) {
+	p.outage(2*time.Minute, p.nodes...)
+	p.every(time.Minute, func() { p.request("job", time.Second) })
+	p.job(p.Mutex("job"), time.Hour)
+}
+
+func TestEachNameIsExported(t *testing.T) {
+	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
+	var exported []string
+	for _, s := range record(t, true, someOfEverything) {
+		exported = append(exported, name.FindAllString(s.Series, -1)...)
+	}
+	for _, file := range []string{rulesFile, dashboardFile} {
+		used := name.FindAllString(read(t, file), -1)
+		if len(used) == 0 {
+			t.Errorf("%s names no metric", file)
+		}
+		for _, n := range used {
+			if !slices.Contains(exported, n) {
+				t.Errorf("%s names %s, which is not exported", file, n)
+			}
+		}
+	}
+}
+
+func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
+	promtool := findPromtool(t)
+	var fired []string
+	for i, s := range slices.Concat(situations, nightlySituations) {
+		fired = append(fired, s.alerts...)
+		t.Run(s.name, func(t *testing.T) {
+			evaluate(t, promtool, record(t, i < len(situations), s.happen), onlyFired(s.alerts))
+		})
+	}
+	for _, i := range incidents {
+		fired = append(fired, i.alerts...)
+	}
+	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1) {
+		if !slices.Contains(fired, rule[1]) {
+			t.Errorf("no situation fires %s", rule[1])
+		}
+	}
+}
+
+// onlyFired wants that these alerts have fired at some time, and no others.
+func onlyFired(alerts []string) query {
+	ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
+	for _, alert := range alerts {
+		ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
+	}
+	return ever
+}
+
+// curves returns the queries of the dashboard, by "title/legend".
+func curves(t *testing.T) map[string]string {
+	var dashboard struct {
+		Panels []struct {
+			Title   string
+			Targets []struct{ Expr, LegendFormat string }
+		}
+	}
+	must(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
+	variables := strings.NewReplacer("$job", ".*", "$__rate_interval", "4m")
+	all := map[string]string{}
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			all[panel.Title+"/"+target.LegendFormat] = variables.Replace(target.Expr)
+		}
+	}
+	return all
+}
+
+// highest wants that the largest value of expr passes a comparison, which NaN never does.
+func highest(expr, comparison string) query {
+	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{"{}", 1}}}
+}
+
+func TestEachQueryOfTheDashboardHasData(t *testing.T) {
+	promtool := findPromtool(t)
+	var all []query
+	for _, expr := range curves(t) {
+		all = append(all, highest(expr, ">= 0"))
+	}
+	if len(all) == 0 {
+		t.Fatal("the dashboard has no query")
+	}
+	evaluate(t, promtool, record(t, true, someOfEverything), all...)
+}
+
+// query is an expression, and its result. The default time is the last scrape.
+type query struct {
+	Expr string   `json:"expr"`
+	At   string   `json:"eval_time"`
+	Want []sample `json:"exp_samples"`
+}
+
+type sample struct {
+	Labels string `json:"labels"`
+	Value  int    `json:"value"`
+}
+
+// evaluate lets promtool test rules apply the rules to the input, and check the queries.
+func evaluate(t *testing.T, promtool string, input []series, queries ...query) {
+	t.Helper()
+	for i := range queries {
+		queries[i].At = cmp.Or(queries[i].At, fmt.Sprint(scrapes-1, "m"))
+	}
+	rules, err := filepath.Abs(rulesFile)
+	must(t, err)
+	test, err := json.Marshal(map[string]any{ // JSON is YAML
+		"rule_files": []string{rules},
+		"tests":      []map[string]any{{"interval": "1m", "input_series": input, "promql_expr_test": queries}},
+	})
+	must(t, err)
+	file := filepath.Join(t.TempDir(), "test.yaml")
+	must(t, os.WriteFile(file, test, 0o600))
+	if out, err := exec.Command(promtool, "test", "rules", file).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// findPromtool returns the program that scripts/servers-heavy.sh has fetched, or the one on PATH.
+func findPromtool(t *testing.T) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("not checked with -short: rules and queries in promtool")
+	}
+	cache, _ := os.UserCacheDir()
+	for _, program := range []string{filepath.Join(cache, "distmutex", "servers-1", "promtool", "promtool"), "promtool"} {
+		if path, err := exec.LookPath(program); err == nil {
+			return path
+		}
+	}
+	missing := t.Skipf
+	if os.Getenv("DISTMUTEX_REQUIRE_SERVERS") != "" {
+		missing = t.Fatalf
+	}
+	missing("not checked: promtool was not found; run scripts/servers-heavy.sh")
+	return ""
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	return string(text)
+}

@@ -1,0 +1,141 @@
+//go:build unix
+
+package command
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"testing"
+)
+
+// front gives the servers of a site TLS, with certificates that a test can change while they run.
+// It demands a client certificate.
+type front struct {
+	t    *testing.T
+	site *site
+
+	mu     sync.Mutex
+	config *tls.Config
+	open   []net.Conn
+}
+
+// present makes new connections use the certificate of own, and admits the clients of these authorities.
+func (f *front) present(own certificates, clients ...certificates) {
+	pair, err := tls.LoadX509KeyPair(own.cert, own.key)
+	must(f.t, err)
+	config := &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool()}
+	for _, c := range clients {
+		config.ClientCAs.AppendCertsFromPEM([]byte(content(f.t, c.ca)))
+	}
+	if f.site.etcd != nil {
+		config.NextProtos = []string{"h2"}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.config = config
+}
+
+func (f *front) closeConnections() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, c := range f.open {
+		c.Close()
+	}
+	f.open = nil
+}
+
+// before returns the address of a new front for the server at addr.
+func (f *front) before(addr string) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(f.t, err)
+	f.t.Cleanup(func() {
+		l.Close()
+		f.closeConnections()
+	})
+	go func() {
+		for {
+			client, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go f.serve(client, addr)
+		}
+	}()
+	return l.Addr().String()
+}
+
+func (f *front) serve(raw net.Conn, addr string) {
+	defer raw.Close()
+	server, err := net.Dial("tcp", addr)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+	f.mu.Lock()
+	client := tls.Server(raw, f.config)
+	f.open = append(f.open, raw)
+	f.mu.Unlock()
+	switch f.site.name {
+	case "PostgreSQL": // the client asks for TLS in eight bytes
+		if _, err = io.ReadFull(raw, make([]byte, 8)); err == nil {
+			_, err = raw.Write([]byte("S"))
+		}
+	case "MySQL":
+		err = relayMySQLLogin(raw, client, server)
+	case "Kubernetes":
+		config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}
+		config.RootCAs.AppendCertsFromPEM(f.site.kube.Config.CAData)
+		server = tls.Client(server, config)
+	}
+	if err == nil {
+		go func() {
+			_, _ = io.Copy(server, client)
+			server.Close()
+		}()
+		_, _ = io.Copy(client, server)
+	}
+}
+
+// relayMySQLLogin offers TLS in the greeting of a server that has none. The client's request for it
+// is one more packet, so the sides number the rest of the login differently.
+func relayMySQLLogin(raw, client, server net.Conn) error {
+	const ssl = 0x08 // in the second byte of the capabilities
+	relay := func(to io.Writer, from io.Reader, change func(packet []byte)) error {
+		packet := make([]byte, 4)
+		if _, err := io.ReadFull(from, packet); err != nil {
+			return err
+		}
+		packet = append(packet, make([]byte, int(packet[0])|int(packet[1])<<8)...)
+		if _, err := io.ReadFull(from, packet[4:]); err != nil || len(packet) < 6 {
+			return errors.Join(err, io.ErrUnexpectedEOF)
+		}
+		change(packet)
+		_, err := to.Write(packet)
+		return err
+	}
+	greeting := func(p []byte) {
+		end := 5 // of the server's version, which an ID, 8 bytes of a nonce and a filler follow
+		for p[end] != 0 {
+			end++
+		}
+		p[end+1+4+8+1+1] |= ssl
+	}
+	return errors.Join(
+		relay(raw, server, greeting),
+		relay(io.Discard, raw, func([]byte) {}),
+		relay(server, client, func(p []byte) { p[3], p[5] = p[3]-1, p[5]&^ssl }),
+		relay(client, server, func(p []byte) { p[3]++ }), // OK, since the user has the default plugin
+	)
+}
+
+func content(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	return string(text)
+}

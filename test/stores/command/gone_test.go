@@ -1,0 +1,39 @@
+//go:build unix
+
+package command
+
+import (
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/receipt"
+)
+
+func init() {
+	situations = append(situations, &situation{"a lease is gone at its release", 0, testGoneAtRelease})
+}
+
+// Another process removes the lease, takes the key and leaves. Only the holder's release can notice.
+func testGoneAtRelease(t *testing.T, s *site) {
+	holder, other := s.connect(t, client{}), s.connect(t, client{})
+	acquire := func(b backend.Backend, owner string) (held backend.Lease) {
+		held, err := b.Acquire(t.Context(), backend.Lease{Key: "gone", Owner: owner, TTL: min(longTerm, backend.MaxTTLOf(b)), Start: time.Now()})
+		must(t, err)
+		return held
+	}
+	foundGone := func(b backend.Backend, held backend.Lease) bool {
+		r := receipt.New(t.Context())
+		must(t, b.Release(r, held))
+		return r.Gone()
+	}
+	held := acquire(holder, "first")
+	must(t, other.Release(t.Context(), held))
+	if foundGone(other, acquire(other, "second")) {
+		t.Error("the second lease is gone, want it released")
+	}
+	must(t, backend.Close(t.Context(), other)) // a quorum waits for its slow nodes
+	if !foundGone(holder, held) {
+		t.Error("the first lease is released, want it gone")
+	}
+}

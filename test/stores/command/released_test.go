@@ -1,0 +1,174 @@
+//go:build unix
+
+package command
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// firstWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its waiters
+// queue in the lock's own record.
+const firstWithAllStores = "dd2b8bc"
+
+// firstWithQueueRecord is the first released commit whose waiters on cas have a record of their own.
+const firstWithQueueRecord = "8b9103b"
+
+func init() {
+	situations = append(situations, &situation{"beside released clients", 0, testBesideReleased})
+}
+
+func releasedCheckout(t *testing.T) string {
+	t.Helper()
+	dir, err := unpackReleased()
+	if err != nil {
+		t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
+	}
+	return strings.TrimSpace(string(dir))
+}
+
+var unpackReleased = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstWithAllStores).Output)
+
+// buildReleased uses the race detector if this test does, so that dependencies are compiled once.
+var buildReleased = sync.OnceValues(func() (string, error) {
+	dir, _ := unpackReleased()
+	path := filepath.Join(buildDir, "released-dmutex")
+	build := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", path)
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		build.Args = append(build.Args, "-race")
+	}
+	build.Dir = filepath.Join(strings.TrimSpace(string(dir)), "cmd/dmutex")
+	build.Env = append(os.Environ(), "GOWORK=") // the checkout's own go.work names its other modules
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("building the released dmutex: %w\n%s", err, out)
+	}
+	return path, nil
+})
+
+// released returns a function that starts the released dmutex on h.
+func (h host) released() func(args ...string) *process {
+	releasedCheckout(h.t)
+	program, err := buildReleased()
+	must(h.t, err)
+	h.program = program
+	return h.start
+}
+
+// The released dmutex and today's exclude each other, see each other, and both get their turns.
+func testBesideReleased(t *testing.T, s *site) {
+	h := newHost(t, s.url, s.env...)
+	versions := []func(...string) *process{h.released(), h.start}
+	// prints waits until a command succeeds with this text. A loaded server may be late once.
+	prints := func(start func(...string) *process, text string, args ...string) (out string) {
+		t.Helper()
+		await(t, fmt.Sprintf("%q from dmutex %q", text, args), func() bool {
+			p := start(args...)
+			code := p.code()
+			out = p.stdout.String()
+			return code == 0 && strings.Contains(out, text)
+		})
+		return out
+	}
+	for i, holderVersion := range versions {
+		key, other := fmt.Sprint("mixed", i), versions[1-i]
+		run := func(start func(...string) *process, script string) *process {
+			return start("run", "--ttl", "30s", key, "--", "sh", "-ec", `mkdir inside; echo $DMUTEX_TOKEN >>`+key+"; "+script+"; rmdir inside")
+		}
+		all := []*process{run(holderVersion, "until [ -e go-"+key+" ]; do sleep 0.1; done")}
+		await(t, "first job", func() bool {
+			if all[0].hasEnded() {
+				t.Fatalf("the holder has ended; it said %q", &all[0].stderr)
+			}
+			return len(h.lines(key)) > 0
+		})
+		await(t, "refusal", func() bool {
+			code := other("run", "-n", key, "--", "true").code()
+			if code == 0 {
+				t.Fatal("both versions have the lock")
+			}
+			return code == 75
+		})
+		for _, start := range slices.Concat(versions, versions) {
+			all = append(all, run(start, "sleep 0.05"))
+		}
+		prints(h.start, "while 4 wait", "status", key)
+		for _, start := range versions {
+			prints(start, "held", "status", key)
+			if out := prints(start, key, "list"); strings.Contains(out, "distmutex-line") {
+				t.Errorf("the list has a queue record:\n%s", out)
+			}
+		}
+		h.write("go-"+key, "")
+		for _, p := range all {
+			if code := p.code(); code != 0 {
+				t.Errorf("%q: exit code %d; it said %q", p.Args, code, &p.stderr)
+			}
+		}
+		var tokens []int64
+		for _, line := range h.lines(key) {
+			token, err := strconv.ParseInt(line, 10, 64)
+			must(t, err)
+			tokens = append(tokens, token)
+		}
+		if !slices.IsSorted(tokens) || len(slices.Compact(tokens)) != len(all) {
+			t.Errorf("%d jobs had the tokens %v", len(all), h.lines(key))
+		}
+	}
+}
+
+// A sweep takes only records that are many minutes old. So the released package cas runs beside
+// today's in virtual time, in the test of testdata/mixed.
+func TestReleasedCasInVirtualTime(t *testing.T) {
+	long(t)
+	t.Parallel()
+	t.Run(firstWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
+	t.Run(firstWithQueueRecord, func(t *testing.T) {
+		dir, err := exec.Command("../../../scripts/released.sh", firstWithQueueRecord).Output()
+		if err != nil {
+			t.Skipf("not checked: the released version, which needs the whole git history (%v)", err)
+		}
+		testReleasedCas(t, strings.TrimSpace(string(dir)))
+	})
+}
+
+func testReleasedCas(t *testing.T, checkout string) {
+	sources, err := filepath.Glob(filepath.Join(checkout, "backend/cas/*.go"))
+	must(t, err)
+	root, err := filepath.Abs("../../..")
+	must(t, err)
+	files := map[string]string{root + "/internal/mixed/mixed_test.go": root + "/test/stores/command/testdata/mixed/mixed_test.go"}
+	for _, source := range sources {
+		files[root+"/internal/releasedcas/"+filepath.Base(source)] = source
+	}
+	// The released package may import helpers that have moved since.
+	helpers, err := filepath.Glob(filepath.Join(checkout, "internal/*/*.go"))
+	must(t, err)
+	for _, source := range helpers {
+		path := root + strings.TrimPrefix(source, checkout)
+		if _, err := os.Stat(filepath.Dir(path)); err != nil {
+			files[path] = source
+		}
+	}
+	dir := t.TempDir()
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": files})
+	must(t, err)
+	must(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
+	for _, args := range [][]string{
+		{"go", "test", "-C", root, "-c", "-vet=off", "-overlay", dir + "/overlay.json", "-o", dir + "/mixed", "./internal/mixed"},
+		{dir + "/mixed", "-test.v"},
+	} {
+		out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
+		if t.Logf("%s", out); err != nil {
+			t.Fatalf("%q: %v", args, err)
+		}
+	}
+}

@@ -1,0 +1,151 @@
+//go:build unix
+
+package command
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/s3"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/test/internal/s3test"
+)
+
+var onS3 = []string{"S3"}
+
+var s3Cells = []cell{
+	{credentialsChange, onS3, "a token expires early", testS3TokenExpires},
+	{endlessConflicts, onS3, "412", testS3EndlessConflicts},
+	{ownSettings, onS3, "an encryption header", testS3Encryption},
+	{ownSettings, onS3, "a checksum", testS3Checksum},
+	{ownSettings, onS3, "ETags without quotes", testS3BareETags},
+}
+
+func s3Site(t *testing.T) *site {
+	server := s3test.MinIO(t)
+	return &site{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, connections: -1, open: func(t *testing.T, c client) backend.Backend {
+		transport := &http.Transport{DialContext: c.wire.DialContext, MaxIdleConnsPerHost: 10} // as the SDK's default
+		t.Cleanup(transport.CloseIdleConnections)
+		return openS3(t, &s3.Options{Timeout: c.timeout}, server.Client(t, func(o *awss3.Options) {
+			// The pool is the program's, and net/http may dial for a request that then gets another
+			// connection. What the backend limits is the number of connections in use.
+			var inUse atomic.Int64
+			var tooMany sync.Once
+			o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+				defer inUse.Add(-1)
+				if inUse.Add(1) > 256 {
+					tooMany.Do(func() { t.Error("more than 256 requests are in flight") })
+				}
+				return transport.RoundTrip(r)
+			})}
+			if c.wrongPassword {
+				o.Credentials = s3test.Credentials(s3test.AccessKey, secret, "")
+			}
+		}))
+	}}
+}
+
+func openS3(t *testing.T, o *s3.Options, client *awss3.Client) backend.Backend {
+	t.Helper()
+	b, err := s3.New(client, s3test.Bucket, o)
+	must(t, err)
+	closeAtEnd(t, b)
+	return b
+}
+
+// strictS3 returns a client of a server that is stricter than MinIO: it refuses a request if refuse
+// returns a status and a code.
+func (s *site) strictS3(t *testing.T, refuse func(*http.Request) (int, string), change ...func(*awss3.Options)) *awss3.Client {
+	return s.s3.Client(t, append(change, func(o *awss3.Options) {
+		next := o.HTTPClient
+		o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+			if status, code := refuse(r); status != 0 {
+				return replyTo(r, status, "application/xml", "<Error><Code>"+code+"</Code></Error>")
+			}
+			return next.Do(r)
+		})}
+	})...)
+}
+
+func cycle(t *testing.T, b backend.Backend, key string) error {
+	return session(t, b, mutex.Options{}).Mutex(key).Do(t.Context(), func(context.Context) error { return nil })
+}
+
+// By the client's clock the token is valid for another hour. The first attempts to replace it fail.
+func testS3TokenExpires(t *testing.T, s *site) {
+	var expired atomic.Bool
+	var fetches atomic.Int64
+	role := aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+		if expired.Load() && fetches.Add(1) < 4 {
+			return aws.Credentials{}, errors.New("no token now")
+		}
+		expired.Store(false)
+		return aws.Credentials{AccessKeyID: s3test.AccessKey, SecretAccessKey: s3test.SecretKey, CanExpire: true, Expires: time.Now().Add(time.Hour)}, nil
+	}))
+	standby := openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(*http.Request) (int, string) {
+		if expired.Load() {
+			return http.StatusBadRequest, "ExpiredToken"
+		}
+		return 0, ""
+	}, func(o *awss3.Options) { o.Credentials = role }))
+	leadsAfter(t, s.connect(t, client{}), standby, "token-expires", func(ended func() bool) {
+		expired.Store(true)
+		await(t, "new token", func() bool { return !expired.Load() || ended() })
+	})
+}
+
+func testS3EndlessConflicts(t *testing.T, s *site) {
+	var writes atomic.Int64
+	conflictsEnd(t, openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/conflicts.") {
+			writes.Add(1)
+			return http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		return 0, ""
+	})), "conflicts", &writes)
+}
+
+func testS3Encryption(t *testing.T, s *site) {
+	const header = "X-Amz-Server-Side-Encryption"
+	conn := s.strictS3(t, func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPut && (r.Header.Get(header) != "aws:kms" || r.Header.Get(header+"-Aws-Kms-Key-Id") != s3test.KMSKey) {
+			return http.StatusForbidden, "AccessDenied"
+		}
+		return 0, ""
+	})
+	o := &s3.Options{Timeout: patience, Prefix: "encrypted"}
+	if err := cycle(t, openS3(t, o, conn), "a"); err == nil || !strings.Contains(err.Error(), "Options.Encryption") {
+		t.Errorf("got %v, want an error that names the option", err)
+	}
+	o.Encryption, o.KMSKeyID = "aws:kms", s3test.KMSKey
+	getsByPolling(t, openS3(t, o, conn), openS3(t, o, conn), "a")
+}
+
+func testS3Checksum(t *testing.T, s *site) {
+	must(t, cycle(t, openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(r *http.Request) (int, string) {
+		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" { // MinIO checks its value
+			return http.StatusBadRequest, "InvalidRequest"
+		}
+		return 0, ""
+	})), "checksum"))
+}
+
+func testS3BareETags(t *testing.T, s *site) {
+	conn := s.strictS3(t, func(r *http.Request) (int, string) {
+		if strings.HasPrefix(r.Header.Get("If-Match"), `"`) {
+			return http.StatusPreconditionFailed, "PreconditionFailed"
+		}
+		return 0, ""
+	})
+	getsByPolling(t, openS3(t, &s3.Options{Timeout: patience}, conn), openS3(t, &s3.Options{Timeout: patience}, conn), "bare-etags")
+}

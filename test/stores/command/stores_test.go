@@ -1,0 +1,62 @@
+//go:build unix
+
+package command
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/test/internal/etcdtest"
+	"github.com/distmutex/distmutex/test/internal/kubetest"
+	"github.com/distmutex/distmutex/test/internal/s3test"
+	"github.com/distmutex/distmutex/test/internal/sqltest"
+)
+
+// stores start their servers, and return the URL and the variables with which dmutex reaches them.
+var stores = []struct {
+	name  string
+	start func(*testing.T) (url string, env []string)
+}{
+	{"Redis", func(t *testing.T) (string, []string) { return strings.Join(startRedis(t, 1), " "), nil }},
+	{"Quorum", func(t *testing.T) (string, []string) { return strings.Join(startRedis(t, 3), " "), nil }},
+	{"PostgreSQL", func(t *testing.T) (string, []string) {
+		long(t)
+		return "postgres://postgres@" + sqltest.PostgreSQL(t).Addr + "/postgres", nil
+	}},
+	{"MySQL", func(t *testing.T) (string, []string) {
+		long(t)
+		return "mysql://root@" + sqltest.MySQL(t).Addr + "/app", nil
+	}},
+	{"SQLite", func(t *testing.T) (string, []string) { return "sqlite:" + filepath.Join(t.TempDir(), "locks.db"), nil }},
+	{"Kubernetes", func(t *testing.T) (string, []string) {
+		c := kubetest.Start(t)
+		t.Run("credentials", func(t *testing.T) { testKubernetesCredentials(t, c) }) // a cluster takes long to start
+		t.Run("cronjob.yaml", func(t *testing.T) { testShippedCronJob(t, c) })
+		return c.URL, c.Env
+	}},
+	{"etcd", func(t *testing.T) (string, []string) {
+		return "etcd://" + strings.Join(etcdtest.Start(t, etcdtest.Options{Members: 3}).Endpoints(), ","), nil
+	}},
+	{"S3", func(t *testing.T) (string, []string) {
+		s := s3test.MinIO(t)
+		return "s3://" + s3test.Bucket + "/team/locks", s.Env()
+	}},
+}
+
+// startRedis starts n servers of the newest Redis that is here, and returns their URLs.
+func startRedis(t testing.TB, n int, args ...string) (urls []string) {
+	long(t)
+	flavour := redistest.Flavours()[0]
+	for _, f := range redistest.Flavours() {
+		if f == redistest.Redis8 {
+			flavour = f
+		}
+	}
+	redistest.NeedsReal(t, flavour)
+	for _, s := range redistest.Start(t, flavour, n, args...) {
+		urls = append(urls, "redis://"+s.Addr)
+	}
+	return urls
+}

@@ -1,0 +1,148 @@
+package sql_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// programs is the folder of the cookbook's programs. TestMain removes it.
+var programs string
+
+// buildPrograms builds the programs as they are, except for the function that opens the backend.
+var buildPrograms = sync.OnceValue(func() (err error) {
+	if programs, err = os.MkdirTemp("", "distmutex-cookbook-"); err != nil {
+		return err
+	}
+	overlay := filepath.Join(programs, "overlay.json")
+	text, _ := json.Marshal(map[string]map[string]string{"Replace": {"../../../examples/internal/hosts/open.go": "testdata/open.go"}})
+	if err := os.WriteFile(overlay, text, 0o600); err != nil {
+		return err
+	}
+	args := []string{"build", "-overlay", overlay, "-ldflags=-s -w", "-o", programs}
+	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		args = append(args, "-race") // or SQLite would be compiled a second time
+	}
+	for _, name := range []string{"cron", "leader", "pool"} {
+		args = append(args, "github.com/distmutex/distmutex/examples/"+name)
+	}
+	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w\n%s", err, out)
+	}
+	return nil
+})
+
+// line is what a process has printed.
+type line struct {
+	pid  int
+	text string
+}
+
+// Three processes run each program, and the first one that works is killed.
+func testCookbook(t *testing.T, d *database) {
+	must(t, buildPrograms())
+	t.Run("cron", func(t *testing.T) {
+		t.Parallel()
+		done := map[string]bool{}
+		d.outliveAKill(t, "cron", func(l line, _ bool) bool {
+			// A process that is late by more than MinHold, half a second, may do the job again.
+			now := time.Now()
+			inMinHold := strings.HasSuffix(l.text, now.Format(time.TimeOnly)) && now.Nanosecond() < int(450*time.Millisecond)
+			if done[l.text] && inMinHold {
+				t.Errorf("a second process %s", l.text)
+			}
+			done[l.text] = true
+			return len(done) > 4
+		})
+	})
+	t.Run("leader", func(t *testing.T) {
+		t.Parallel()
+		var last line
+		var token int64
+		successors := 0
+		d.outliveAKill(t, "leader", func(l line, killed bool) bool {
+			var next int64
+			if _, err := fmt.Sscanf(l.text, "leads with token %d", &next); err != nil {
+				return false
+			}
+			if next < token || next == token && l.pid != last.pid {
+				t.Errorf("%+v after %+v", l, last)
+			}
+			if last, token = l, next; !killed {
+				successors++
+			}
+			return successors == 3
+		})
+	})
+	t.Run("pool", func(t *testing.T) {
+		t.Parallel()
+		calls, full := 0, 0
+		d.outliveAKill(t, "pool", func(l line, killed bool) bool {
+			if !killed {
+				calls += strings.Count(l.text, "begins") - strings.Count(l.text, "ends")
+			}
+			if calls == 2 { // so the slot of the killed process is in use again
+				full++
+			}
+			return full == 3
+		})
+	})
+}
+
+var printed = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
+
+// outliveAKill passes the output of a program's processes to enough, until that returns true.
+// killed says that a line is of the process that was killed.
+func (d *database) outliveAKill(t *testing.T, program string, enough func(l line, killed bool) bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	defer cancel()
+	out, in, err := os.Pipe()
+	must(t, err)
+	defer out.Close()
+	processes := map[int]*exec.Cmd{}
+	for range 3 {
+		cmd := exec.CommandContext(ctx, filepath.Join(programs, program), "-redis", d.driver+" "+d.dsn)
+		cmd.Stdout, cmd.Stderr = in, t.Output()
+		must(t, cmd.Start())
+		processes[cmd.Process.Pid] = cmd
+	}
+	in.Close()
+
+	victim, finished := 0, false
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		m := printed.FindStringSubmatch(lines.Text())
+		if m == nil || finished {
+			continue
+		}
+		pid, _ := strconv.Atoi(m[1])
+		if victim == 0 {
+			victim = pid
+			must(t, processes[victim].Process.Kill())
+		}
+		if finished = enough(line{pid, m[2]}, pid == victim); finished {
+			for _, cmd := range processes {
+				_ = cmd.Process.Signal(os.Interrupt)
+			}
+		}
+	}
+	if !finished {
+		t.Errorf("the processes ended without taking over the work: %v", ctx.Err())
+	}
+	for pid, cmd := range processes {
+		if err := cmd.Wait(); err != nil && pid != victim {
+			t.Errorf("a surviving process: %v", err)
+		}
+	}
+}
