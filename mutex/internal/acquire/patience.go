@@ -74,8 +74,14 @@ func (p *patience) hasDeadline() bool {
 	return ok
 }
 
-// outages returns the two outages that concern the caller.
-func (p *patience) outages() [2]*Outage { return [2]*Outage{&p.client.outage, p.keyOutage} }
+// outages returns the outages that use up the caller's patience. An outage of known length, such as the
+// quarantine of one shard, counts only for the key: the backend answers, and other keys have their own ends.
+func (p *patience) outages() []*Outage {
+	if backend.UnavailableFor(p.unavailable) > 0 {
+		return []*Outage{p.keyOutage}
+	}
+	return []*Outage{p.keyOutage, &p.client.outage}
+}
 
 // left returns how much longer the caller may wait for a backend that is unavailable now.
 func (p *patience) left(now time.Duration) time.Duration {
@@ -102,9 +108,8 @@ func (p *patience) watchCall(ctx *lazy.Context) *time.Timer {
 
 // answered notes that the backend has granted or refused an Acquire.
 func (p *patience) answered() {
-	for _, o := range p.outages() {
-		o.end()
-	}
+	p.keyOutage.end()
+	p.client.outage.end()
 	p.sent = true
 	p.unavailable = nil
 	if p.onAttempt != nil {
@@ -179,6 +184,10 @@ func (p *patience) timeOutError(err error) error {
 func (p *patience) pauseForServer(ctx context.Context, seed string, now, left time.Duration) bool {
 	longest := pauseLimit(p.failures, now-p.calledAt, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
+	if lasts := backend.UnavailableFor(p.unavailable); lasts > 0 && p.waits == ForServer {
+		// All hosts of a job try when the outage ends. A later host could find the job done and the key free.
+		pause = min(pause, max(lasts, fail.ResendPause))
+	}
 	if !p.hasDeadline() {
 		pause = min(pause, left) // for a last attempt
 	}

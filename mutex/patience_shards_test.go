@@ -1,0 +1,66 @@
+package mutex_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+)
+
+// Each key is on a shard of its own. The second shard fails 40 s after the first, and for less than Patience.
+func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
+	type outage struct {
+		lasts time.Duration
+		known bool
+	}
+	for name, shards := range map[string][2]outage{
+		"two quarantines":         {{44 * time.Second, true}, {32 * time.Second, true}},
+		"a failure, a quarantine": {{time.Hour, false}, {32 * time.Second, true}},
+		"a quarantine, a failure": {{44 * time.Second, true}, {32 * time.Second, false}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				const gap = 40 * time.Second
+				began, n := time.Now(), newNetwork()
+				n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+					o, end := shards[0], began.Add(shards[0].lasts)
+					if l.Key == "second" {
+						o, end = shards[1], began.Add(gap+shards[1].lasts)
+					}
+					switch left := time.Until(end); {
+					case left <= 0:
+						return n.Inner.Acquire(ctx, l)
+					case o.known:
+						return backend.Lease{}, unavailable(backend.Error{Unsent: true, For: left})
+					}
+					return backend.Lease{}, unavailable(backend.Error{Unsent: true})
+				})
+				s := newSession(t, n, nil)
+				var first sync.WaitGroup
+				first.Go(func() { _ = s.Mutex("first").Do(t.Context(), doNothing) })
+				time.Sleep(gap)
+				wantNoErr(t, s.Mutex("second").Do(t.Context(), doNothing))
+				first.Wait()
+			})
+		})
+	}
+}
+
+func TestOutageWhoseEndKeepsMovingUsesUpPatience(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		soon := func() time.Time { return time.Now().Add(time.Second) }
+		m, began := newMutex(t, backend.Wrap(memory.New(nil), backendtest.RefuseUntil(soon)), nil), time.Now()
+		var all sync.WaitGroup
+		for range 10 {
+			all.Go(func() { wantErr(t, m.Lock(t.Context()), backend.ErrUnavailable) })
+		}
+		all.Wait()
+		if took := time.Since(began); took < 44*time.Second || took > 45*time.Second {
+			t.Errorf("the last caller failed after %v; want 45s", took)
+		}
+	})
+}
