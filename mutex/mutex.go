@@ -102,7 +102,7 @@ func (l *Leased) Lock(ctx context.Context) error {
 // has the lock. They then try again, up to four times and after random pauses of a few
 // round trips, until one of them has it.
 func (l *Leased) TryLock(ctx context.Context) error {
-	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing, kind: currentHold})
+	_, err := l.try(ctx, currentHold)
 	return err
 }
 
@@ -136,7 +136,7 @@ func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
 
 // TryHold is TryLock that returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
-	return handOut(l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForNothing}))
+	return handOut(l.try(ctx, handleHold))
 }
 
 // Current returns the hold that Lock or TryLock began, for its token and its

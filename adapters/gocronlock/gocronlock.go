@@ -25,11 +25,12 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/options"
 	"github.com/distmutex/distmutex/adapters/internal/watch"
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/scheduled"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -67,12 +68,12 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 	return &Locker[L]{l.s, options.Merge(l.options, o), l.faults}
 }
 
-// Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It does not wait
-// for an unavailable backend. After any error gocron skips this run.
+// Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It waits out a
+// quarantine as mutex.Leased.TryDo does, but no other outage. After any error gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.faults, m}
-	err := m.TryLock(ctx)
+	err := m.TryLock(scheduled.Mark(ctx))
 	watch.Attempt(reporter, err)
 	if err != nil {
 		var none L
@@ -104,8 +105,8 @@ type Elector struct {
 	m        *mutex.Leased
 	reporter *mutex.Reporter
 
-	mu   sync.Mutex
-	hold *mutex.Hold // nil if this host is not the leader
+	turn chan struct{} // has a value during IsLeader, and guards hold
+	hold *mutex.Hold   // nil if this host is not the leader
 }
 
 // NewElector returns an Elector whose leader holds m. To resign, close the session of m.
@@ -114,29 +115,24 @@ type Elector struct {
 // takes over. MaxHold is therefore unlimited, unless m or its session sets it. The session's MinHold
 // does not apply, so another host can lead as soon as this one has resigned.
 func NewElector(m *mutex.Leased) *Elector {
-	return &Elector{m: m.ForLeader(), reporter: m.Reporter()}
+	return &Elector{m: m.ForLeader(), reporter: m.Reporter(), turn: make(chan struct{}, 1)}
 }
 
 // releaseWait is how long a leader whose hold has ended waits for the lock. Its old lease is
 // released in the background, and until then no host can become the leader.
 const releaseWait = time.Second
 
-// IsLeader returns nil if this host is the leader, or has just become it.
+// IsLeader returns nil if this host is the leader, or has just become it. If no host leads, it waits
+// out a quarantine as [Locker.Lock] does.
 func (e *Elector) IsLeader(ctx context.Context) error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	acquire := e.m.TryHold
-	if e.hold != nil {
-		if e.hold.Err() == nil {
-			return nil
-		}
-		watch.Failure(e.reporter, e.hold.Unlock(ctx)) // Unlock lets this session lock the key again
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, releaseWait)
-		defer cancel()
-		e.hold, acquire = nil, e.m.Hold
+	if err := e.awaitTurn(ctx); err != nil {
+		return err
 	}
-	h, err := acquire(ctx)
+	defer func() { <-e.turn }()
+	if e.hold != nil && e.hold.Err() == nil {
+		return nil
+	}
+	h, err := e.campaign(ctx)
 	watch.Attempt(e.reporter, err)
 	if err != nil {
 		return err
@@ -147,4 +143,34 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 		_ = h.Unlock(context.Background()) // the next job may be hours away, and the session expects it sooner
 	})
 	return nil
+}
+
+// awaitTurn waits for the IsLeader of another job, which may be waiting out a quarantine.
+func (e *Elector) awaitTurn(ctx context.Context) error {
+	select {
+	case e.turn <- struct{}{}: // a leader stays one even if ctx has ended
+		return nil
+	default:
+	}
+	select {
+	case e.turn <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// campaign tries to become the leader. It first gives up a hold that has ended.
+func (e *Elector) campaign(ctx context.Context) (*mutex.Hold, error) {
+	if e.hold != nil {
+		watch.Failure(e.reporter, e.hold.Unlock(ctx)) // Unlock lets this session lock the key again
+		e.hold = nil
+		brief, cancel := context.WithTimeout(ctx, releaseWait)
+		defer cancel()
+		h, err := e.m.Hold(brief)
+		if quarantined := backend.UnavailableFor(err) > 0; !quarantined {
+			return h, err
+		}
+	}
+	return e.m.TryHold(scheduled.Mark(ctx))
 }

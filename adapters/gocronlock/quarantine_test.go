@@ -1,0 +1,159 @@
+package gocronlock_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/adapters/cronlock"
+	"github.com/distmutex/distmutex/adapters/gocronlock"
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+const quarantine = 32 * time.Second
+
+// quarantined returns a view of store that grants nothing for the length of a quarantine, from now on.
+func quarantined(store backend.Backend) backend.Backend {
+	end := time.Now().Add(quarantine)
+	return backend.Wrap(store, backendtest.RefuseUntil(func() time.Time { return end }))
+}
+
+func newHost(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
+	o.Report = func(string, error) {}
+	s, err := mutex.NewSession(b, &o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { s.Close(context.Background()) })
+	return s
+}
+
+type job func()
+
+func (j job) Run() { j() }
+
+// schedulers has, for each adapter, what its scheduler does when a job is due.
+var schedulers = map[string]func(context.Context, *mutex.Session, job){
+	"Locker": func(ctx context.Context, s *mutex.Session, j job) {
+		if lock, err := gocronlock.NewLocker[gocronlock.Lock](s).Lock(ctx, "job"); err == nil {
+			j()
+			_ = lock.Unlock(ctx)
+		}
+	},
+	"Elector": func(ctx context.Context, s *mutex.Session, j job) {
+		if gocronlock.NewElector(s.Mutex("job")).IsLeader(ctx) == nil {
+			j()
+		}
+	},
+	"cronlock": func(ctx context.Context, s *mutex.Session, j job) {
+		cronlock.Wrapper[cronlock.Job](ctx, s.Mutex("job"), nil)(j).Run()
+	},
+}
+
+// The job is much shorter than a pause between two attempts, and has no MinHold.
+func TestJobRunsOnceAfterAQuarantine(t *testing.T) {
+	for name, due := range schedulers {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := quarantined(memory.New(nil))
+				var runs atomic.Int32
+				var hosts sync.WaitGroup
+				for range 5 {
+					s := newHost(t, b, mutex.Options{})
+					hosts.Go(func() {
+						due(t.Context(), s, func() {
+							runs.Add(1)
+							time.Sleep(50 * time.Millisecond)
+						})
+					})
+					time.Sleep(300 * time.Millisecond)
+				}
+				hosts.Wait()
+				if n := runs.Load(); n != 1 {
+					t.Errorf("the job ran %d times", n)
+				}
+			})
+		})
+	}
+}
+
+func TestJobIsSkippedAtOnceIfAQuarantineOutlastsPatience(t *testing.T) {
+	for name, due := range schedulers {
+		for _, patience := range []time.Duration{-1, quarantine / 2} {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				s := newHost(t, quarantined(memory.New(nil)), mutex.Options{Patience: patience})
+				due(t.Context(), s, func() { t.Errorf("%s ran the job", name) })
+				if took := time.Since(began); took > 0 {
+					t.Errorf("with a Patience of %v, %s waited for %v", patience, name, took)
+				}
+			})
+		}
+	}
+}
+
+// The first host's MinHold ends during the quarantine that the late host meets.
+func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, o := memory.New(nil), mutex.Options{MinHold: 10 * time.Second}
+		runs := 0
+		schedulers["Locker"](t.Context(), newHost(t, store, o), func() { runs++ })
+		time.Sleep(2 * time.Second)
+		schedulers["Locker"](t.Context(), newHost(t, quarantined(store), o), func() { runs++ })
+		if runs != 1 {
+			t.Errorf("the job ran %d times", runs)
+		}
+	})
+}
+
+func TestRunsOfOneJobDoNotPileUpInAQuarantine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHost(t, quarantined(memory.New(nil)), mutex.Options{})
+		var runs atomic.Int32
+		var all sync.WaitGroup
+		for range 6 {
+			all.Go(func() { schedulers["Locker"](t.Context(), s, func() { runs.Add(1) }) })
+			time.Sleep(5 * time.Second)
+		}
+		all.Wait()
+		if n := runs.Load(); n != 1 {
+			t.Errorf("the job ran %d times", n)
+		}
+	})
+}
+
+func TestFormerLeaderWaitsOutAQuarantine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failover := time.Now().Add(time.Hour)
+		b := backend.Wrap(memory.New(nil), backendtest.RefuseUntil(func() time.Time {
+			if time.Now().Before(failover) {
+				return time.Time{}
+			}
+			return failover.Add(quarantine)
+		}))
+		e := gocronlock.NewElector(newHost(t, b, mutex.Options{MaxHold: time.Minute}).Mutex("leader"))
+		if err := e.IsLeader(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Until(failover))
+		first := make(chan error)
+		go func() { first <- e.IsLeader(t.Context()) }()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := e.IsLeader(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(failover) != time.Second {
+			t.Errorf("a second job got %v after %v, want its deadline", err, time.Since(failover))
+		}
+		if err := <-first; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -1,0 +1,39 @@
+package mutex
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/scheduled"
+	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// holderCheckTimeout limits the look at a lock before a scheduled job waits for a quarantine.
+const holderCheckTimeout = time.Second
+
+// try makes one attempt to lock. Only the try of a scheduled job waits, and only for an outage of known length. A
+// quarantine may begin with the first attempt to lock, so a job that did not wait would run on no host.
+func (l *Leased) try(ctx context.Context, kind holdKind) (*Hold, error) {
+	r := request{key: l.key, opts: l.opts, waits: acquire.ForNothing, kind: kind}
+	h, err := l.s.lock(ctx, r)
+	if err == nil || !scheduled.Is(ctx) || backend.UnavailableFor(err) <= 0 || l.s.opts.Patience < 0 {
+		return h, err
+	}
+	// A quarantine refuses held and free keys alike. A holder has this run of the job, and may have
+	// released the key when the quarantine ends.
+	if l.showsHolder(ctx) {
+		return nil, fail.WithKey("lock", l.key, ErrHeld)
+	}
+	r.waits = acquire.ForServer
+	return l.s.lock(ctx, r)
+}
+
+// showsHolder reports whether the store says that the lock is held.
+func (l *Leased) showsHolder(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, holderCheckTimeout)
+	defer cancel()
+	seen, err := l.s.Inspect(ctx, l.key)
+	return err == nil && seen.Held
+}
