@@ -1,6 +1,6 @@
 // Command testrun runs go test, and prints its progress at least every 15 seconds. It shows a
-// failure when it happens, and no output of other tests. It ends with the counts, what was not
-// checked, and the command that repeats each failure.
+// failure when it happens, and no output of other tests. It ends with what is left to other
+// targets, what could not be checked here, the command that repeats each failure, and the counts.
 //
 //	testrun [-skips] [-left-out FILE] -- ARGUMENTS OF GO TEST
 package main
@@ -18,7 +18,7 @@ import (
 )
 
 func main() {
-	skips := flag.Bool("skips", false, "list the reason for each skipped test")
+	skips := flag.Bool("skips", false, "name each skipped test and case, with its reason")
 	leftOut := flag.String("left-out", "", "write to this `file` which tests were left to make full")
 	flag.Parse()
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // go test gets it too, and ends

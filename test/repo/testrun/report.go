@@ -28,9 +28,10 @@ type report struct {
 	suites map[string]*suite
 	builds map[string]string // compiler output, by package
 
-	passed  int
-	failed  []testID
-	skipped map[string][]testID // by reason
+	passed      int
+	passedCases map[string]bool // by testID.caseID
+	failed      []testID
+	skipped     map[string][]testID // by reason
 }
 
 // testID names a test, or a whole package if the name is empty.
@@ -54,7 +55,8 @@ type test struct {
 func newReport(out io.Writer) *report {
 	return &report{
 		out: out, begun: time.Now(), said: time.Now(),
-		suites: make(map[string]*suite), builds: make(map[string]string), skipped: make(map[string][]testID),
+		suites: make(map[string]*suite), builds: make(map[string]string),
+		passedCases: make(map[string]bool), skipped: make(map[string][]testID),
 	}
 }
 
@@ -159,10 +161,12 @@ func (r *report) single(s *suite, e event) {
 		return
 	case "pass":
 		// Package testing reports a test that skips in a synctest bubble as passed.
+		id := testID{e.Package, e.Test}
 		if why := reason(t.printed.String()); strings.HasPrefix(why, notChecked) {
-			r.skip(testID{e.Package, e.Test}, why)
+			r.skip(id, why)
 		} else {
 			r.passed++
+			r.passedCases[id.caseID()] = true
 		}
 		if s.last = t.printed.String(); strings.Contains(s.last, "WARNING: DATA RACE") { // of whatever test ran then
 			r.show(e.Package+", a race while "+e.Test+" passed", s.last)

@@ -63,8 +63,10 @@ func TestOnlyWhatFailedIsShownAndAtOnce(t *testing.T) {
 FAIL	a	0.1s
 ok  	b	0.1s
 
-Took 16s. Skipped tests (SKIPS=1 lists the reasons):
-     1 not checked here
+Took 16s.
+Could not be checked here:
+     1 × no server
+SKIPS=1 names each of these, with its reason.
 To repeat what failed:
   go test -run '^TestBad$' a
 1 passed, 1 failed, 1 skipped
@@ -151,8 +153,10 @@ func TestCrashIsOneFailureOfThePackage(t *testing.T) {
 
 a has ended early. Its tests that had not begun are not counted.
 
-Took 6s. Skipped tests (SKIPS=1 lists the reasons):
-     2 not checked here
+Took 6s.
+Could not be checked here:
+     2 × its package has ended early
+SKIPS=1 names each of these, with its reason.
 To repeat what failed:
   go test a
 0 passed, 1 failed, 2 skipped

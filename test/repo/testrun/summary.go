@@ -13,25 +13,8 @@ import (
 
 // summarize ends the report. repeat is the beginning of a command that repeats a test.
 func (r *report) summarize(repeat string, listSkips bool) {
-	skipped := 0
-	byKind := make(map[string]int)
-	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
-		n := len(r.skipped[why])
-		skipped += n
-		byKind[kindOfSkip(why)] += n
-		if listSkips {
-			r.say("skipped %d × %s\n", n, why)
-		}
-	}
-
-	r.say("\nTook %v.", time.Since(r.begun).Round(time.Second))
-	if skipped > 0 {
-		r.say(" Skipped tests (SKIPS=1 lists the reasons):")
-	}
-	r.say("\n")
-	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
-		r.say("%6d %s\n", byKind[kind], kind)
-	}
+	r.say("\nTook %v.\n", time.Since(r.begun).Round(time.Second))
+	r.summarizeSkips(listSkips)
 
 	if len(r.failed) > 0 {
 		r.say("To repeat what failed:\n")
@@ -42,21 +25,12 @@ func (r *report) summarize(repeat string, listSkips bool) {
 			r.say("  %s %s\n", repeat, id.arguments())
 		}
 	}
-	r.say("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
-}
 
-// kindOfSkip groups the reasons for skips. One that it does not know counts as a missing check.
-func kindOfSkip(why string) string {
-	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
-	switch {
-	case begins(effort.LeftToFull):
-		return "left to make full"
-	case begins(effort.LeftToLong):
-		return "left to make long"
-	case begins("not applicable"), begins("not offered"), begins("nothing to check"), begins("not a test"):
-		return "with nothing to check, such as a call that a backend does not offer"
+	skipped := 0
+	for _, tests := range r.skipped {
+		skipped += len(tests)
 	}
-	return "not checked here"
+	r.say("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
 }
 
 // repeatCommand returns a go test command for the level of a run with these arguments.

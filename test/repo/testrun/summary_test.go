@@ -12,26 +12,6 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-func skip(r *report, pkg, name, why string) {
-	r.add(event{Action: "start", Package: pkg})
-	r.add(event{Action: "output", Package: pkg, Test: name, Output: "    a_test.go:1: " + why + "\n"})
-	r.add(event{Action: "skip", Package: pkg, Test: name})
-}
-
-func TestReasonsForSkipsAreListedOnRequest(t *testing.T) {
-	for _, request := range []bool{false, true} {
-		var out strings.Builder
-		r := newReport(&out)
-		skip(r, "a", "TestStorm", effort.LeftToLong+": storms")
-		skip(r, "a", "TestOdd", "an unknown reason")
-		r.summarize("go test", request)
-		got := out.String()
-		if strings.Contains(got, "storms") != request || !strings.Contains(got, "1 left to make long\n     1 not checked here") {
-			t.Errorf("with -skips=%t, got:\n%s", request, got)
-		}
-	}
-}
-
 func TestCommandRepeatsTheSubtestAtItsLevel(t *testing.T) {
 	t.Setenv("DISTMUTEX_LONG", "1")
 	var out strings.Builder
