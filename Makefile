@@ -1,6 +1,6 @@
 # make quick   the core packages, in virtual time, without servers and without the race detector
-# make test    the root module under the race detector, on Redis servers that it fetches if it can
-# make full    make test, then make rest: the slower tests, and every other module and store
+# make test    mutex, memory, Redis, its quorum and the middleware, under the race detector, on servers that it fetches
+# make full    make test, then make rest: their slower tests, and every other package, module and store
 # make check   what must pass before a change lands: make full, linters and promises (.ci/run)
 # make compare seeded loads on today's code and on releases, in virtual time; part of make check
 # make search  gives each request of short programs each fault, in virtual time; part of make check

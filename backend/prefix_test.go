@@ -13,6 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 func ExamplePrefix() {
@@ -37,6 +38,7 @@ func ExamplePrefix() {
 }
 
 func TestPrefixConformance(t *testing.T) {
+	effort.Full(t, "the suite through layers")
 	for name, inner := range map[string]func(backend.Backend) backend.Backend{
 		"with Wait": func(b backend.Backend) backend.Backend { return b },
 		"without":   func(b backend.Backend) backend.Backend { return struct{ backend.Backend }{b} },

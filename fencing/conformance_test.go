@@ -41,6 +41,9 @@ func TestConformance(t *testing.T) {
 				continue
 			}
 			t.Run(over+"/"+how, func(t *testing.T) {
+				if how != "alone" {
+					effort.Full(t, "the suite through layers")
+				}
 				conformance.Run(t, conformance.Harness{
 					New: func(testing.TB) backend.Backend {
 						return backend.Wrap(makeBackend(), stack(fencing.Middleware(fencing.NewCounter(0)))...)

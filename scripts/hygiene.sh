@@ -37,7 +37,8 @@ foreign_addresses() {
   } | { grep -v 'never dialled' || [ $? = 1 ]; }
 }
 
-# After make test, make full runs only those tests of the root module that effort.Full has skipped.
+# Of the packages of make test, make rest runs only the tests that effort.Full has skipped. Any package of
+# the root module may become one of those.
 short_in_root() {
   local modules
   mapfile -t modules < <(git ls-files '*/go.mod' | sed 's,^,:!,; s,go.mod$,,')

@@ -3,7 +3,7 @@
 #
 #   scripts/test.sh test|rest|compare|search|long-PART
 #
-# SKIPS=1 lists the reasons for skipped tests. PACKAGES is the number of packages that are tested at
+# SKIPS=1 names each skipped test and its reason. PACKAGES is the number of packages that are tested at
 # a time. VET goes to go test -vet; it is off, since make check vets all code.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -32,8 +32,9 @@ fetch_all() {
   scripts/servers-heavy.sh || [ -z "${DISTMUTEX_REQUIRE_SERVERS:-}" ]
 }
 
-# run takes flags and packages for go test. The slowest packages should come first, so that no core is
-# idle at the end. Tests on real servers mostly sleep, so eight run in parallel, however few cores there are.
+# run takes flags and packages for go test, which starts the packages in that order. Slow packages should come
+# early, so that no core is idle at the end. Tests on real servers mostly sleep, so eight run in parallel,
+# however few cores there are.
 # The runner is built with -race too, so that the standard library is compiled only once.
 run() {
   go run -race ./test/repo/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
@@ -53,6 +54,11 @@ run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
+# The packages of make test. Those that take seconds come first, the quickest at the front, and show their
+# results while the Redis client is compiled. Of the three that take longer, the slowest starts first.
+framework='./mutex/internal/... ./retry ./backend/memory ./backend ./fencing ./telemetry'
+framework+=' ./backend/redis ./mutex ./backend/quorum ./backend/redis/internal/...'
+
 redis='./backend/redis/...'
 sim='./test/faults/sim'
 interrupt='./test/faults/interrupt'
@@ -70,21 +76,25 @@ case $level in
     # The race detector would watch each test binary for one more second at its exit. make long keeps that.
     export GORACE=${GORACE:-atexit_sleep_ms=0}
 
-    # On a fresh machine, the longest chain of compiles runs while the servers arrive. run reports its errors.
-    go build -race ./backend/redis 2>/dev/null &
+    # On a fresh machine, what the first packages need is compiled while the servers arrive. run reports its errors.
+    echo 'make test: mutex, backend, memory, Redis and its quorum, fencing, retry and telemetry, under the race detector'
+    go build -race ./conformance 2>/dev/null &
     fetch_redis
     wait
     mkdir -p .cache
     rm -f "$left_out"
-    record=$left_out run -short -timeout=25m ./backend/redis ./backend/quorum ./mutex ./conformance ./...
-    echo 'Not checked: SQL servers, etcd, Kubernetes, S3, dmutex and released clients. make full checks them.'
+    record=$left_out run -short -timeout=25m $framework
+    echo 'make full adds all other packages: SQL, etcd, Kubernetes, S3, adapters, dmutex, the rigs and released clients.'
     ;;
   rest)
     [ -f "$left_out" ] || { echo 'make rest: make test has to pass first; make full runs both' >&2; exit 1; }
     fetch_all
-    root=$(cut -d' ' -f1 "$left_out")
-    others=$(without work "./... $compare")
-    run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $stores ./cmd/dmutex $root $others
+    # No test can fall between the two levels: this one runs every package of the workspace that make test has
+    # not run, and of the others each test that make test has left out. make compare runs the comparison.
+    unfinished=$(cut -d' ' -f1 "$left_out")
+    others=$(without work "$framework $compare")
+    slow="$stores ./cmd/dmutex ./conformance/internal/selftest ./backend/cas"
+    run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $slow $unfinished $others
     ;;
   compare)
     run_comparison

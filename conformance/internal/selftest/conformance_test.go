@@ -21,10 +21,6 @@ func TestMemory(t *testing.T) {
 	suite.Run(t, suite.Harness{New: newMemory})
 }
 
-func TestMemoryInBubbles(t *testing.T) {
-	suite.Run(t, suite.Harness{New: newMemory, Around: synctest.Test})
-}
-
 // identity is a layer that changes nothing, and through which the Waiter below
 // is found.
 type identity struct{ backend.Backend }

@@ -35,8 +35,8 @@ func Long(t testing.TB, what string) {
 
 // Full skips the test under -short, and says what is left unchecked.
 //
-// In the root module, -short may make no other difference: after make test, make full runs only
-// the tests that were skipped here. To do less under -short, put the rest into a subtest.
+// In the root module, -short may make no other difference: of the packages of make test, make rest
+// runs only the tests that were skipped here. To do less under -short, put the rest into a subtest.
 func Full(t testing.TB, what string) {
 	t.Helper()
 	if testing.Short() {
