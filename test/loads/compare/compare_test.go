@@ -1,5 +1,5 @@
 // Package compare_test runs seeded loads on today's code and on released commits. It fails if a kind of load is
-// clearly worse than on the last release, or misses a bound. doc/dev/testing.md explains it.
+// clearly worse than on the last release, or misses a bound. README.md in this folder explains it.
 package compare_test
 
 import (

@@ -12,27 +12,31 @@ import (
 
 const root = "../../.."
 
-// pages are the texts of all Markdown files at the root, in doc/ and beside the rigs of test/, by
-// their paths from the root.
+// pages are the texts of all Markdown files of the repository, by their paths from the root.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	for _, pattern := range []string{"*.md", "doc/*.md", "doc/*/*.md", "doc/dev/*/*.md", "test/*.md", "test/*/*.md", "test/*/*/*.md"} {
-		paths, err := filepath.Glob(filepath.Join(root, pattern))
-		if err != nil {
-			t.Fatal(err)
+	repository := os.DirFS(root)
+	err := fs.WalkDir(repository, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && strings.HasPrefix(d.Name(), "."): // .cache has copies of released commits
+			return fs.SkipDir
+		case d.IsDir() || filepath.Ext(name) != ".md":
+			return nil
 		}
-		for _, path := range paths {
-			text, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			name, _ := filepath.Rel(root, path)
-			all[filepath.ToSlash(name)] = string(text)
-		}
+		text, err := fs.ReadFile(repository, name)
+		all[name] = string(text)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if all["README.md"] == "" || all["doc/dev/design.md"] == "" {
-		t.Fatalf("README.md or doc/dev/design.md is missing among %d pages", len(all))
+	for _, name := range []string{"README.md", "doc/dev/design.md", "test/faults/sim/README.md"} {
+		if all[name] == "" {
+			t.Fatalf("%s is missing among %d pages", name, len(all))
+		}
 	}
 	return all
 }
