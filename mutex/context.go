@@ -135,3 +135,21 @@ func ancestors(ctx context.Context) iter.Seq[*Hold] {
 		}
 	}
 }
+
+// checkNesting refuses a request that would wait for a hold with which ctx ends.
+func (s *Session) checkNesting(ctx context.Context, r *request) error {
+	if r.oneOfMany {
+		return nil
+	}
+	for h := range enclosing(ctx) {
+		switch {
+		case h.s != s || h.Key() != r.key: // another lock
+		case !h.reader:
+			return errNested
+		case !r.opts.Reader:
+			return errUpgrade
+		default: // a reader may read again
+		}
+	}
+	return nil
+}

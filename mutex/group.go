@@ -12,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
+	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
 // Group is several keys of a Session that are locked together, or not at all. Its methods may be
@@ -220,7 +221,13 @@ type keyTry struct {
 
 // tryInOrder tries the keys in one batch. It returns the holds of those before the first key that it
 // did not get, and the error of that key if it has failed by itself.
-func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, error) {
+func (c *groupCall) tryInOrder(ctx context.Context, keys []string) (holds []*Hold, err error) {
+	c.s.withBatch(ctx, keys, c.opts, func(b batch) { holds, err = c.holdInOrder(ctx, keys, b) })
+	return holds, err
+}
+
+// holdInOrder is the part of tryInOrder that follows the batch. It runs the calls for all keys at the same time.
+func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]*Hold, error) {
 	all, cancel := context.WithCancel(ctx)
 	defer cancel()
 	tries := make([]keyTry, len(keys))
@@ -229,14 +236,14 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 		tries[i] = keyTry{key: key, ctx: own, giveUp: giveUp, inOrder: make(chan struct{})}
 	}
 
-	c.s.inBatch(ctx, len(keys), func(batchCtx context.Context, i int, via acquire.Route) {
-		stop := context.AfterFunc(batchCtx, func() {
+	parallel.Each(ctx, len(keys), func(eachCtx context.Context, i int) {
+		stop := context.AfterFunc(eachCtx, func() {
 			if ctx.Err() == nil { // a call has panicked
 				cancel()
 			}
 		})
 		defer stop()
-		c.tryKey(ctx, tries, i, via)
+		c.tryKey(ctx, tries, i, b.grant(i))
 	})
 
 	var holds []*Hold
@@ -253,7 +260,7 @@ func (c *groupCall) tryInOrder(ctx context.Context, keys []string) ([]*Hold, err
 //
 // As soon as a key is refused or has to wait for its server, all later keys are given back. Another
 // group may have that key and wait for a later one, and the two would wait for each other for ever.
-func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, via acquire.Route) {
+func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *localGrant) {
 	t := &tries[i]
 	giveUpLater := func(err error) {
 		if err == nil {
@@ -263,7 +270,7 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, via acqui
 			tries[j].giveUp(errOutOfOrder)
 		}
 	}
-	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, via: via}
+	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
 	r.onAttempt = giveUpLater
 	// A TryHold keeps the later keys: it would try them again, and their releases would still be under way.
 	if !c.try {

@@ -85,3 +85,8 @@ func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
 	c := lockCall{request: r, s: s, ctx: ctx}
 	return c.run(localKey)
 }
+
+// holdExported has the backend transfer the exported lease to a new owner, and begins a hold on the new lease.
+func (c *lockCall) holdExported() (*Hold, error) {
+	return c.call.Transfer(*c.exported, &acquire.Hooks[Hold]{Context: c.backendContext, Begin: c.begin})
+}

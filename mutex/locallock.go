@@ -48,7 +48,8 @@ type localLock struct {
 	current *Hold          // the hold that Unlock and Current of a Leased refer to
 	idle    *lease.Manager // while it is free: a lease that the next caller takes over
 	yield   bool           // the next caller lets other processes have the key first
-	grace   *grace         // it stays locked for a caller that is expected back (pending.go)
+
+	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (grace.go)
 
 	reading       *reading    // nil unless goroutines of the session read (rwlocal.go)
 	ahead         aheadStatus // of the goroutine that has it, for the readers that wait
@@ -74,7 +75,7 @@ type localWaiter struct {
 // localGrant is the result of taking a local lock.
 type localGrant struct {
 	lock          *localLock
-	inherited     acquire.Inheritance // from the last holder
+	inherited     acquire.Inheritance // from the last holder, or from a batch
 	pending       *pending            // from a caller that has given up; or nil
 	behindReaders bool                // it is a writer, and goroutines of the session still read
 	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
@@ -189,13 +190,16 @@ func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err err
 }
 
 // unlock undoes lock for a reader, or for a writer that has got no hold. If nobody
-// takes over its inherited lease or pending acquisition, that is released in the background.
+// takes over the lease, the attempt or the pending acquisition in g, unlock has it released in the background.
 func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
 	if g.pending != nil {
 		if t.passOn(g) {
 			return
 		}
 		g.pending.abandon(ctx)
+	}
+	if attempt := g.inherited.Attempt; attempt != nil {
+		attempt.Abandon(ctx)
 	}
 	idle := g.inherited.Lease
 	t.mu.Lock()

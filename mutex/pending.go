@@ -2,18 +2,33 @@ package mutex
 
 import (
 	"context"
-	"time"
 
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 )
 
-// pending is an acquisition whose caller has given up. It goes to the session's next caller with the same
-// mode and TTL, together with the local lock: any other goroutine would queue behind it in the store.
+// Work that outlives its caller
 //
-// If no such caller waits, it is abandoned at once, or after a grace if its caller loops (misses.go).
+// A caller whose deadline is shorter than the store's queue would never reach the front. So the place in the queue
+// belongs to the session, and a caller that gives up leaves its work to the next caller. There are three parts.
+//
+// What is left is a pending acquisition (this file). It has the caller's acquire.Attempt, which is the queue entry
+// and any request in flight, and a writer's turnstile. It goes, with the local lock, to the first waiting goroutine
+// that has the same mode and TTL. A request that may be left like this runs on a goroutine of its own
+// (asyncRequest in package acquire).
+//
+// If no such goroutine waits, the pending acquisition is abandoned, or a grace keeps it for a moment (grace.go). A
+// grace also keeps the queue lock of a semaphore, which is the place in the queue for a caller of the semaphore.
+//
+// The session's record of missed deadlines decides who gets a grace (misses.go). A call that comes soon after a miss
+// is a comeback. Every comeback joins the queue with the rank of the call that missed, which costs nobody anything.
+// But a rank can't stop new readers, or finish a request that takes longer than the deadline. So a caller that keeps
+// coming straight back also gets a grace. Other callers get none, since other processes may have to wait for a
+// queue entry that has no caller, and a process that exits leaves the entry behind.
+
+// pending is an acquisition whose caller has given up.
 type pending struct {
 	opts      *settings
-	attempt   *acquire.Pending // may be nil
+	attempt   *acquire.Attempt // may be nil
 	turnstile turnstile
 }
 
@@ -62,83 +77,32 @@ func (t *localLockTable) passOn(g localGrant) bool {
 	return true
 }
 
-// grace reserves a local lock for a caller that is expected back. localLockTable.mu guards it.
-type grace struct {
-	grant localGrant // of the call that has given up
-	end   time.Time
-	timer *time.Timer // unlocks the local lock; whoever stops it has to do that instead
+// isNextCaller reports whether the call follows a caller that has given up.
+func (c *lockCall) isNextCaller() bool { return c.local.pending != nil || c.comeback.isPrompt() }
+
+// hasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is expected back.
+func (c *lockCall) hasNextCaller() bool {
+	return c.comeback.graceTime(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
 }
 
-// endWithin shortens the grace, unless it is over.
-func (gr *grace) endWithin(d time.Duration) {
-	if d < time.Until(gr.end) && gr.timer.Stop() {
-		gr.end = time.Now().Add(d)
-		gr.timer.Reset(d)
+// takeInheritance returns what came with the local lock, and continues a pending acquisition if there is one.
+// From now on the call has to release these things, and unlockLocal does not.
+func (c *lockCall) takeInheritance() acquire.Inheritance {
+	inherited := c.local.inherited
+	if left := c.local.pending; left != nil {
+		inherited.Attempt = left.attempt
+		c.turnstile = left.turnstile
 	}
+	c.local.inherited = acquire.Inheritance{}
+	c.local.pending = nil
+	return inherited
 }
 
-// beginGrace unlocks the local lock of g after d, unless a caller takes it over before. It reports false, and does
-// nothing, if there is no reason to wait. Only the values of ctx are used.
-func (t *localLockTable) beginGrace(ctx context.Context, g localGrant, d time.Duration) bool {
-	if d == 0 || g.pending == nil || g.pending.isEmpty() {
-		return false
+// leavePending follows a call that has failed. If the caller has given up, it leaves the acquisition in c.local,
+// which unlockLocal passes on.
+func (c *lockCall) leavePending() {
+	if c.ctx.Err() != nil {
+		c.local.pending = &pending{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}
+		c.turnstile = turnstile{}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if g.lock.nextCaller(g.pending.opts) != nil || !t.work.Begin() {
-		return false
-	}
-	gr := &grace{grant: g, end: time.Now().Add(d)}
-	g.lock.grace = gr
-	gr.timer = time.AfterFunc(d, func() {
-		defer t.work.End()
-		t.mu.Lock()
-		g.lock.grace = nil
-		t.mu.Unlock()
-		t.unlock(ctx, g)
-	})
-	if attempt := g.pending.attempt; attempt != nil {
-		attempt.OnTurn(func() { // the lock may be idle from now on
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			gr.endWithin(minGrace)
-		})
-	}
-	return true
-}
-
-// interruptGrace ends the grace of key, if there is one. The caller then has the local lock, and has to unlock it.
-func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := t.byKey[key]
-	if l == nil {
-		return localGrant{}, false
-	}
-	return t.takeGrace(l)
-}
-
-// resume gives a caller l and its pending acquisition, if it can continue that. localLockTable.mu is locked.
-func (t *localLockTable) resume(l *localLock, opts *settings) (localGrant, bool) {
-	if l.grace == nil || !sharesQueueEntry(opts, l.grace.grant.pending.opts) {
-		return localGrant{}, false
-	}
-	left, ok := t.takeGrace(l)
-	if !ok {
-		return localGrant{}, false
-	}
-	g := t.take(l, opts)
-	g.pending = left.pending
-	return g, true
-}
-
-// takeGrace ends the grace of l, and returns its grant, with the reference to l. localLockTable.mu is locked.
-func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
-	if l.grace == nil || !l.grace.timer.Stop() {
-		return localGrant{}, false
-	}
-	g := l.grace.grant
-	l.grace = nil
-	t.work.End() // the caller counts as work itself
-	return g, true
 }

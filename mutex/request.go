@@ -13,7 +13,7 @@ type request struct {
 	kind       holdKind
 	unobserved bool           // don't tell the observer
 	oneOfMany  bool           // of a Group or a Semaphore, which may do without a slot that the caller holds
-	via        acquire.Route  // nil: Acquire goes straight to the backend
+	batched    *localGrant    // the local lock, if a batch has taken it for this request (batch.go); or nil
 	exported   *backend.Lease // the lease that an Import takes over; or nil
 
 	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers

@@ -103,6 +103,33 @@ func (c *lockCall) holdBack() error {
 	return nil
 }
 
+// setback follows a failed attempt. If the caller is a reader, it tells the readers behind it that only try, since
+// they wait for the outcome of this attempt.
+func (c *lockCall) setback(err error) {
+	if !c.opts.Reader {
+		return
+	}
+	concernsOthers := c.cancelled() == nil && !fail.IsInvalid(err)
+	if concernsOthers {
+		c.s.locals.failTries(c.local.lock, err)
+	}
+}
+
+// overdueReaders follows a writer's grant. It returns nil, or a channel for which the writer has to wait because
+// goroutines of the session still read. Those readers have lost their lease and not unlocked. They may hang, so
+// the writer holds nothing meanwhile.
+func (c *lockCall) overdueReaders() <-chan struct{} {
+	if !c.local.behindReaders {
+		return nil
+	}
+	readers := c.s.locals.newestReaders(c.local.lock, anyTTL)
+	if readers == nil {
+		return nil
+	}
+	c.turnstile.unlock()
+	return readers.gone
+}
+
 // giveBackSpare waits for the release, so that the key is free when the last reader has unlocked.
 func (c *lockCall) giveBackSpare(h *Hold) {
 	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)

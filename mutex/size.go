@@ -38,7 +38,8 @@ type sizeWatch struct {
 	scanned  time.Time    // when a waiter last tried all slots; likewise
 	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
 	reported atomic.Bool
-	kept     keptQueueLock
+
+	queueLockGrace atomic.Pointer[grace[*Hold]] // keeps the queue lock for a caller that is expected back; or nil
 
 	// Only check uses these, and it never runs twice at once.
 	announcement *Hold // of the marker that this session holds, or nil

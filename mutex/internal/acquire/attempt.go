@@ -12,78 +12,77 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// attemptState is what the store may know of the attempts for one key: an owner, a queue entry, perhaps a
-// lease. It sees to it that nothing stays behind there. One goroutine at a time uses it.
-type attemptState struct {
+// Attempt is what the store may know of a Call: an owner, a queue entry, perhaps a lease. Its methods make sure
+// that nothing stays behind in the store. One goroutine at a time uses it.
+//
+// A Call usually begins its own Attempt. It can also continue one that a Batch has begun, or that an earlier
+// caller has left. Whoever has an Attempt outside a Call has to give it to a Run, or call Abandon.
+type Attempt struct {
 	client *Client
 	key    string
 	policy *lease.Policy // only TTL and Reader reach the store
 	waits  bool          // its callers wait for the holder
 
-	want     lease.Term     // the request of this attempt; it has no owner before the first one
-	inFlight *asyncRequest  // the call whose answer is not noted yet; or nil
-	spent    bool           // the owner of want was refused
-	doubt    doubt          // what Acquire may have left on a server
-	inQueue  bool           // Wait may have left a ticket in the queue, or a grant; a release undoes both
-	unused   *lease.Manager // a lease that no caller has; it is released before the next attempt
+	state     state          // see state.go
+	want      lease.Term     // the current request; it has no owner before the first request
+	fromBatch *batchAnswer   // set in the state batched
+	unused    *lease.Manager // set in the state leased; the lease is released before the next Acquire
+	inFlight  *asyncRequest  // a request whose answer no caller has taken yet; or nil
 
-	// What the backend's answers have said.
-	holder      backend.Token // of the hold that has refused the last attempt; zero if unknown
-	rank        int64         // see backend.RankTicket; or zero
-	shared      bool          // the last grant was a shared lease, or readers have refused the last attempt
-	contended   bool          // another owner was seen to hold the key
-	queued      bool          // Wait has granted the key, or says that it has waited in a queue
-	readersPass bool          // Wait says that new readers overtake this waiter
+	seen observations
 }
 
-// doubt says whether the request of an attempt may have been granted without our knowledge.
-type doubt uint8
+// observations are what the backend's answers have said about the key. They guide the waiting, and never decide
+// what is released.
+type observations struct {
+	holder        backend.Token // of the hold that has refused the last Acquire; zero if unknown
+	rank          int64         // see backend.RankTicket; or zero
+	shared        bool          // the last grant was a shared lease, or readers have refused the last Acquire
+	contended     bool          // another owner was seen to hold the key
+	waitedInQueue bool          // Wait has granted the key, or says that it has waited in a queue
+	readersPass   bool          // Wait says that new readers overtake this waiter
+}
 
-const (
-	noDoubt  doubt = iota // it was not sent, or it was answered
-	noAnswer              // it got no answer, and can be repeated
-	resent                // the same, and it has been repeated
-)
-
-func (a *attemptState) owner() string { return a.want.Lease.Owner }
+func (a *Attempt) owner() string { return a.want.Lease.Owner }
 
 // startOver forgets the last request, with its owner and its ticket.
-func (a *attemptState) startOver() {
+func (a *Attempt) startOver() {
 	a.want.Lease = backend.Lease{Key: a.key, TTL: a.policy.TTL, Reader: a.policy.Reader}
 }
 
-// drawOwner begins a new attempt, which keeps the ticket.
-func (a *attemptState) drawOwner() {
+// drawOwner gives the next request a new owner. The request keeps its ticket.
+func (a *Attempt) drawOwner() {
 	a.want.Lease.Owner = a.client.ownerFor(a.key)
-	a.spent = false
+	if a.state == queuedRefused {
+		a.enter(queued)
+	}
 }
 
 // startTerm sets the moment from which a grant counts: before anything is sent.
-func (a *attemptState) startTerm() {
+func (a *Attempt) startTerm() {
 	now := time.Now()
 	a.want.Lease.Start = now
 	a.want.Start = a.client.cfg.Clock.Moment(now)
 }
 
 // age returns the time since startTerm.
-func (a *attemptState) age() time.Duration { return time.Since(a.want.Lease.Start) }
+func (a *Attempt) age() time.Duration { return time.Since(a.want.Lease.Start) }
 
 // prepare sets what the next Acquire asks for. It fails if an earlier lease has to be released first, and
 // that release gets no answer.
-func (a *attemptState) prepare(ctx context.Context) error {
-	if a.doubt != noDoubt {
+func (a *Attempt) prepare(ctx context.Context) error {
+	if a.state.unanswered() {
 		if a.worthResending() {
-			a.doubt = resent
 			return nil
 		}
-		// The release is needed however old the request is: on a server, a term counts from its arrival.
+		// Release the request however old it is. A server counts the term from the request's arrival.
 		a.abandon()
 	}
-	if a.unused != nil {
+	if a.state == leased {
 		if err := a.unused.Release(ctx); err != nil {
 			return err
 		}
-		a.unused = nil
+		a.takeUnused()
 		a.startOver()
 	}
 	if a.owner() == "" { // otherwise the Acquire follows a Wait, and has its owner
@@ -94,27 +93,26 @@ func (a *attemptState) prepare(ctx context.Context) error {
 }
 
 // worthResending reports whether a grant of want would still be valid for long enough.
-func (a *attemptState) worthResending() bool {
+func (a *Attempt) worthResending() bool {
 	return a.policy.WorthHolding(a.want, a.client.cfg.Clock.Now())
 }
 
 // acquireFailed notes what an Acquire that failed may have left on a server.
-func (a *attemptState) acquireFailed(got backend.Lease, err error) {
-	a.shared = got.Shared
+func (a *Attempt) acquireFailed(got backend.Lease, err error) {
+	a.seen.shared = got.Shared
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		a.doubt = noDoubt
-		a.spent = true
-		a.holder = got.Token
+		a.enter(a.state.afterRefusal())
+		a.seen.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
 		// This request has changed nothing, but an earlier copy of it is still in doubt.
-	case a.doubt == noDoubt:
-		a.doubt = noAnswer
+	default:
+		a.enter(a.state.afterNoAnswer())
 	}
 }
 
 // acquired returns the term of a lease that Acquire has granted.
-func (a *attemptState) acquired(got backend.Lease) lease.Term {
+func (a *Attempt) acquired(got backend.Lease) lease.Term {
 	// Validity counts from before the request, whatever the backend says.
 	if got.Start.After(a.want.Lease.Start) {
 		got.Start = a.want.Lease.Start
@@ -123,8 +121,8 @@ func (a *attemptState) acquired(got backend.Lease) lease.Term {
 }
 
 // granted returns the term of any grant of want. It counts from got.Start, if the backend has set that.
-func (a *attemptState) granted(got backend.Lease) lease.Term {
-	a.shared = got.Shared
+func (a *Attempt) granted(got backend.Lease) lease.Term {
+	a.seen.shared = got.Shared
 
 	t := a.want
 	t.Lease.Token = got.Token
@@ -153,42 +151,42 @@ func waitAnswerOf(got backend.Lease) waitAnswer {
 }
 
 // waited notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
-func (a *attemptState) waited(got backend.Lease, err error) (_ lease.Term, granted bool) {
+func (a *Attempt) waited(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
-		a.inQueue = true
+		a.enter(queued)
 	}
 	answer := waitAnswerOf(got)
 	switch {
 	case err != nil:
-		a.contended = a.contended || answer.sawOthers
-		a.rank = cmp.Or(backend.RankOf(got.Ticket), a.rank)
+		a.seen.contended = a.seen.contended || answer.sawOthers
+		a.seen.rank = cmp.Or(backend.RankOf(got.Ticket), a.seen.rank)
 		return lease.Term{}, false
 	case !answer.granted:
-		a.queued = a.queued || answer.sawOthers
-		a.readersPass = answer.readersPass
+		a.seen.waitedInQueue = a.seen.waitedInQueue || answer.sawOthers
+		a.seen.readersPass = answer.readersPass
 		a.want.Lease.Ticket = got.Ticket
 		return lease.Term{}, false
 	}
-	a.queued = true
+	a.seen.waitedInQueue = true
 	return a.granted(got), true
 }
 
 // isPending reports whether the attempt is in the store's queue, or on its way there.
-func (a *attemptState) isPending() bool { return a.inFlight != nil || a.inQueue }
+func (a *Attempt) isPending() bool { return a.inFlight != nil || a.state.inQueue() }
 
 // nextVerb returns the request with which the next caller continues a pending acquisition.
-func (a *attemptState) nextVerb() verb {
+func (a *Attempt) nextVerb() verb {
 	switch {
 	case a.inFlight != nil:
 		return a.inFlight.verb
-	case a.spent:
+	case a.state == queuedRefused:
 		return waitVerb
 	}
 	return acquireVerb
 }
 
 // finishAsync ends the request in flight as ctx has ended, and returns it with its answer.
-func (a *attemptState) finishAsync(ctx context.Context) *asyncRequest {
+func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	req := a.inFlight
 	a.inFlight = nil
 	req.ctx.endLike(ctx)
@@ -196,8 +194,13 @@ func (a *attemptState) finishAsync(ctx context.Context) *asyncRequest {
 	return req
 }
 
-// settle ends the request in flight, if there is one, when no caller is left to take its answer.
-func (a *attemptState) settle() {
+// settle notes an answer that no caller is left to take. If the request is still in flight, settle ends it first.
+// A grant counts as a lost reply, so abandon releases it.
+func (a *Attempt) settle() {
+	if a.state == batched {
+		answer := a.takeBatchAnswer()
+		a.acquireFailed(answer.Lease, cmp.Or(answer.Err, fail.ErrUnknown))
+	}
 	if a.inFlight == nil {
 		return
 	}
@@ -209,36 +212,50 @@ func (a *attemptState) settle() {
 	case waitVerb:
 		a.waited(req.got, req.err)
 	case acquireVerb:
-		a.acquireFailed(req.got, cmp.Or(req.err, fail.ErrUnknown)) // a grant is released as if its reply was lost
+		a.acquireFailed(req.got, cmp.Or(req.err, fail.ErrUnknown))
 	}
 }
 
 // starves reports, after a refusal, whether this is a writer that new readers could pass for ever.
-func (a *attemptState) starves() bool {
-	hasNoTicket := a.client.waiter == nil || a.readersPass
-	behindReaders := a.shared && !a.policy.Reader
+func (a *Attempt) starves() bool {
+	hasNoTicket := a.client.waiter == nil || a.seen.readersPass
+	behindReaders := a.seen.shared && !a.policy.Reader
 	return behindReaders && hasNoTicket
 }
 
 // keep gives a lease to a manager, which answers for the attempt from now on. The lease is unused so far.
-func (a *attemptState) keep(t lease.Term) {
-	a.unused = a.client.cfg.Pool.Keep(t, a.policy)
-	a.doubt = noDoubt
-	a.inQueue = false
+func (a *Attempt) keep(t lease.Term) {
+	a.setUnused(a.client.cfg.Pool.Keep(t, a.policy))
+}
+
+// setUnused makes the attempt responsible for the idle lease of m.
+func (a *Attempt) setUnused(m *lease.Manager) {
+	a.enter(leased)
+	a.unused = m
+}
+
+// takeUnused ends the attempt's responsibility for its unused lease. It returns the lease, or nil if there is none.
+func (a *Attempt) takeUnused() *lease.Manager {
+	if a.state != leased {
+		return nil
+	}
+	m := a.unused
+	a.unused = nil
+	a.enter(blank)
+	return m
 }
 
 // abandon makes an unused lease of a request that may have been granted or queued, so that it is released.
-func (a *attemptState) abandon() {
+func (a *Attempt) abandon() {
 	a.settle()
-	if a.doubt != noDoubt || a.inQueue {
+	if a.state.unanswered() || a.state.inQueue() {
 		a.keep(a.want)
 	}
 }
 
 // discardUnused has the unused lease, if there is one, released in the background.
-func (a *attemptState) discardUnused(ctx context.Context) {
-	if a.unused != nil {
-		a.unused.Discard(ctx)
-		a.unused = nil
+func (a *Attempt) discardUnused(ctx context.Context) {
+	if m := a.takeUnused(); m != nil {
+		m.Discard(ctx)
 	}
 }

@@ -7,29 +7,27 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Pending is an acquisition whose caller has given up: a queue entry, or a request in flight. It has to go to
-// another Run, or be abandoned.
-type Pending struct{ attemptState }
+// This file passes an Attempt from a caller that has given up to the next caller. ../../pending.go has the overview.
 
-// Abandon has p released in the background. Only the values of ctx are used.
-func (p *Pending) Abandon(ctx context.Context) {
-	p.abandon()
-	p.discardUnused(ctx)
+// Abandon has the attempt's queue entry and lease released in the background. Only the values of ctx are used.
+func (a *Attempt) Abandon(ctx context.Context) {
+	a.abandon()
+	a.discardUnused(ctx)
 }
 
-// Withdraw makes one attempt to release p, and waits for it. Abandon has to follow.
-func (p *Pending) Withdraw(ctx context.Context) {
-	p.abandon()
-	if p.unused != nil && p.unused.Release(ctx) == nil {
-		p.unused = nil
+// Withdraw sends one release for the attempt, and waits for the answer. Abandon has to follow.
+func (a *Attempt) Withdraw(ctx context.Context) {
+	a.abandon()
+	if a.state == leased && a.unused.Release(ctx) == nil {
+		a.takeUnused()
 	}
 }
 
-// OnTurn has tell called on another goroutine when the backend has answered with anything but a refusal.
-// An acquisition that has met no other owner has no turn. tell replaces an earlier function, and may be called twice.
-func (p *Pending) OnTurn(tell func()) {
-	req := p.inFlight
-	if req == nil || !p.contended {
+// OnTurn calls tell on another goroutine when the request in flight gets any answer but a refusal. It does
+// nothing unless the attempt has met another owner before. tell replaces an earlier function, and may be called twice.
+func (a *Attempt) OnTurn(tell func()) {
+	req := a.inFlight
+	if req == nil || !a.seen.contended {
 		return
 	}
 	answered := func() {
@@ -45,14 +43,15 @@ func (p *Pending) OnTurn(tell func()) {
 	}
 }
 
-// Left returns the pending acquisition that Run has left for the next caller, or nil.
-func (c *Call[H]) Left() *Pending { return c.left }
+// Left returns the attempt that Run has left for the next caller, or nil.
+func (c *Call[H]) Left() *Attempt { return c.left }
 
 // passOnOrAbandon follows a call that has failed. It leaves the attempt to the next caller, or gives it up.
 func (c *Call[H]) passOnOrAbandon(hooks *Hooks[H]) {
 	if c.attempt.isPending() && c.wasCutShort() && hooks.HasNextCaller() {
-		c.left = &Pending{c.attempt}
-		c.attempt.unused = nil // c.left has it now
+		left := c.attempt
+		c.left = &left
+		c.attempt.takeUnused() // c.left is responsible for the lease now
 		return
 	}
 	c.attempt.abandon()

@@ -41,7 +41,7 @@ func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Le
 	wanted := c.wasCutShort() && hooks.HasNextCaller()
 	stalled := v != waitVerb && a.age() >= fail.SlowCall // its connection may be dead
 	if wanted && !stalled {
-		a.contended = a.contended || v == waitVerb
+		a.seen.contended = a.seen.contended || v == waitVerb
 		return backend.Lease{}, c.patience.ctx.Err()
 	}
 	req := a.finishAsync(ctx)
@@ -52,7 +52,7 @@ func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Le
 }
 
 // callBackend makes the request v, and returns its answer. It does not change the attempt state.
-func (a *attemptState) callBackend(ctx context.Context, v verb) (backend.Lease, error) {
+func (a *Attempt) callBackend(ctx context.Context, v verb) (backend.Lease, error) {
 	cfg := &a.client.cfg
 	switch v {
 	case waitVerb:
@@ -60,7 +60,7 @@ func (a *attemptState) callBackend(ctx context.Context, v verb) (backend.Lease, 
 		ctx = limit.WithPolls(ctx, cfg.Pool.Requests)
 		want := a.want.Lease
 		if want.Ticket == "" {
-			want.Ticket = backend.RankTicket(a.rank)
+			want.Ticket = backend.RankTicket(a.seen.rank)
 		}
 		return a.client.waiter.Wait(ctx, want)
 	case reserveVerb:
@@ -75,8 +75,8 @@ func (a *attemptState) callBackend(ctx context.Context, v verb) (backend.Lease, 
 
 // prefersWait reports whether this is a reader that has yet to try Wait. After a mere hint from there, it
 // depends on Acquire.
-func (a *attemptState) prefersWait() bool {
-	return a.policy.Reader && a.waits && a.client.waiter != nil && !a.contended
+func (a *Attempt) prefersWait() bool {
+	return a.policy.Reader && a.waits && a.client.waiter != nil && !a.seen.contended
 }
 
 // asyncRequest is a call of the backend that can outlive its caller. Passing a rank on would not do: not every
@@ -84,7 +84,7 @@ func (a *attemptState) prefersWait() bool {
 type asyncRequest struct {
 	verb   verb
 	ctx    asyncContext
-	onDone atomic.Pointer[func()] // see Pending.OnTurn
+	onDone atomic.Pointer[func()] // see Attempt.OnTurn
 	done   chan struct{}          // closed when the rest is set
 
 	got     backend.Lease
@@ -93,7 +93,7 @@ type asyncRequest struct {
 }
 
 // startAsync calls the backend on a goroutine of its own. Only the values of ctx are used.
-func (a *attemptState) startAsync(ctx context.Context, v verb) {
+func (a *Attempt) startAsync(ctx context.Context, v verb) {
 	snapshot := *a // the state may pass to the next caller meanwhile
 	req := &asyncRequest{verb: v, done: make(chan struct{})}
 	req.ctx.Context = context.WithoutCancel(ctx)

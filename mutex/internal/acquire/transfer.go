@@ -47,7 +47,7 @@ func (c *Call[H]) sendTransfer(ctx context.Context, exported backend.Lease) (bac
 			return got, err
 		}
 		if !backend.Unsent(err) {
-			a.doubt = noAnswer
+			a.enter(inDoubt)
 		}
 
 		temporary := errors.Is(err, backend.ErrUnavailable)

@@ -1,0 +1,133 @@
+package acquire
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/jitter"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/limit"
+	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+	"github.com/distmutex/distmutex/mutex/internal/lease"
+)
+
+// Batch sends the first Acquire of several keys as one request. It runs before the calls for those keys, and
+// leaves each answer in an Attempt. A Call then begins the hold, or deals with a refusal or a lost reply as usual.
+// That Call must not wait for the holder.
+type Batch struct {
+	client   *Client
+	attempts []*Attempt
+}
+
+// batchAnswer is the outcome of a Batch for one key.
+type batchAnswer struct {
+	backend.Result
+	timedOut bool // Config.Patience has ended the request
+}
+
+// NewBatch returns a batch without keys.
+func (c *Client) NewBatch() *Batch { return &Batch{client: c} }
+
+// Add adds a key to the batch. After Send, the caller has to give the attempt to a Run, or abandon it.
+func (b *Batch) Add(key string, policy *lease.Policy) *Attempt {
+	a := &Attempt{client: b.client, key: key, policy: policy}
+	b.attempts = append(b.attempts, a)
+	return a
+}
+
+// Send makes the request with ctx, which has to end with the caller's context and when Config.Closed begins to fail.
+// If there is only one key, or the backend declines, the attempts stay blank, and each Run sends its own Acquire.
+func (b *Batch) Send(caller context.Context, ctx *lazy.Context) {
+	if len(b.attempts) < 2 {
+		return
+	}
+	p := patience{client: b.client, ctx: caller, keyOutage: new(Outage)}
+	if timer := p.watchCall(ctx); timer != nil {
+		defer timer.Stop()
+	}
+	wants := make([]backend.Lease, len(b.attempts))
+	answers := make([]batchAnswer, len(b.attempts))
+	for i, a := range b.attempts {
+		a.startOver()
+		a.drawOwner()
+		a.startTerm()
+		a.enter(batched)
+		a.fromBatch = &answers[i]
+		answers[i].Err = fail.ErrUnknown // stays if the backend panics, or returns the wrong number of results
+		wants[i] = a.want.Lease
+	}
+
+	results, err := b.callBackend(ctx, wants)
+	timedOut := context.Cause(ctx) == errPatience
+	for i, a := range b.attempts {
+		answers[i].timedOut = timedOut
+		switch {
+		case err != nil: // the backend has declined, and done nothing
+			a.takeBatchAnswer()
+		case len(results) == len(wants):
+			answers[i].Result = results[i]
+		}
+	}
+}
+
+// callBackend calls AcquireBatch when the renewals leave room for one more request.
+func (b *Batch) callBackend(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	cfg := &b.client.cfg
+	slot, err := cfg.Pool.Requests.Enter(ctx, limit.Ordinary)
+	if err != nil {
+		results := make([]backend.Result, len(wants))
+		for i, want := range wants {
+			results[i].Err = &backend.Error{Op: "acquire", Key: want.Key, Err: err, Unsent: true}
+		}
+		return results, nil
+	}
+	defer slot.Leave()
+	return cfg.Stack.AcquireBatch(ctx, wants)
+}
+
+// takeBatchAnswer removes the batch's answer from the attempt. If the request was sent, the caller has to note the answer.
+func (a *Attempt) takeBatchAnswer() *batchAnswer {
+	answer := a.fromBatch
+	a.fromBatch = nil
+	a.enter(blank)
+	return answer
+}
+
+// continueBatch is the first step of a call whose Acquire a Batch has sent.
+func (c *Call[H]) continueBatch(ctx *lazy.Context, hooks *Hooks[H]) (*H, error) {
+	if timer := c.patience.watchCall(ctx); timer != nil { // beginning a hold may call the backend
+		defer timer.Stop()
+	}
+	c.patience.calledAt = c.attempt.want.Start.At
+	answer := c.attempt.takeBatchAnswer()
+	if answer.timedOut {
+		ctx.Cancel(errPatience)
+	}
+
+	h, err := c.useResult(ctx, acquireResult{got: answer.Lease, err: answer.Err}, hooks)
+	switch {
+	case err == nil:
+		return h, nil
+	case isPostponed(err) && c.pauseForLayer(ctx, err):
+		return nil, errAgain
+	}
+	return c.waitIfRefused(ctx, err, hooks)
+}
+
+// isPostponed reports whether a layer asks for the Acquire to be repeated outside the batch. A quorum's refusal
+// can wrap ErrPostponed too, and is final.
+func isPostponed(err error) bool {
+	return errors.Is(err, backend.ErrPostponed) && !backend.IsDefinite(err)
+}
+
+// pauseForLayer sleeps before a postponed Acquire is repeated, and reports false if ctx ends first. The call
+// repeats it on behalf of a layer, so Config.Patience does not apply.
+func (c *Call[H]) pauseForLayer(ctx context.Context, err error) bool {
+	if c.onRetry != nil {
+		c.onRetry(err)
+	}
+	return sleep.For(ctx, max(jitter.Of(c.attempt.owner(), 1, fail.ResendPause), time.Millisecond))
+}
