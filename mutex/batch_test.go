@@ -281,6 +281,39 @@ func TestUnansweredBatchLeavesNothing(t *testing.T) {
 	}
 }
 
+// The backend grants a key of the batch, and then panics.
+func TestBatchThatPanicsLeavesNothing(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := newBatcher(memory.New(nil))
+		b.onResult = func(context.Context, backend.Lease, *backend.Result) { panic("the backend") }
+		s := newSession(t, b, nil)
+		func() {
+			defer func() { _ = recover() }()
+			_, err := s.All("a", "b", "c").Hold(t.Context())
+			t.Errorf("Hold returned %v", err)
+		}()
+		time.Sleep(10 * ms)
+		wantLocked(t, b)
+		if s.LocalLocks() != 0 {
+			t.Errorf("%d local locks are left", s.LocalLocks())
+		}
+	})
+}
+
+func TestGoroutineWaitsForTheBatchOfItsSession(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		b := newBatcher(memory.New(nil))
+		s := newSession(t, b, nil)
+		time.AfterFunc(ms/4, func() { wantErr(t, s.Mutex("b").TryLock(t.Context()), mutex.ErrHeld) })
+		hs, err := s.All("a", "b", "c").Hold(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		b.wantCalls(t, map[string]int{"batch": 1})
+		wantNoErr(t, hs.Unlock(t.Context()))
+	})
+}
+
 func TestBatchTakesOverLingeringLeases(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		b := newBatcher(memory.New(nil))
