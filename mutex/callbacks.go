@@ -8,7 +8,7 @@ import (
 
 // bargingWindow is the waiting time after which a lease is passed directly to the first waiter. Until
 // then the local lock is free while that waiter wakes, and a goroutine that comes just then may take it first:
-// waking one often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
+// waking a goroutine often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
 // which is less fair.
 const bargingWindow = 200 * time.Microsecond
 
@@ -65,7 +65,7 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	case awaited && !first.opts.CanFollow(o.Policy):
 		return lease.Declined
 	case o.TurnIsOver:
-		if awaited || o.WouldLinger { // the session would ask again before any other process could
+		if awaited || o.WouldLinger { // yield, or the session would ask again before any other process could
 			l.yield = true
 		}
 		return lease.Declined

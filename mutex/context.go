@@ -16,7 +16,7 @@ type scope struct {
 	hold   *Hold  // nil for a Holds
 	holds  *Holds // nil for a Hold
 	parts  []*Hold
-	done   <-chan struct{} // of that context
+	done   <-chan struct{} // the Done channel of that context
 	parent context.Context
 }
 
@@ -64,7 +64,7 @@ func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFu
 }
 
 // enclosing yields the holds with which ctx is known to end. A call with ctx that waits for one of
-// them can never succeed. A context that was detached from a hold may well wait for it.
+// those holds can never succeed. A call whose context was detached from a hold may well wait for that hold.
 func enclosing(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
@@ -85,7 +85,7 @@ func enclosing(ctx context.Context) iter.Seq[*Hold] {
 // endsWith reports whether ctx is known to end when done is closed.
 //
 // Package context has no call for that: after WithTimeout, a detached context looks like any other.
-// But each of its contexts that ends with its parent embeds that parent, so we follow those. A context
+// But each of its contexts that ends with its parent embeds that parent, so endsWith follows the parents. A context
 // of another package may end for any reason, and is followed only if it has its parent's channel.
 func endsWith(ctx context.Context, done <-chan struct{}) bool {
 	for ctx.Done() != done {

@@ -30,7 +30,7 @@ var (
 	errOverdue     = errors.New("a goroutine of this session has not unlocked a hold that has ended")
 )
 
-// gather has c get all its locks, or none. name is the key that an error of its own names.
+// gather has c get all its locks, or none. The errors that gather itself makes have name as their key.
 //
 // If a lock is lost while c waits for another, all are given back, and c starts again. The same
 // happens if c waits for a goroutine of this session whose hold is over: that goroutine may hang,
@@ -41,13 +41,13 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		if !again {
 			return hs, err
 		}
-		if ctx.Err() != nil { // err has the cause of our own interruption, not that of ctx
+		if ctx.Err() != nil { // make a new error, since err has the cause of the interruption and not the cause of ctx
 			if errors.Is(err, ErrHeld) {
 				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld}))
 			}
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
-		// Wait with empty hands until the overdue holders have unlocked.
+		// Hold no lock, and wait until the overdue holders have unlocked.
 		for c.blockedBy(s.locals.overdueKeys()) && !s.closed() {
 			if !sleep.For(ctx, overdueCheck) {
 				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
@@ -74,7 +74,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 		interrupted := errors.Is(context.Cause(whole), errInterrupted)
 		return nil, interrupted, err
 	}
-	// Locks that were needed only for collecting go first, so that a panic there gives back all.
+	// First give back the locks that were needed only for collecting. If that panics, all locks are given back.
 	g.giveBack(ctx, g.except(parts)...)
 	if !hs.begin(parts) {
 		return nil, true, nil
@@ -102,7 +102,7 @@ type gathering struct {
 	holds map[*Hold]struct{}
 }
 
-// lock gets one more lock. It is provisional until the caller has all, and its loss is that of all.
+// lock gets one more lock. The hold is provisional until the caller has all locks. If it is lost, all count as lost.
 func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold
 	r.oneOfMany = true
@@ -141,7 +141,7 @@ func (g *gathering) except(parts []*Hold) []*Hold {
 	return slices.SortedFunc(maps.Keys(rest), byKey)
 }
 
-// giveBack releases locks under which nobody has worked. What is not confirmed when ctx ends goes
+// giveBack releases locks under which nobody has worked. A release that is not confirmed when ctx ends goes
 // on in the background.
 func (g *gathering) giveBack(ctx context.Context, holds ...*Hold) {
 	g.mu.Lock()
@@ -149,7 +149,7 @@ func (g *gathering) giveBack(ctx context.Context, holds ...*Hold) {
 		delete(g.holds, h)
 	}
 	g.mu.Unlock()
-	if ctx.Err() != nil { // nothing waits for the backend
+	if ctx.Err() != nil { // no Unlock will wait for the backend, so none needs a goroutine
 		for _, h := range holds {
 			_ = h.Unlock(ctx)
 		}

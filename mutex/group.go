@@ -111,15 +111,15 @@ type groupCall struct {
 }
 
 // collect locks the keys in order. The observer sees an OpLock for each, and a batch is a part of
-// that of its first key.
+// the OpLock of its first key.
 func (c *groupCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
-	// gather may call collect again, and only singly outlasts that.
+	// Reset all fields but singly, since gather may call collect again.
 	c.g = g
 	c.parts = nil
 	c.failure = nil
 	c.size = maxBatch
 	if c.try {
-		c.size = 1 // a batch is not atomic, so rivals could each get a part
+		c.size = 1 // lock the first key alone: a batch is not atomic, so rivals could each get a part of the keys
 	}
 
 	for i, key := range c.keys {
@@ -169,7 +169,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 }
 
 // nextBatch returns the keys that can be tried in one request. It stops before a key that another goroutine
-// of the session has or wants, since the local lock would refuse that one.
+// of the session has or wants, since the local lock would refuse that key.
 func (c *groupCall) nextBatch() []string {
 	if c.singly || !c.s.stack.CanBatch() {
 		return nil
@@ -195,9 +195,10 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage)
 	switch {
 	case errors.Is(err, fail.ErrLate):
-		// A single key may be in time: package fencing, for one, draws a token for each key of a batch.
+		// Go on with one key at a time. A single key may be granted in time where a batch is not: package
+		// fencing, for one, draws a token for each key of a batch.
 		c.singly = true
-		// The late grants are being released, and would refuse a try.
+		// Wait until the late grants have ended. They are being released, and would refuse a try.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
 		c.failure = err
@@ -215,8 +216,8 @@ type keyTry struct {
 	ctx     context.Context
 	giveUp  context.CancelCauseFunc
 	inOrder chan struct{} // closed when this key and all before it are locked
-	hold    *Hold         // nil until then
-	err     error         // nil if it was given up because of an earlier key
+	hold    *Hold         // nil until inOrder is closed
+	err     error         // nil if the try was given up because of an earlier key
 }
 
 // tryInOrder tries the keys in one batch. It returns the holds of those before the first key that it
@@ -272,7 +273,8 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 	}
 	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
 	r.onAttempt = giveUpLater
-	// A TryHold keeps the later keys: it would try them again, and their releases would still be under way.
+	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those keys again while
+	// their releases are still under way, and be refused.
 	if !c.try {
 		r.onRetry = giveUpLater
 	}
@@ -290,7 +292,7 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 		case <-tries[i-1].inOrder:
 		case <-t.ctx.Done():
 		}
-		if t.ctx.Err() != nil { // whichever case was chosen, so that a simulation can replay a run
+		if t.ctx.Err() != nil { // check ctx whichever case the select chose, so that a simulation can replay a run
 			c.g.giveBack(ctx, h)
 			return
 		}

@@ -39,8 +39,8 @@ func newHold(s *Session) *Hold {
 	return &state.own
 }
 
-// handOut takes the result of locking, for a program that has to unlock through it. The session does not
-// refer to the Hold that it returns, so it can notice when the program drops that.
+// handOut turns the session's own Hold into the Hold that a program gets, and passes an error through. The session
+// keeps no reference to the new Hold, so it can notice when the program drops the Hold without an Unlock.
 func handOut(own *Hold, err error) (*Hold, error) {
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (h *Hold) Token() backend.Token {
 
 // Until returns the end of the hold's validity: the holder may rely on the lock before that time,
 // and not after it. Renewals move it, up to the end of MaxHold. After the hold has ended, Until
-// returns when it did.
+// returns the time at which it ended.
 func (h *Hold) Until() time.Time { return h.inner.Status().Until }
 
 // Err returns nil while the hold lasts, and after an Unlock in time. Once the hold is lost, it
@@ -108,7 +108,7 @@ func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 // second has passed, but not past the end of validity. In any case renewals stop at once, and other
 // goroutines of the session can have the lock when Unlock returns.
 func (h *Hold) Unlock(ctx context.Context) error {
-	defer runtime.KeepAlive(h) // or it could count as dropped while this call begins
+	defer runtime.KeepAlive(h) // otherwise h could be reported as dropped while this call begins
 	return h.inner.Unlock(ctx, time.Now())
 }
 
@@ -166,5 +166,5 @@ func (h *Hold) Wanted(ctx context.Context) (bool, error) {
 // retryInBackground has the session repeat a release that got no answer, since the caller will not.
 func (h *Hold) retryInBackground(ctx context.Context) { h.inner.RetryRelease(ctx) }
 
-// announce tells the observer that the hold has begun. ctx is that of the OpLock.
+// announce tells the observer that the hold has begun. ctx is the context of the OpLock.
 func (h *Hold) announce(ctx context.Context) { h.inner.Announce(ctx) }

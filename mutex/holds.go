@@ -56,7 +56,8 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	return true
 }
 
-// handOut returns a copy to which the session does not refer, so it can notice when the program drops that.
+// handOut returns a copy of hs for the program. The session keeps no reference to the copy, so it can notice when
+// the program drops the copy without an Unlock.
 func (hs *Holds) handOut() *Holds {
 	out := *hs
 	out.parts[0].inner.Watch(&out.handle)
@@ -115,7 +116,7 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 	return (&scope{holds: hs, parts: hs.parts}).context(ctx)
 }
 
-// Renew renews all locks at once, as Hold.Renew does one.
+// Renew renews all locks at once, as Hold.Renew renews a single lock.
 func (hs *Holds) Renew(ctx context.Context) error {
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
@@ -124,7 +125,7 @@ func (hs *Holds) Renew(ctx context.Context) error {
 	return cmp.Or(hs.Err(), fail.Summarize(errs))
 }
 
-// Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one. It can
+// Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one lock. It can
 // be called again while the outcome for one of them is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now() // one time-out for all parts, however many there are
@@ -133,7 +134,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
 	})
 
-	// One loss stands for all, but each unknown outcome is about a key of its own.
+	// Return only the first loss, which stands for all keys. Return every unknown outcome, since each is about its own key.
 	var loss error
 	var unknown []error
 	for _, err := range errs {
@@ -144,7 +145,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		}
 	}
 	if loss != nil {
-		hs.end(loss) // no listener hears of a loss that only the release has found
+		hs.end(loss) // close Lost here, since no listener hears of a loss that only the release has found
 	}
 	return fail.Summarize([]error{fail.Summarize(unknown), loss})
 }

@@ -31,7 +31,7 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 // inspect asks the backend when the renewals leave room for it.
 func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
-		return s.stack.Inspect(ctx, key) // it refuses without a request
+		return s.stack.Inspect(ctx, key) // take no slot, since the stack refuses without a request
 	}
 	slot, err := s.leases.Requests.Enter(ctx, limit.Ordinary)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
 
 // Lead makes this process the leader for as long as it lasts. It waits for the lock and calls f.
-// When the lock is lost, it waits for it and calls f again. It returns when ctx ends, or when f
+// When the lock is lost, Lead waits for the lock and calls f again. It returns when ctx ends, or when f
 // returns while the lock is held, as Do does. If ctx ends while another leads, the error is ctx.Err().
 //
 // The context of f ends when ctx does and when the lock is lost, and carries the token. After a loss
@@ -83,7 +83,7 @@ func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 // leadOnce tells the backend who leads, and calls f under h. It reports whether h was lost before f
 // returned.
 func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Context) error) (lost bool, err error) {
-	// A loss is reported at once, since f may take long to return.
+	// Report a loss at once, since f may take long to return.
 	ended, cancel := h.Context(context.Background())
 	reported := make(chan struct{})
 	context.AfterFunc(ended, func() {
@@ -182,7 +182,8 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 	}
 }
 
-// same ignores Since, which differs a little each time that a holder describes itself.
+// same reports whether l and other are the same leader. It ignores Since, which differs a little
+// each time that a holder describes itself.
 func (l Leader) same(other Leader) bool {
 	l.Since = other.Since
 	return l == other

@@ -18,7 +18,7 @@ import (
 )
 
 // localLockTable has the local locks of one session. A goroutine calls lock, and then unlock if it gets no hold.
-// Otherwise the manager of its lease unlocks for it, through holdCallbacks.
+// If the goroutine gets a hold, the lease's manager unlocks the local lock, through holdCallbacks.
 //
 // mu may be locked after a manager's mutex, and never before it.
 type localLockTable struct {
@@ -62,8 +62,8 @@ type localLock struct {
 // localWaiter is a goroutine that waits for a local lock.
 type localWaiter struct {
 	opts        *settings
-	since       time.Duration   // when it came
-	hasDeadline bool            // its context has one
+	since       time.Duration   // when the goroutine began to wait
+	hasDeadline bool            // the caller's context has a deadline
 	waits       acquire.WaitFor // only a reader can be here without waiting for a holder
 	wakeUp      chan struct{}   // has an element when the caller has to look at the local lock again
 	element     *list.Element
@@ -77,7 +77,7 @@ type localGrant struct {
 	lock          *localLock
 	inherited     acquire.Inheritance // from the last holder, or from a batch
 	pending       *pending            // from a caller that has given up; or nil
-	behindReaders bool                // it is a writer, and goroutines of the session still read
+	behindReaders bool                // the caller is a writer, and goroutines of the session still read
 	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
 }
 
@@ -104,7 +104,7 @@ func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, w
 	switch {
 	case !granted:
 		return g, err
-	case err != nil && me.grant.joined == nil: // its turn came just as it gave up, and goes to the next
+	case err != nil && me.grant.joined == nil: // the caller's turn came just as it gave up, so pass the lock on
 		t.unlock(ctx, me.grant)
 		return g, err
 	}
@@ -130,14 +130,15 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 		}
 	}
 
-	// A free lock has waiters while the first one wakes. Only a writer may overtake them, and a try was refused above.
+	// Take a free lock. It may still have waiters, while the first waiter wakes. Only a writer may overtake
+	// those waiters, and a try was refused above.
 	mayBarge := !opts.Reader
 	mayTake := !l.locked && (mayBarge || l.first() == nil)
 	if mayTake {
 		l.refs++
 		return t.take(l, opts), nil, nil
 	}
-	if t.work.Closed() { // nobody would wake it
+	if t.work.Closed() { // don't queue: Close has already woken the waiters, and nobody would wake this caller
 		return localGrant{lock: l}, nil, ErrClosed
 	}
 
@@ -158,7 +159,7 @@ func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (gran
 	case me.grant.lock != nil:
 		return true, err
 	case !l.locked && me.failed == nil:
-		// It takes the lock even if it gives up, since nobody else would wake the next waiter.
+		// Take the lock even if the caller gives up. Its unlock then wakes the next waiter, which nobody else would do.
 		l.dequeue(me, t.take(l, me.opts))
 		return true, err
 	case err != nil:
@@ -181,8 +182,8 @@ func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy
 	return ctx
 }
 
-// failWaiters ends the wait of those whose patience is over too. They have no deadline and came
-// before the last call began, so a call of their own would only take as long again.
+// failWaiters fails the waiters whose patience is over too: those that have no deadline, and came before the
+// last call of the backend began. A call of their own would only take as long again.
 func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,7 +224,7 @@ func (t *localLockTable) endLinger(key string, m *lease.Manager) bool {
 	return true
 }
 
-// takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets it.
+// takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets the hold.
 func (t *localLockTable) takeCurrent(key string) (h *Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

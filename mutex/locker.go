@@ -39,7 +39,7 @@ type TryLocker interface {
 // A sync.Cond over it wakes goroutines of this process only.
 func Locker(ctx context.Context, m Mutex) TryLocker {
 	if rw, ok := m.(*RWMutex); ok {
-		m = rw.Leased // so that it is treated as one of ours
+		m = rw.Leased // unwrap it, since locker can do more for a *Leased
 	}
 	return &locker{ctx, m}
 }
@@ -120,7 +120,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	}
 	h, err := m.s.lock(l.ctx, request{key: m.key, opts: m.opts, waits: waits, kind: currentHold, onAttempt: unavailable})
 	if err == nil {
-		h.inner.ReportLoss() // the caller can't ask for it
+		h.inner.ReportLoss() // the caller of a Locker has no way to ask about a loss
 	}
 	return err
 }
@@ -146,7 +146,7 @@ func (l *locker) Unlock() {
 	}
 }
 
-// unlock is Unlock of the Mutex. Of a *Leased it also returns the hold, if there was one.
+// unlock is Unlock of the Mutex. For a *Leased it also returns the hold, if there was a hold.
 func (l *locker) unlock() (*Hold, error) {
 	m, ok := l.m.(*Leased)
 	if !ok {

@@ -73,7 +73,7 @@ type Event struct {
 
 	// Reader reports that the event is about a reader of an RWMutex, which has no Token. Each reader
 	// has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its OpRenew and
-	// OpUnlock, whose Link is that of the first.
+	// OpUnlock, whose Link is the first reader's.
 	Reader bool
 
 	// Leader reports that an OpLock is a candidate's, by Lead or ForLeader. Its wait and its hold may
@@ -101,11 +101,11 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 }
 
 // observeLock calls get as one OpLock, and tells the observer of the holds that come of it. If the
-// observer panics, they are unlocked, since the caller never gets them.
+// observer panics, the holds are unlocked, since the caller never gets them.
 func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(context.Context) (H, error)) (locks H, err error) {
 	ctx, end := s.observe(ctx, e)
 
-	// Each is set after its step has returned, so a panic leaves it false.
+	// Each flag is set after its step has returned, so a panic leaves the flag false.
 	var got, announced, ended bool
 	defer func() {
 		observerPanicked := !announced || !ended

@@ -32,7 +32,7 @@ type pending struct {
 	turnstile turnstile
 }
 
-// isEmpty reports whether the next caller would have to start anew anyway.
+// isEmpty reports whether p has nothing that the next caller could continue.
 func (p *pending) isEmpty() bool { return p.attempt == nil && p.turnstile.due == 0 }
 
 // abandon removes p from the store in the background. Only the values of ctx are used.

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// fewSlots is the number of slots up to which the holder of the queue lock queues for each. For more it polls.
+	// fewSlots is the number of slots up to which the holder of the queue lock queues for each slot.
+	// With more slots it polls.
 	fewSlots = 32
 
 	// probePage is the number of slots in one probe. It leaves room for the queue lock.
@@ -28,7 +29,7 @@ type prober struct {
 	state proberState
 
 	// The holder of the queue lock compares stamps, to find out whether others get slots before it does.
-	stamps    map[int]backend.Stamp // the last one of each slot that was not zero; nil for other callers
+	stamps    map[int]backend.Stamp // each slot's last stamp other than zero; nil for other callers
 	overtaken bool                  // a slot has changed hands between two probes
 }
 
@@ -37,7 +38,7 @@ type proberState uint8
 
 const (
 	probesOff     proberState = iota // the backend has no probes, or has declined
-	probesOn                         // there was no probe yet, or the last one failed
+	probesOn                         // there was no probe yet, or the last probe failed
 	probeAnswered                    // the last probe had a result
 )
 
@@ -95,7 +96,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	return free, queueStamp != 0, true
 }
 
-// noteStamp compares the stamp of a held slot with its last one, if the caller holds the queue lock.
+// noteStamp compares the stamp of a held slot with the slot's last stamp, if the caller holds the queue lock.
 func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	if p.stamps == nil {
 		return
@@ -107,8 +108,8 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 }
 
 // suffices reports whether the holder of the queue lock, which has waited for so long, can go on probing
-// in place of queueing for slots. Others may take each slot between two probes. Only a queue
-// prevents that, so a waiter that has seen it happen queues from then on. Without a Waiter,
+// in place of queueing for slots. Other callers may take each slot between two probes. Only a queue
+// prevents that, so a waiter that has been overtaken queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
 func (p *prober) suffices(waited time.Duration) bool {
 	mayStarve := p.overtaken && waited >= lookAgainAfter
@@ -120,7 +121,8 @@ func (p *prober) pause(waited time.Duration) time.Duration {
 	return min(time.Millisecond+waited/8, p.longestPause())
 }
 
-// longestPause grows with the requests that it takes to probe all slots, up to lookAgainAfter.
+// longestPause returns the longest time between two probes. It grows with the number of requests that a probe of
+// all slots takes, up to lookAgainAfter.
 func (p *prober) longestPause() time.Duration {
 	const mostPages = int(lookAgainAfter / probeEvery)
 	pages := min(1+p.n/probePage, mostPages)
@@ -133,7 +135,7 @@ func (s *Session) hasUnused(key string) bool {
 	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }
 
-// probe calls the backend's Probe. The result is only a hint, so it does not wait long for it.
+// probe calls the backend's Probe. The result is only a hint, so probe does not wait long for the answer.
 func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

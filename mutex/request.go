@@ -12,7 +12,7 @@ type request struct {
 	waits      acquire.WaitFor
 	kind       holdKind
 	unobserved bool           // don't tell the observer
-	oneOfMany  bool           // of a Group or a Semaphore, which may do without a slot that the caller holds
+	oneOfMany  bool           // a Group or a Semaphore asks, and checks for nested locks itself
 	batched    *localGrant    // the local lock, if a batch has taken it for this request (batch.go); or nil
 	exported   *backend.Lease // the lease that an Import takes over; or nil
 
@@ -26,7 +26,7 @@ func (r *request) try() bool { return r.waits != acquire.ForHolder }
 // queuesLater reports whether this try is a step of a call that waits, for several keys or for a slot.
 func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }
 
-// unlessTry returns waits, or that a try waits for nothing.
+// unlessTry returns acquire.ForNothing for a try, and waits otherwise.
 func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 	if try {
 		return acquire.ForNothing

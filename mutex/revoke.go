@@ -54,7 +54,7 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 }
 
 // awaitHandOver gives the last holder of a lease that was handed over the time to tell the backend its
-// own token. Until then the backend knows one token for all holds of that lease. It leaves most of
+// own token. Until then the backend knows one token for all holds of that lease. awaitHandOver leaves most of
 // the caller's time for the revocation.
 func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	limit := time.Second
@@ -63,5 +63,5 @@ func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	_, _ = s.inspectSettled(ctx, key) // if it fails, so does the revocation
+	_, _ = s.inspectSettled(ctx, key) // ignore the error, since the revocation will meet it too
 }

@@ -11,14 +11,14 @@ import (
 )
 
 // This file decides whether a reader joins a lease that its session has, or makes way for writers.
-// Exclusion does not depend on it, since a reader group admits readers only while its lease is valid.
+// Exclusion does not depend on that decision, since a reader group admits readers only while its lease is valid.
 
 // join returns a hold in the older reader group, or nil and nil if the caller has to ask for a lease.
 func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	if older.shared {
 		return c.joinShared(older), nil
 	}
-	return c.joinExclusive(older) // the backend would refuse a second lease
+	return c.joinExclusive(older) // the older lease is exclusive, so the backend would refuse a second lease
 }
 
 // acquireEvery is the time after which a reader asks for a lease again, whatever Inspect says. Only Acquire
@@ -31,8 +31,8 @@ type writerCheck struct {
 	acquireAt  time.Duration // from this time on, Inspect is not enough
 	blindUntil time.Duration // Inspect could not tell, and is not called before this time
 
-	// Inspect may show another token than the lease's: that of another reader, node or store. It stands for
-	// the lease too if a later grant has confirmed that.
+	// lastSeen is the token that Inspect has shown last. It may be the token of another reader, node or store.
+	// Once a later grant has shown that the lease is still good, that token is confirmed, and stands for the lease too.
 	lastSeen, confirmed backend.Token
 }
 
@@ -43,18 +43,19 @@ func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.confirmed = c.lastSeen
 }
 
-// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A grant can't
-// settle that: in a move it has the token of one store, and the other may have lost the lease.
+// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A new grant can't
+// remove that doubt: during a move the grant has the token of one store, and the other store may have lost the lease.
 func (c *writerCheck) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
 
-// renews reports whether leases are renewed. If not, an older one gives a reader less time than its own.
+// renews reports whether leases are renewed. If not, an older lease gives a reader less time than a new lease.
 func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
-// joinShared joins by reading from the store, where a second lease would cost two writes.
+// joinShared returns a hold in a reader group whose lease is shared, or nil if the caller has to ask for a lease.
+// It checks for waiting writers with Inspect, which is one read, where a second lease would cost two writes.
 func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
-	if now < known.openUntil && !c.try() { // a try promises to fail if a writer waits
+	if now < known.openUntil && !c.try() { // a try skips the cache, since it promises to fail if a writer waits
 		return older.admit(c.opts)
 	}
 	known.openUntil = 0
@@ -98,9 +99,9 @@ const (
 	maxGap = time.Second
 )
 
-// drain returns the rest and the length of the time in which an exclusive lease admits no readers, or zeros.
-// Nobody can see whether another process waits for it. So it drains whenever its age has doubled, for an
-// eighth of that age, which in the end is long enough for any readers.
+// drain returns how much is left of the current drain, and its whole length, or zeros if there is none. A drain is a
+// time in which an exclusive lease admits no readers. The session can't see whether another process waits for the key.
+// So the lease drains whenever its age has doubled, for an eighth of that age, which in the end outlasts any reader.
 func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
 	granted := rs.sharedLease.inner.Status().Since
 	if now-granted < firstDrain {
@@ -112,7 +113,7 @@ func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
 	length = age / 8
 	left = began + length - now
 
-	// A reader that had already read for as long as the drain lasts would probably outlast it.
+	// Skip the drain if a reader had already read for as long as the drain lasts. That reader would probably outlast it.
 	if left <= 0 || rs.members.HasReaderSince(began-length) {
 		return 0, 0
 	}

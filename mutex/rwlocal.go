@@ -15,8 +15,9 @@ import (
 
 // reading is the part of a local lock that exists while goroutines of the session read.
 //
-// A reader has the local lock only until its hold begins. So a writer can take it, and waits at the backend,
-// where it stops the new readers of all processes. The new readers of its own session wait for the local lock.
+// A reader has the local lock only until its hold begins. So a writer can take the local lock while others read.
+// The writer then waits at the backend, where it stops the new readers of all processes. The new readers of its
+// own session wait for the local lock.
 type reading struct {
 	groups  []*localReaders          // whose readers have not all unlocked, oldest first
 	current []currentReader          // the holds that RUnlock ends, by their limits
@@ -35,7 +36,7 @@ type localReaders struct {
 	members     lease.ReaderGroup
 	sharedLease *Hold // the hold on the lease that the members share; no caller gets it
 	localLock   *localLock
-	ttl         time.Duration // that its readers asked for
+	ttl         time.Duration // the TTL that the readers have asked for
 	shared      bool          // the backend lets the readers of other sessions have the key too
 	gone        chan struct{} // closed when all readers have unlocked, and the last has tried the release
 
@@ -59,7 +60,7 @@ func (rs *localReaders) admit(opts *settings) *Hold {
 	return h
 }
 
-// confirmedBy reports whether a new shared lease with this token shows that the reader group's own is still good.
+// confirmedBy reports whether a new shared lease with this token shows that the group's lease is still good.
 // With an equal token the key has had no writer in between, and was not lost.
 func (rs *localReaders) confirmedBy(token backend.Token) bool {
 	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.contradicted()
@@ -98,7 +99,7 @@ func (rs *localReaders) Overdue(reader *lease.Hold) {
 	t.overdue[rs.localLock.key] = struct{}{}
 }
 
-// Returned notes that such a reader has unlocked at last.
+// Returned notes that an overdue reader has unlocked at last.
 func (rs *localReaders) Returned(reader *lease.Hold) {
 	t := rs.table()
 	t.mu.Lock()
@@ -201,8 +202,9 @@ func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
 
-// takeCurrentReader returns the hold that RUnlock ends, or nil. It is one that is lost, or else the one
-// with the earliest limit. Whoever calls, the readers that remain then have holds as good as their own.
+// takeCurrentReader returns the hold that RUnlock ends, or nil. It picks a lost hold, or else the hold
+// with the earliest limit. Whichever reader calls, each remaining reader is then left with a hold that is at least as
+// good as the hold that it began.
 func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -217,7 +219,7 @@ func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	}
 	h := r.current[i].hold
 
-	// The gap is closed from the front. Mostly i is 0, and slices.Delete would move all other readers.
+	// Close the gap from the front. Mostly i is 0, and slices.Delete would move all other readers.
 	copy(r.current[1:], r.current[:i])
 	r.current[0] = currentReader{}
 	r.current = r.current[1:]
@@ -231,8 +233,8 @@ func (r *reading) isOverdue(c currentReader) bool {
 	return overdue
 }
 
-// refusesTry reports whether a caller that only tries fails without asking the backend. Readers are no obstacle
-// to a reader, so it waits for the backend's answer to the reader that has l.
+// refusesTry reports whether a caller that only tries fails without asking the backend. A reader that
+// tries is not refused because of other readers: it waits for the backend's answer to the reader that has l.
 func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	if !opts.Reader {
 		return l.inUse()
@@ -240,7 +242,7 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	if !l.locked {
 		return l.first() != nil
 	}
-	// A writer anywhere in the queue comes first.
+	// Refuse the try if a writer waits anywhere in the queue.
 	for e := l.waiters.Back(); e != nil; e = e.Prev() {
 		w := e.Value.(*localWaiter)
 		if !w.opts.Reader {

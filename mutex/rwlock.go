@@ -10,9 +10,9 @@ import (
 // A reader takes the local lock as a writer does. Then it joins or begins a reader group (rwlocal.go), together
 // with the readers that wait right behind it. Three kinds of Hold take part:
 //
-//   - Each reader has its own, which is the only kind that a caller gets.
-//   - A group has one on its shared lease. The last reader to unlock ends it.
-//   - A spare is on a second lease, whose grant has shown that no writer waits. It is unlocked at once.
+//   - Each reader has its own hold, which is the only kind that a caller gets.
+//   - A group has a hold on its shared lease. The last reader to unlock ends that hold.
+//   - A spare hold is on a second lease, whose grant has shown that no writer waits. It is unlocked at once.
 
 // read gets a reader's hold.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
@@ -27,13 +27,14 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 			}
 			return h, nil
 		}
-		_ = h.Unlock(ctx) // it has ended before its caller knew of it, so it is no loss
+		_ = h.Unlock(ctx) // start again: the hold has ended before its caller knew of it, so nobody has lost it
 	}
 }
 
 // readOnce gets a reader's hold, which may have ended already.
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
-	// The enclosing reader keeps writers out anyway, and would deadlock with one that waits.
+	// A reader within another reader's hold joins that hold at once. The outer reader keeps writers out anyway,
+	// and an inner reader that queued behind a waiting writer would deadlock.
 	for outer := range ancestors(ctx) {
 		if outer.reader && outer.s == s && outer.Key() == r.key {
 			h, nested := newReader(s, r.opts)
@@ -72,7 +73,7 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 		c.s.runs.granted(c.key, granted.Token(), c.s.clock.Elapsed())
 	}
 
-	// If the readers can move under the older lease, the process takes only one entry in the store.
+	// Join the older lease if the new grant shows that it is still good. The process then has only one entry in the store.
 	if shared && older != nil && older.confirmedBy(granted.Token()) && c.renews() {
 		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
@@ -130,7 +131,7 @@ func (c *lockCall) overdueReaders() <-chan struct{} {
 	return readers.gone
 }
 
-// giveBackSpare waits for the release, so that the key is free when the last reader has unlocked.
+// giveBackSpare unlocks the spare hold. It waits for the release, so that the key is free when the last reader has unlocked.
 func (c *lockCall) giveBackSpare(h *Hold) {
 	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)
 	defer cancel()

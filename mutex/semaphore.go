@@ -47,7 +47,7 @@ func (m *Semaphore) With(o LockOptions) *Semaphore {
 }
 
 // Acquire waits until weight slots are free, and takes them: 1 for most uses, n to be alone, and
-// at most MaxLocks. Holds.Unlock gives them back. ctx bounds the wait, as that of Lock does.
+// at most MaxLocks. Holds.Unlock gives them back. ctx bounds the wait, as in Lock.
 //
 // Callers that have to wait are served in order, so nobody starves, and one that wants many slots
 // gets them in the end. That needs a backend that queues the waiters of a lock; others promise no
@@ -115,7 +115,7 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	return SemaphoreInspection{Held: held, Waiting: waiting}, nil
 }
 
-// inspectSlots returns the slots that are held. It asks in rounds, so that an error ends it early.
+// inspectSlots returns the slots that are held. It asks in rounds, and stops after a round with an error.
 func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Inspection, failure error) {
 	held = make(map[int]backend.Inspection)
 	var mu sync.Mutex // guards the results
@@ -179,7 +179,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	if err != nil {
 		return nil, m.named(c.callerError(ctx, err))
 	}
-	// The slots end together, so one of them tells when the watch is not needed any more.
+	// Leave the watch when the first slot ends. All slots end together.
 	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
 	for _, h := range hs.parts {
 		i, _ := m.slotNumber(h.Key())
@@ -200,7 +200,7 @@ func (m *Semaphore) ownSlots(ctx context.Context) int {
 	return len(own)
 }
 
-// named makes the error of a slot or of the queue lock name the semaphore.
+// named puts the semaphore's key into the error of a slot or of the queue lock.
 func (m *Semaphore) named(err error) error {
 	if e, ok := err.(*backend.Error); ok { //nolint:errorlint // what it wraps stays
 		own := *e

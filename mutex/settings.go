@@ -65,10 +65,10 @@ func (o *settings) with(own LockOptions) *settings {
 	return next
 }
 
-// withDefaults is with, but what the user has set comes first.
+// withDefaults returns the settings with the fields of defaults that the user has not set.
 func (o *settings) withDefaults(defaults LockOptions) *settings {
 	if o.given.MinHold != 0 {
-		defaults.MinHold = 0 // setting the session's again would make it the lock's own
+		defaults.MinHold = 0 // keep the user's MinHold; setting the session's MinHold again would make it the lock's own
 	}
 	setByUser := LockOptions{TTL: o.given.TTL, MaxHold: o.given.MaxHold, Label: o.given.Label}
 	return o.with(defaults).with(setByUser)
@@ -81,12 +81,13 @@ func (o *settings) forLeader() *settings {
 	leader.leads = true
 	if !leader.ownMinHold {
 		leader.MinHold = 0
-		leader.given.MinHold = 0 // or a later With would bring it back
+		leader.given.MinHold = 0 // otherwise a later With would bring the session's MinHold back
 	}
 	return leader
 }
 
-// forReader returns the settings of an RWMutex's readers. Their lease ends with the last of them.
+// forReader returns the settings of an RWMutex's readers. MinHold and Linger are off, since the lease ends
+// with its last reader.
 func (o *settings) forReader() *settings {
 	reader := *o
 	reader.Reader = true

@@ -35,13 +35,13 @@ type sizeWatch struct {
 	began    time.Time
 	users    atomic.Int64 // callers and holders
 	used     time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
-	scanned  time.Time    // when a waiter last tried all slots; likewise
+	scanned  time.Time    // when a waiter last tried all slots; guarded by sizeWatches.mu
 	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
 	reported atomic.Bool
 
 	queueLockGrace atomic.Pointer[grace[*Hold]] // keeps the queue lock for a caller that is expected back; or nil
 
-	// Only check uses these, and it never runs twice at once.
+	// Only check uses these fields, and check never runs twice at once.
 	announcement *Hold // of the marker that this session holds, or nil
 	other        int   // another n that the markers showed last time, or zero
 }
@@ -137,7 +137,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		return 0, false
 	}
 	if w.announcement != nil && w.announcement.Err() != nil {
-		w.withdraw(ctx) // it was lost, and is made anew
+		w.withdraw(ctx) // the marker was lost, so readMarkers announces n again
 	}
 	return w.readMarkers(ctx, sustained)
 }
@@ -157,7 +157,7 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 		seen, err := s.Inspect(ctx, marker)
 		switch {
 		case err != nil:
-			return 0, false // the callers of the semaphore see an outage themselves
+			return 0, false // report nothing: the callers of the semaphore see an outage themselves
 		case !seen.Held:
 			if sustained && !announced && !s.leases.Anonymous() {
 				w.withdraw(ctx)
@@ -165,7 +165,7 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 			}
 			return other, true
 		case seen.Holder == nil:
-			announced = true // perhaps: its description is on its way
+			announced = true // assume that the marker has our n, since its description is still on its way
 		default:
 			var n int
 			_, err := fmt.Sscanf(seen.Holder.Label, sizeLabel, &n)
@@ -197,7 +197,7 @@ func (w *sizeWatch) withdraw(ctx context.Context) {
 	}
 }
 
-// report tells Options.Report that another process uses another n, unless it knows that already.
+// report tells Options.Report that another process uses another n, unless that was reported already.
 func (w *sizeWatch) report(other int) {
 	reportedBefore := w.reported.Swap(true)
 	if reportedBefore {

@@ -105,7 +105,7 @@ func (a *Attempt) acquireFailed(got backend.Lease, err error) {
 		a.enter(a.state.afterRefusal())
 		a.seen.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
-		// This request has changed nothing, but an earlier copy of it is still in doubt.
+		// Keep the state. This request has changed nothing, but an earlier copy of it may still be in doubt.
 	default:
 		a.enter(a.state.afterNoAnswer())
 	}
@@ -113,7 +113,7 @@ func (a *Attempt) acquireFailed(got backend.Lease, err error) {
 
 // acquired returns the term of a lease that Acquire has granted.
 func (a *Attempt) acquired(got backend.Lease) lease.Term {
-	// Validity counts from before the request, whatever the backend says.
+	// Never let the backend move Start forward. Validity counts from before the request.
 	if got.Start.After(a.want.Lease.Start) {
 		got.Start = a.want.Lease.Start
 	}
@@ -185,7 +185,8 @@ func (a *Attempt) nextVerb() verb {
 	return acquireVerb
 }
 
-// finishAsync ends the request in flight as ctx has ended, and returns it with its answer.
+// finishAsync cancels the request in flight, with the error of ctx if ctx has ended. It waits for the backend to
+// return, and returns the request with its answer.
 func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	req := a.inFlight
 	a.inFlight = nil
@@ -223,7 +224,7 @@ func (a *Attempt) starves() bool {
 	return behindReaders && hasNoTicket
 }
 
-// keep gives a lease to a manager, which answers for the attempt from now on. The lease is unused so far.
+// keep gives a lease to a new manager, whose release also removes the attempt's queue entry. No hold uses the lease yet.
 func (a *Attempt) keep(t lease.Term) {
 	a.setUnused(a.client.cfg.Pool.Keep(t, a.policy))
 }
@@ -245,7 +246,7 @@ func (a *Attempt) takeUnused() *lease.Manager {
 	return m
 }
 
-// abandon makes an unused lease of a request that may have been granted or queued, so that it is released.
+// abandon turns a request that may have been granted or queued into an unused lease, which the caller then releases.
 func (a *Attempt) abandon() {
 	a.settle()
 	if a.state.unanswered() || a.state.inQueue() {

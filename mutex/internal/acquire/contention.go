@@ -8,8 +8,8 @@ import (
 
 const (
 	// releaseGap is the longest time from a confirmed release to a call that begins with Wait. Only an
-	// Acquire reports an outage at once and keeps to Config.Patience. So the release stands in for
-	// it: an outage that begins later is like one that begins while a call waits.
+	// Acquire reports an outage at once and keeps to Config.Patience. So a call skips the Acquire only if a release
+	// has just shown that the server is up. A later outage is like an outage that begins while a call waits.
 	releaseGap = time.Millisecond
 
 	// checkEvery is the distance between the calls of a long streak that begin with an Acquire.
@@ -35,7 +35,7 @@ type contention struct {
 // streak counts the calls of a key that got it from the queue, one after the other.
 type streak struct {
 	length   uint
-	released time.Time // when the backend confirmed the release of the last; zero before that
+	released time.Time // when the backend confirmed the release of the last grant; zero before that
 }
 
 // take removes the streak of a key, and returns its length, and whether this call begins with Wait.
@@ -66,7 +66,7 @@ func (c *contention) put(key string, length uint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.streaks == nil || len(c.streaks) >= maxStreaks {
-		c.streaks = make(map[string]streak) // a key that is still contended soon has a new streak
+		c.streaks = make(map[string]streak) // forget all keys; a key that is still contended soon has a new streak
 	}
 	c.streaks[key] = streak{length: length}
 }

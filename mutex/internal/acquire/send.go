@@ -21,13 +21,14 @@ const (
 	reserveVerb // Manager.ReserveTokens, for the unused lease
 )
 
-// send makes a request, or waits for the one that an earlier caller has left in flight. If the caller gives up,
+// send makes a request, or waits for the request that an earlier caller has left in flight. If the caller gives up,
 // the request may stay in flight for the next caller, and looks like one that got no answer.
 func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Lease, error) {
 	a := &c.attempt
 	if a.inFlight == nil {
-		// A free lock should cost no goroutine. But where callers give up in turn, each may have less time
-		// left than an Acquire takes.
+		// Use a goroutine only if the request may have to outlive its caller. A free lock should cost no goroutine,
+		// so an Acquire gets one only after an earlier caller has given up. Each caller in such a series may have
+		// less time left than an Acquire takes.
 		mayOutlive := (v != acquireVerb || c.isNextCaller) && c.patience.ctx.Done() != nil
 		if !mayOutlive {
 			return a.callBackend(ctx, v)
@@ -39,7 +40,7 @@ func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Le
 	case <-ctx.Done():
 	}
 	wanted := c.wasCutShort() && hooks.HasNextCaller()
-	stalled := v != waitVerb && a.age() >= fail.SlowCall // its connection may be dead
+	stalled := v != waitVerb && a.age() >= fail.SlowCall // don't pass a slow request on, since its connection may be dead
 	if wanted && !stalled {
 		a.seen.contended = a.seen.contended || v == waitVerb
 		return backend.Lease{}, c.patience.ctx.Err()
@@ -51,7 +52,7 @@ func (c *Call[H]) send(ctx context.Context, v verb, hooks *Hooks[H]) (backend.Le
 	return req.got, req.err
 }
 
-// callBackend makes the request v, and returns its answer. It does not change the attempt state.
+// callBackend makes the request v, and returns its answer. It does not change the attempt.
 func (a *Attempt) callBackend(ctx context.Context, v verb) (backend.Lease, error) {
 	cfg := &a.client.cfg
 	switch v {
@@ -73,13 +74,14 @@ func (a *Attempt) callBackend(ctx context.Context, v verb) (backend.Lease, error
 	return cfg.Backend.Acquire(ctx, a.want.Lease)
 }
 
-// prefersWait reports whether this is a reader that has yet to try Wait. After a mere hint from there, it
-// depends on Acquire.
+// prefersWait reports whether this is a reader that has yet to try Wait. Once Wait has returned a mere hint,
+// the reader depends on Acquire.
 func (a *Attempt) prefersWait() bool {
 	return a.policy.Reader && a.waits && a.client.waiter != nil && !a.seen.contended
 }
 
-// asyncRequest is a call of the backend that can outlive its caller. Passing a rank on would not do: not every
+// asyncRequest is an Attempt's request in flight. It runs on a goroutine of its own, so that it can outlive its
+// caller, and the next caller can take the answer. Passing only a rank on would not do: not every
 // backend has ranks, and joining the queue again may take longer than the next caller has.
 type asyncRequest struct {
 	verb   verb
@@ -94,7 +96,7 @@ type asyncRequest struct {
 
 // startAsync calls the backend on a goroutine of its own. Only the values of ctx are used.
 func (a *Attempt) startAsync(ctx context.Context, v verb) {
-	snapshot := *a // the state may pass to the next caller meanwhile
+	snapshot := *a // the goroutine reads a copy, since the attempt may pass to the next caller meanwhile
 	req := &asyncRequest{verb: v, done: make(chan struct{})}
 	req.ctx.Context = context.WithoutCancel(ctx)
 	req.ctx.life, req.ctx.cancel = context.WithCancel(context.Background())
@@ -112,7 +114,7 @@ func (a *Attempt) startAsync(ctx context.Context, v verb) {
 }
 
 // asyncContext has the values of an asyncRequest's first caller, and ends with the error and the cause of its
-// last one. So the backend and its layers can still tell a deadline from a cancellation.
+// last caller. So the backend and its layers can still tell a deadline from a cancellation.
 type asyncContext struct {
 	context.Context
 	life   context.Context
@@ -150,5 +152,5 @@ func (c *asyncContext) Value(key any) any {
 // the text in their logs, so it does not follow the name of the type.
 func (c *asyncContext) String() string { return "acquire.flightContext" }
 
-// AfterFunc saves package context a goroutine for each derived context.
+// AfterFunc calls fn when c ends. With this method, package context needs no goroutine for each derived context.
 func (c *asyncContext) AfterFunc(fn func()) func() bool { return context.AfterFunc(c.life, fn) }

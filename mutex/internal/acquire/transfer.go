@@ -13,8 +13,8 @@ import (
 
 var transferBackOff = fail.BackOff{First: 10 * time.Millisecond, Longest: 500 * time.Millisecond}
 
-// Transfer is Run for a lease that another process has exported: it has the backend make a new owner its
-// holder. It waits for no holder, and uses only the hooks Context and Begin.
+// Transfer is Run for a lease that another process has exported: it asks the backend to move the lease to a
+// new owner. It waits for no holder, and uses only the hooks Context and Begin.
 func (c *Call[H]) Transfer(exported backend.Lease, hooks *Hooks[H]) (*H, error) {
 	defer c.attempt.discardUnused(c.patience.ctx) // also if the backend panics
 	ctx := hooks.Context()
@@ -31,7 +31,7 @@ func (c *Call[H]) Transfer(exported backend.Lease, hooks *Hooks[H]) (*H, error) 
 }
 
 // sendTransfer repeats one request while the backend is unavailable, for as long as its grant would be
-// worth holding. No new attempt can follow, since the first may have used the exported lease up.
+// worth holding. No new attempt can follow, since the first request may have used the exported lease up.
 func (c *Call[H]) sendTransfer(ctx context.Context, exported backend.Lease) (backend.Lease, error) {
 	a := &c.attempt
 	cfg := &a.client.cfg

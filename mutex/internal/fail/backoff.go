@@ -25,7 +25,7 @@ func (b BackOff) Limit(n int) time.Duration {
 // Pause returns a random pause after the nth failure.
 func (b BackOff) Pause(owner string, n int) time.Duration { return jitter.Of(owner, n, b.Limit(n)) }
 
-// SplitBackOff is for callers that got in each other's way, after an attempt that took so long. An
+// SplitBackOff returns the pauses for callers that got in each other's way. took is the duration of the attempt. An
 // attempt of more than 50 ms has waited for a silent node, and says nothing about the others.
 func SplitBackOff(took time.Duration) BackOff {
 	took = min(took, 50*time.Millisecond)
@@ -43,9 +43,9 @@ const (
 	maxResends = 2
 )
 
-// PauseBeforeResend is for callers that do not wait for a server, such as TryLock and Unlock. They still
-// send a call again, since only its connection may have been dead. It reports whether a call that has
-// failed for the nth time, and took so long, may be sent again. If so, it pauses for a moment first.
+// PauseBeforeResend reports whether a call that has failed for the nth time, after the duration took, may be sent
+// again. If so, it pauses for a moment first. It is for callers that do not wait for a server, such as TryLock and
+// Unlock. Those callers still send a call again, since only the call's connection may have been dead.
 func PauseBeforeResend(ctx context.Context, err error, n int, owner string, took time.Duration) bool {
 	gotNoAnswer := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, ErrUnknown)
 	knownToLast := backend.UnavailableFor(err) > 0

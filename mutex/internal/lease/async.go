@@ -7,15 +7,16 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// maxAsyncReleases is as many as the pool sends at a time. More would only wait.
+// maxAsyncReleases limits the releases that no Unlock waits for. It is as many as the pool sends at a time, since
+// further releases would only wait.
 const maxAsyncReleases = parallel.Limit
 
 // Releasing reports whether a lease of key is being released in the background. A pool keeps track of
 // that only with Config.AsyncUnlock.
 func (p *Pool) Releasing(key string) bool { return p.async.find(key) != nil }
 
-// FinishRelease waits for the release that Releasing reports, and tries it once more if it has to. After
-// nil, that lease can't refuse a new one.
+// FinishRelease waits for the release that Releasing reports, and tries it once more if it has to. If it
+// returns nil, the old lease is gone, and can't cause a refusal of the next Acquire.
 func (p *Pool) FinishRelease(ctx context.Context, key string) error {
 	m := p.async.find(key)
 	if m == nil {
@@ -30,7 +31,7 @@ type asyncReleases struct {
 	byKey map[string]*Manager // nil without AsyncUnlock, and then there is no room
 }
 
-// add notes the lease of m, and reports whether there was room for it. A key has room for one.
+// add notes the lease of m, and reports whether there was room for it. Each key has room for one lease.
 func (a *asyncReleases) add(m *Manager) bool {
 	if a.byKey == nil {
 		return false

@@ -57,7 +57,7 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 	return fail.WithKey(string(op), m.key, errmask.Context(err))
 }
 
-// beginCall takes the turn, and unlocks mu.
+// beginCall notes that a call is in progress, and unlocks mu.
 func (m *Manager) beginCall() {
 	m.calling = true
 	m.mu.Unlock()

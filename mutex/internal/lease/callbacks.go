@@ -7,13 +7,13 @@ import "time"
 //
 // The manager calls Attach first. During Hold.Unlock it calls Unlock, unless an Offer was accepted.
 type HoldCallbacks interface {
-	// Attach says that the hold begins. It reports false if none may begin any more.
+	// Attach says that the hold begins. It reports false if no hold may begin any more.
 	Attach() bool
 
 	// Overdue says that the hold is over, although its holder has not unlocked it.
 	Overdue()
 
-	// Offer proposes the lease of the hold, which was just unlocked, for the next one.
+	// Offer proposes the lease of the hold, which was just unlocked, for the next hold.
 	Offer(Offer) Answer
 
 	// Unlock says that a Hold.Unlock is about to return, and whether it can be repeated because its release
@@ -36,7 +36,7 @@ type Offer struct {
 	TurnIsOver bool
 
 	WouldLinger bool // the hold's policy asks that the lease wait if nobody wants it yet
-	MayLinger   bool // there is time for that too
+	MayLinger   bool // the lease also has enough time left to linger
 }
 
 // Answer is the local lock's answer to an Offer.

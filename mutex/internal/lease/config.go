@@ -48,7 +48,7 @@ type Config struct {
 	EndLinger func(key string, m *Manager) bool
 }
 
-// Errors are the errors that programs test for. The public package declares them, and this one returns them.
+// Errors are the errors that programs test for. Package mutex declares them, and this package returns them.
 type Errors struct {
 	Closed      error // no hold can begin, since the pool is closed
 	NotLocked   error // the hold was unlocked before

@@ -14,13 +14,13 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// A hold that lasts tells the backend who holds the lock, for Inspect. That is a call of its own. As a
-// part of Acquire it would slow short locks down, and as a part of Renew a missing right would end the hold.
+// A hold that lasts tells the backend who holds the lock, for Inspect. The description is a call of its own.
+// As a part of Acquire it would slow short locks down. As a part of Renew, a missing right to describe would end the hold.
 
 const (
-	describeAfter     = time.Second              // most holds are shorter, and cost no description
-	describeLastAfter = 20 * time.Millisecond    // the same for the last hold of a lease that was handed over
-	describeEvery     = backend.DescribedFor / 2 // so one call may fail
+	describeAfter     = time.Second              // a hold describes itself at this age; most holds end sooner
+	describeLastAfter = 20 * time.Millisecond    // that age for the last hold of a lease that was handed over
+	describeEvery     = backend.DescribedFor / 2 // often enough that one call may fail
 	describeTimeout   = 5 * time.Second
 )
 
@@ -40,15 +40,15 @@ func (m *Manager) planDescription(now clock.Moment) {
 	}
 	wait := describeAfter
 	if m.raises > 0 {
-		// The backend knows only the last token of the reserved range, and Revoke needs the hold's own.
-		// So the hold tells it as soon as no other can follow.
+		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows only the last
+		// token of the reserved range, and Revoke needs the hold's own token.
 		wait = min(wait, max(m.turnLeft(now), describeLastAfter))
 	}
 	m.describeAt = now.At + wait
 }
 
-// planMinHoldDescription describes the holder of a key that only its term keeps for MinHold. An operator
-// has to find that process, since the key may end only with it. A park carries its own description.
+// planMinHoldDescription plans a description if the key is kept for MinHold without a park. An operator has to
+// find the process, since the key may stay locked until the process ends. A park carries its own description.
 func (m *Manager) planMinHoldDescription() {
 	if m.pool.Anonymous() || !m.keepsUnparked() {
 		return
@@ -83,11 +83,11 @@ func (m *Manager) startDescription() {
 	ctx := h.background()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
-		return false // it may have sent nothing, so its end is no answer of the store
+		return false // tell the limiter of no answer, since Describe may have sent nothing
 	})
 }
 
-// Describe tells the backend now who has the hold, which is no reader's. If it fails, only the
+// Describe tells the backend now who has the hold. h must not be a reader's hold. If the call fails, only the
 // description is missing. It is the one call that may overlap others, so it delays no renewal or release.
 func (h *Hold) Describe(ctx context.Context) {
 	m := h.manager
@@ -119,7 +119,7 @@ func (h *Hold) Describe(ctx context.Context) {
 		return
 	}
 
-	nextIsPlanned := m.describeAt != 0 // as by an Unlock that has stopped this one
+	nextIsPlanned := m.describeAt != 0 // as by an Unlock that has stopped this description
 	if nextIsPlanned || !m.isHolder(h) {
 		return
 	}

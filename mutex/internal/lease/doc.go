@@ -48,13 +48,13 @@
 //
 // # Locking
 //
-// The mutex of a manager also guards its holds and its reader group. Exported methods lock it. The others
-// expect it locked, unless they lock it themselves. It is unlocked during each call of the backend and
+// The mutex of a manager also guards its holds and its reader group. Exported methods lock the mutex. Other methods
+// expect it locked, unless they lock it themselves. The mutex is unlocked during each call of the backend and
 // each wait, so the state has to be checked again afterwards.
 //
 // The callbacks and a [Listener] are called with the mutex locked, and must not call back. Config.Observe
-// and Config.Report are a user's code, and are called without it (report.go).
+// and Config.Report are a user's code, and are called with the mutex unlocked (report.go).
 //
 // A method with two contexts gets the caller's as ctx, which only decides what an error says. The other
-// one, bound, ends the work. They differ since a release has to be sent even if ctx has ended.
+// context, bound, ends the work. They differ since a release has to be sent even if ctx has ended.
 package lease

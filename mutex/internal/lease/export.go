@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Export ends the hold, which is no reader's, and leaves the key locked for another process: for the
+// Export ends the hold, which must not be a reader's, and leaves the key locked for another process: for the
 // time of travel if the backend allows it, and at least for a term. The key is certain to stay locked
 // before until. Unlock still has to be called, for the local lock. After an error the hold goes on.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Lease, until time.Time, err error) {

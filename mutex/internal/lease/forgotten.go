@@ -7,7 +7,7 @@ import (
 )
 
 // A missing Unlock shows in two ways. While the hold lasts, its handle is garbage collected. After it
-// has ended, time passes. Either is only reported: the program may still be at work, so the lease is
+// has ended, time passes. The manager only reports either sign: the program may still be at work, so the lease is
 // renewed as before, and the local lock stays locked.
 
 // unlockWithin is the time in which a holder is expected to unlock a hold that has ended.
@@ -21,7 +21,7 @@ type Handle struct {
 
 // unlockWatch looks for a missing Unlock of one hold.
 type unlockWatch struct {
-	// A weak pointer is expensive, so it replaces handle only when the manager's timer first fires.
+	// weakHandle replaces handle when the manager's timer first fires. A weak pointer is too expensive for short holds.
 	handle     *Handle
 	weakHandle weak.Pointer[Handle]
 
@@ -66,7 +66,8 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// expectUnlock is called when the hold has ended in another way than by Unlock.
+// expectUnlock has a missing Unlock reported after unlockWithin. It is called when the hold has ended in another
+// way than by Unlock.
 func (h *Hold) expectUnlock() {
 	m := h.manager
 	work := m.pool.cfg.Work

@@ -10,9 +10,9 @@ import (
 )
 
 // Holds can have one lease in turn, without a request to the server (Dice, Marathe, Shavit, "Lock
-// Cohorting", PPoPP 2012). Each still needs a token of its own, so the manager reserves a range of them.
+// Cohorting", PPoPP 2012). Each hold still needs its own token, so the manager reserves a range of tokens.
 
-// handOver leaves the lease in the local lock for another goroutine: for the first that waits, or for one that
+// handOver leaves the lease in the local lock for another goroutine: for the first waiter, or for a goroutine that
 // comes within Policy.Linger. It reports whether it did so.
 func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
 	if !m.mayHandOver(now) {
@@ -49,9 +49,9 @@ func (m *Manager) mayHandOver(now clock.Moment) bool {
 	switch {
 	case m.policy.HandOver < 0, m.policy.MinHold > 0, m.policy.Reader:
 		return false
-	case m.calling: // the next holder's calls would overlap this one
+	case m.calling: // the next holder's calls would overlap the call in progress
 		return false
-	case m.described: // Inspect would name this holder for the next one too
+	case m.described: // Inspect would go on naming this holder during the next hold
 		return false
 	}
 	return m.policy.WorthHolding(m.term, now)
@@ -82,8 +82,8 @@ func (m *Manager) ReserveTokens(ctx context.Context) bool {
 	}
 	m.raises++
 
-	// If the key was lost, the call has acquired it anew, and lower tokens may be another holder's. That
-	// can happen within the old validity, if somebody deleted the key by hand.
+	// Skip the tokens below the grant's first token. If the key was lost, the call has acquired it anew, and lower
+	// tokens may be another holder's. That can happen within the old validity, if somebody deleted the key by hand.
 	lowestSafe := cmp.Or(got.First, got.Token)
 	m.nextToken = max(m.nextToken, lowestSafe)
 	m.term.Lease.Token = got.Token

@@ -30,7 +30,7 @@ type Hold struct {
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	link     context.Context // for the observer; nil if that does not know the hold
+	link     context.Context // for the observer; nil if the observer does not know the hold
 	busy     int32           // calls in progress; the observer learns of the end only after them
 	reported bool            // the observer knows of the end
 
@@ -124,7 +124,7 @@ func (h *Hold) addListener(l *Listener) {
 
 func (h *Hold) tell(l *Listener) { l.Ended(cmp.Or(h.lossError(), context.Canceled)) }
 
-// setLimits gives the hold to its caller now.
+// setLimits starts MinHold and MaxHold, at the moment at which the caller gets the hold.
 func (h *Hold) setLimits(now, maxHoldFrom time.Duration, p *Policy) {
 	h.provisional = false
 	h.since = now

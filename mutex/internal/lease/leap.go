@@ -14,7 +14,7 @@ const (
 
 // leapWatch notices when the wall clock leaps ahead. That is the only sign that a virtual machine
 // was paused by its host: all of its clocks stood still, and the wall clock is set afterwards.
-// A leap may also be a mere correction, so it ends no hold. A renewal finds out which it was.
+// A leap may also be a mere correction, so it ends no hold. A renewal finds out whether the lease is still good.
 //
 // Its timer runs only while there are holds, so a pool that is not used needs no Close.
 type leapWatch struct {

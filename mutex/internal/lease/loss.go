@@ -10,7 +10,7 @@ import (
 type loss struct {
 	why   Reason
 	cause error // may be nil
-	err   error // made of both, and only once, so that every caller gets the same value
+	err   error // made of why and cause, and only once, so that every caller gets the same value
 }
 
 // Lost returns a channel that is closed when the hold is lost, LossMargin before its validity ends at
@@ -57,8 +57,8 @@ func (h *Hold) lasts(now clock.Moment) bool {
 	return !h.over
 }
 
-// endIfDue ends the hold as lost if its time is over. The timer does that, but it fires late after the
-// machine was suspended, so everything that looks at a hold does it too.
+// endIfDue ends the hold as lost if its time is over. Every method that looks at a hold calls it,
+// since the timer fires late after the machine was suspended.
 func (h *Hold) endIfDue(now clock.Moment) {
 	if h.over {
 		return
@@ -91,11 +91,11 @@ func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 		m.enter(done) // there is nothing to release
 		return
 	}
-	// The holder may still be at work, so the release waits for Unlock or Close.
+	// Leave the release to Unlock or Close, since the holder may still be at work.
 	m.enter(releasePending)
 }
 
-// noteLoss records the first loss. It does not end the hold: one that was unlocked can still turn out
+// noteLoss records the first loss. It does not end the hold: a hold that was unlocked can still turn out
 // to have been lost, by the answer to its release.
 func (h *Hold) noteLoss(why Reason, cause error) {
 	if h.loss != nil {
@@ -111,8 +111,8 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 	}
 }
 
-// reportsLoss reports whether the hold's loss goes to Config.Report. MaxHold does even if there is a
-// caller to return it to, since that caller probably hangs.
+// reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there even if
+// a caller could get the error, since that caller probably hangs.
 func (h *Hold) reportsLoss() bool {
 	reportsMaxHold := h.loss.why == maxHold && !h.muted
 	return h.unwatched || reportsMaxHold

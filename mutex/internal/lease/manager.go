@@ -22,10 +22,10 @@ type Manager struct {
 
 	mu           sync.Mutex // guards the rest, and the holds of the lease
 	state        state
-	afterClose   bool         // it was made after Close began, so Close does not know it
+	afterClose   bool         // the manager was made after Close began, so Close does not know it
 	handedOver   bool         // an earlier hold has had the lease
 	described    bool         // the backend may know who the holder is
-	hold         *Hold        // the latest one; nil while the lease is idle
+	hold         *Hold        // the latest hold; nil while the lease is idle
 	group        *ReaderGroup // nil unless that hold carries readers
 	policy       *Policy      // of the latest hold
 	renewalState              // the term, and the plan for its renewal (plan.go)
@@ -44,7 +44,7 @@ type Manager struct {
 
 	// The call of the backend that is in progress (call.go).
 	returned      chan struct{}      // closed when it returns; made by the first goroutine that waits for that
-	cancelRenewal context.CancelFunc // ends it if it is a renewal
+	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
 
 	// A Describe may overlap that call (describe.go).
@@ -61,7 +61,7 @@ type Manager struct {
 	minHoldNews fail.Series // what Config.Report was told about MinHold
 }
 
-// enter changes the state. It drops what was planned in the last one, and cancels a renewal or a
+// enter changes the state. It drops what was planned in the last state, and cancels a renewal or a
 // description in progress.
 func (m *Manager) enter(next state) {
 	if next == m.state {
@@ -78,7 +78,7 @@ func (m *Manager) enter(next state) {
 	if m.cancelRenewal != nil {
 		m.cancelRenewal()
 	}
-	// The timer keeps running from one hold to the next: setting it is half the cost of a hand-over.
+	// Leave the timer running from one hold to the next. Setting it again would be half the cost of a hand-over.
 	if next != idle && next != held {
 		m.stopTimer()
 	}

@@ -61,7 +61,7 @@ func (m *Manager) secureMinHold(ctx, bound context.Context) error {
 			return nil
 		}
 		if err != nil {
-			// The timer takes over, as soon as the call in progress allows.
+			// Leave the park to the timer, which sends it as soon as the call in progress allows.
 			m.renewAt = now.At
 			m.schedule(now)
 			return fail.Unanswered(ctx, "renew", m.key, err)
@@ -80,14 +80,15 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 	}
 	_, err := m.extend(context.Background(), h.background(), m.newRenewal(h.minHoldEnd-now.At))
 
-	// It is no fault if Close or the end of MinHold has cancelled the call.
+	// Report the outcome, unless Close or the end of MinHold has cancelled the call.
 	beingReleased := m.state != minHolding && m.state != done
 	if !m.pool.cfg.Work.Closed() && !beingReleased {
 		m.reportMinHold(err)
 	}
 }
 
-// endMinHold acts when MinHold has passed, or the server may have freed the key before that.
+// endMinHold has the lease released if MinHold has passed. Otherwise the server may have freed the key early, and
+// endMinHold reports that.
 func (m *Manager) endMinHold(now clock.Moment) {
 	if now.At >= m.hold.minHoldEnd {
 		m.discard(m.hold.background())

@@ -44,8 +44,8 @@ type renewal struct {
 
 	err     error
 	parked  bool          // Park has succeeded
-	renewed bool          // Renew has; err is still set if a Park failed before it
-	longest time.Duration // of the requests that may have arrived
+	renewed bool          // Renew has succeeded; err is still set if a Park failed before it
+	longest time.Duration // the longest term or park among the requests that may have arrived
 
 	// The backend can ask for more care of a park (see backend.RepeatPark).
 	repeatAfter   time.Duration // zero if the park need not be repeated
@@ -79,7 +79,7 @@ func afterRenewal(s renewalState, n need, r renewal, now clock.Moment) (renewalS
 	case lost && n.state == minHolding:
 		return s, letGo
 	case r.err != nil && r.unplanned:
-		return s, leaveTimer // its failure must not put off the hold's own renewals
+		return s, leaveTimer // keep the plan: a failed extra renewal must not put off the regular renewals
 	}
 
 	s.record(r, now)
@@ -124,8 +124,8 @@ func (s *renewalState) record(r renewal, now clock.Moment) {
 
 // recordSent notes how long the requests of r may keep the key locked, whatever their outcome was.
 func (s *renewalState) recordSent(r renewal, now time.Duration) {
-	// The server counts from a request's arrival, which may be as late as now. A delay within the drift of
-	// its clock makes no difference.
+	// Assume that the request has arrived as late as now, since the server counts from the arrival. A delay within
+	// the drift of the server's clock makes no difference.
 	ifPrompt := r.term.Start.At + r.longest
 	ifLate := now + validityOf(r.longest)
 	s.lastEnd = max(s.lastEnd, ifPrompt, ifLate)
@@ -144,7 +144,7 @@ func (s *renewalState) planRenewal(n need, now clock.Moment) {
 		every = validity / 3
 	}
 
-	// It comes up to a tenth early, so that processes that began together do not stay together. It also lies
+	// Renew up to a tenth early, so that processes that began together do not stay together. Also put the time
 	// on a grid that the leases of a pool share, so that a backend can send several renewals as one.
 	grid := every / 128
 	early := s.jitter(every/10 - grid)
@@ -187,7 +187,7 @@ func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
 // outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
-// never shortens a term or an earlier park, since a late copy of it could cut a live one.
+// never shortens a term or an earlier park, since a late copy of the park could cut a live term short.
 func (s *renewalState) outlastsMinHold(n need) bool {
 	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }

@@ -31,7 +31,7 @@ func (p *Policy) WorthHolding(t Term, now clock.Moment) bool {
 // minValidity returns the validity that a hold needs at its beginning.
 func (p *Policy) minValidity(t Term) time.Duration {
 	if p.RenewEvery < 0 {
-		return validityOf(p.TTL) / 2 // it will never get more
+		return validityOf(p.TTL) / 2 // without renewals, the hold never gets more validity
 	}
 	return validityOf(t.Lease.TTL) / 4
 }
@@ -43,7 +43,7 @@ func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
 	return left >= min(p.MinHold, p.TTL/8*7)
 }
 
-// CanFollow reports whether a hold with this policy may take over a lease from one with the previous
+// CanFollow reports whether a hold with this policy may take over a lease from a hold with the previous
 // policy. A renewal for a shorter term would cut the lease short, MinHold needs a lease of its own, and a
 // reader under a writer's lease would keep other readers out.
 func (p *Policy) CanFollow(previous *Policy) bool {

@@ -22,14 +22,14 @@ type ReaderGroup struct {
 
 	// The rest is guarded by manager.mu.
 	readers map[*Hold]*time.Timer // those that have not unlocked, each with the timer of its MaxHold
-	live    int                   // the number of them that have not ended
+	live    int                   // the number of those readers that have not ended
 	last    *Hold                 // the reader that unlocked last; nil until all have
 	pinned  bool                  // the lease stays even without readers
 }
 
 // Reader asks to join a ReaderGroup.
 type Reader struct {
-	Hold   *Hold // a new one, which the reader group starts
+	Hold   *Hold // a new Hold, which the reader group starts
 	Policy *Policy
 }
 
@@ -83,7 +83,7 @@ func (g *ReaderGroup) Admit(r Reader) bool {
 		return false
 	}
 	if m.failures > 0 || !r.Policy.WorthHolding(m.term, now) {
-		return false // it may be lost soon
+		return false // the lease may be lost soon
 	}
 	g.add(r)
 	g.callbacks.AdmitWaiters(g.add)
@@ -100,7 +100,7 @@ func (g *ReaderGroup) Pin() bool {
 	return g.pinned
 }
 
-// Unpin releases the lease if it has no readers. When ctx ends, that goes on in the background.
+// Unpin releases the lease if it has no readers. When ctx ends, the release goes on in the background.
 func (g *ReaderGroup) Unpin(ctx context.Context) {
 	m := g.manager
 	m.mu.Lock()
@@ -150,7 +150,8 @@ func (g *ReaderGroup) add(r Reader) {
 	h.setLimits(now, now, r.Policy)
 	m.pool.leaps.holdBegins()
 
-	// The manager's timer knows only the shared lease. Status ends a hold whose time is over.
+	// Give the reader its own timer for MaxHold, since the manager's timer knows only the shared lease. Status ends
+	// a hold whose time is over.
 	g.readers[h] = time.AfterFunc(r.Policy.MaxHold-LossMargin, func() { h.Status() })
 	g.live++
 }
@@ -198,22 +199,22 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 	pastMaxHold := now.At >= h.maxHoldEnd-LossMargin
 	leaseEndsFirst := g.sharedLease.validUntil(now) < h.maxHoldEnd
 	if !pastMaxHold || leaseEndsFirst {
-		g.sharedLease.endIfDue(now) // its end is that of all readers
+		g.sharedLease.endIfDue(now) // if the shared lease ends, all readers end
 		return
 	}
 	g.lose(h, min(now.At, h.maxHoldEnd), maxHold, nil)
 	g.stopIfAllOverdue(now)
 }
 
-// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. It is not
-// released before they unlock, since they may still be at work.
+// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. The lease is not
+// released before those readers unlock, since they may still be at work.
 func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
 	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.lasts(now) {
 		g.manager.lose(now.At, maxHold, nil)
 	}
 }
 
-// loseAll ends the readers when the shared lease has ended. If any are left, the shared lease was lost.
+// loseAll ends the readers when the shared lease has ended. If any readers are left then, the lease was lost.
 func (g *ReaderGroup) loseAll() {
 	for h := range g.readers {
 		if !h.over {

@@ -40,7 +40,7 @@ func (m *Manager) renew() (confirmed bool) {
 	now := m.now()
 	switch {
 	case m.state == held && h.lasts(now):
-		_, err := m.extend(context.Background(), h.background(), m.newRenewal(noPark)) // it acts on a failure itself
+		_, err := m.extend(context.Background(), h.background(), m.newRenewal(noPark)) // extend deals with a failure itself
 		return err == nil
 	case m.state == minHolding:
 		m.renewMinHold(now)
@@ -57,7 +57,7 @@ type demand struct {
 
 // Renew waits for a renewal that begins after the call. After an error that is no loss, the hold goes on.
 //
-// The manager makes it in the background, once for all callers. If their deadlines could end it, a series of
+// The manager renews in the background, once for all callers. If their deadlines could end the renewal, a series of
 // impatient calls would leave no room for a renewal that succeeds.
 func (h *Hold) Renew(ctx context.Context) error {
 	m := h.manager
@@ -134,14 +134,14 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	send := func(ctx context.Context) error { return m.pool.sendRenew(ctx, &r) }
 	if r.park > 0 {
 		by := m.description()
-		// MinHold needs no park while the process lives, so an ordinary term can bridge the time to the
-		// next try. A renewal for all of MinHold would make a Revoke wait for as long.
+		// If the park fails, renew for an ordinary term, which bridges the time to the next try. MinHold needs no
+		// park while the process lives. A renewal for all of MinHold would make a Revoke wait for as long.
 		termWouldHelp := m.lockedUntil(start) < min(before.minHoldEnd, start.At+m.policy.TTL)
 		bridge := m.state == minHolding && termWouldHelp
 		send = func(ctx context.Context) error { return m.pool.sendPark(ctx, &r, by, bridge) }
 	}
 
-	// Half of the time is left for further attempts.
+	// Give this attempt half of the remaining time, and leave the rest for further attempts.
 	timeout := min(m.timeLeft(before, start)/2, m.policy.TTL)
 	bound, cancel := context.WithTimeout(bound, max(timeout, 1))
 	defer cancel()
@@ -150,8 +150,8 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	defer func() { // also if the backend panics
 		m.cancelRenewal = nil
 		m.recordSent(r, m.elapsed())
-		// If the state has changed meanwhile, as by Unlock, nobody relies on this renewal any more. Its
-		// outcome is dropped, even ErrLost. A release or a park that follows gets its own answer. If the
+		// Drop the outcome, even ErrLost, if the state has changed meanwhile, as by Unlock. Nobody relies on
+		// this renewal any more. A release or a park that follows gets its own answer. If the
 		// term covers MinHold, no park follows, and such a loss goes unreported.
 		if m.state == before.state {
 			m.applyRenewal(r)

@@ -11,7 +11,7 @@ func (h *Hold) Announce(ctx context.Context) {
 	}
 	m.mu.Lock()
 	h.link = context.WithoutCancel(ctx)
-	h.busy++ // the news of its end must not overtake this one
+	h.busy++ // hold back the event for the hold's end until this event was delivered
 	defer func() {
 		h.busy--
 		m.unlockAndReport(h)
@@ -52,7 +52,7 @@ func (p *Pool) observeMoment(ctx context.Context, e Event, err error) {
 func (m *Manager) report(err error) { m.reports = append(m.reports, err) }
 
 // unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if h, which may be nil,
-// or any readers have ended. Both may take their time, and call back.
+// or any readers have ended. Report and the observer may take their time, and may call back.
 func (m *Manager) unlockAndReport(h *Hold) {
 	reports := m.reports
 	m.reports = nil

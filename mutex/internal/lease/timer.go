@@ -9,7 +9,7 @@ import (
 )
 
 // schedule sets the timer for the next thing that is due. A timer that fires too early does no
-// harm, so one that is set for an earlier time is left alone.
+// harm, so schedule leaves the timer alone if it is set for an earlier time.
 func (m *Manager) schedule(now clock.Moment) {
 	at, ok := m.stateEnd(now)
 	if !ok {
@@ -34,7 +34,7 @@ func (m *Manager) schedule(now clock.Moment) {
 	}
 }
 
-// stateEnd returns the time at which the present state runs out, if it is one that does.
+// stateEnd returns the time at which the present state runs out. ok is false if the state has no end.
 func (m *Manager) stateEnd(now clock.Moment) (at time.Duration, ok bool) {
 	switch m.state {
 	case idle:
@@ -79,7 +79,7 @@ func (m *Manager) tick() {
 	m.schedule(now)
 }
 
-// runOut acts when the time of stateEnd has come.
+// runOut ends the present state, when the time of stateEnd has come.
 func (m *Manager) runOut(now clock.Moment) {
 	switch m.state {
 	case idle:

@@ -52,7 +52,7 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 		h.callbacks.Unlock(repeatable)
 	}()
 	if h.loss != nil {
-		// No answer could change the result, so the caller does not wait for one.
+		// Release a lost hold in the background. No answer could change the result.
 		if m.state == releasePending {
 			m.discard(ctx)
 		}

@@ -15,8 +15,8 @@ var errGoexit = errors.New("runtime.Goexit was called")
 
 // Each calls f for 0 to n-1, at most Limit at a time, and waits for all of them.
 //
-// If one panics or calls runtime.Goexit, the context of the others ends. They all still run, and
-// then the same happens to the caller, whose deferred calls can clean up.
+// If a call panics or calls runtime.Goexit, the context of the other calls ends. All calls still run. Then Each
+// repeats the panic or the Goexit on the caller's goroutine, whose deferred calls can clean up.
 func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	if n == 1 {
 		f(ctx, 0)
@@ -31,7 +31,7 @@ func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 		}
 		select {
 		case aborted <- err:
-		default: // the first one counts
+		default: // only the first panic is repeated
 		}
 		cancel()
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // Limit bounds the concurrent calls of one Each or one Queue. It is far more than a healthy server
-// needs, and keeps a dead one from collecting a goroutine for each of ten thousand holds.
+// needs, and keeps a dead server from collecting a goroutine for each of ten thousand holds.
 const Limit = 256
 
 // Queue runs jobs in order, a bounded number at a time. Jobs that wait have no goroutine.
@@ -35,7 +35,7 @@ func (q *Queue) run(job func()) {
 	job()
 }
 
-// next passes the place of a job that has ended to the first one that waits.
+// next passes the place of a job that has ended to the first job that waits.
 func (q *Queue) next() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
