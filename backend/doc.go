@@ -39,7 +39,7 @@
 //
 // If your server has a temporary error, such as "starting up", mark it with [Unavailable].
 // Lock waits for the end of such an outage, and gives up at any other error. If the server has no room left,
-// wrap [ErrFull].
+// wrap [ErrFull]. If the program has closed your backend or its client, mark the error with [ClientClosed].
 //
 // # For specialists
 //

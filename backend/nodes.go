@@ -66,7 +66,7 @@ func (e *QuorumError) Unwrap() []error {
 		case invalid:
 			refused = append(refused, err)
 		default:
-			all = append(all, errmask.Errors(err, ErrUnavailable)) // the quorum decides that itself
+			all = append(all, errmask.Errors(err, ErrUnavailable, ErrClientClosed)) // the quorum decides those itself
 		}
 	}
 	if len(refused) == len(e.Nodes) {

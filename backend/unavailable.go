@@ -73,7 +73,10 @@ func (e *QuorumError) unavailableFor() time.Duration {
 	return all[e.Need-1]
 }
 
-// Is reports whether target is ErrUnavailable and the quorum as a whole has that mark.
+// Is reports whether target is ErrUnavailable or ErrClientClosed, and the quorum as a whole has that mark.
 func (e *QuorumError) Is(target error) bool {
+	if target == ErrClientClosed {
+		return e.isClosed()
+	}
 	return target == ErrUnavailable && e.Verdict == nil && e.unavailableFor() < forever
 }

@@ -17,9 +17,9 @@ import (
 // Middleware repeats each Acquire and Release whose outcome is unknown, with the same lease and
 // with p's pauses. It panics if p is nil.
 //
-// It stops at a definite answer (backend.IsDefinite), when ctx or the lease's term has ended, or
-// when p says so. It then returns the error of the last attempt, which also wraps ctx.Err() if ctx
-// has ended.
+// It stops at a definite answer (backend.IsDefinite), at a closed client (backend.ErrClientClosed), when
+// ctx or the lease's term has ended, or when p says so. It then returns the error of the last attempt,
+// which also wraps ctx.Err() if ctx has ended.
 //
 // If a repeated Release finds the key held by another owner, it returns ErrLost although the first
 // attempt may have worked. A Hold of package mutex tells the two apart. Renew and Park are not
@@ -103,7 +103,7 @@ func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 	if ctx.Err() != nil {
 		return false, ended(ctx, a.cause)
 	}
-	return true, a.cause
+	return !errors.Is(err, backend.ErrClientClosed), a.cause
 }
 
 // ended returns an error that wraps both cause and the error of ctx.

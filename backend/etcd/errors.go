@@ -19,7 +19,7 @@ var (
 	errUnsettled   = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
 	errStaleMember = backend.Unavailable(errors.New("a member answered that has missed an election"))
 	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive") // the entry gets a new lease instead
-	errClosed      = errors.New("the etcd client is closed")
+	errClosed      = backend.ClientClosed(errors.New("the etcd client is closed"))
 )
 
 // sentAgain is the backend.RepeatedError of a Release whose unanswered copy may have freed the key.

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/util/connrotation"
 	"k8s.io/klog/v2"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/limit"
 )
@@ -43,7 +44,7 @@ type client struct {
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
-var errClosed = errors.New("the backend is closed")
+var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 
 func newClient(config *rest.Config, namespace string, timeout time.Duration) (*client, error) {
 	scheme := runtime.NewScheme()

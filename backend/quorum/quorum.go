@@ -167,8 +167,8 @@ func (q *Backend) Close(ctx context.Context) error {
 	return nil
 }
 
-// ErrClosed is returned by calls that begin after Close.
-var ErrClosed = errors.New("the quorum is closed")
+// ErrClosed is returned by calls that begin after Close. It is a backend.ErrClientClosed.
+var ErrClosed = backend.ClientClosed(errors.New("the quorum is closed"))
 
 // begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended. If begin returns nil,
 // the caller must call inFlight.End.

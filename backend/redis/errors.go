@@ -57,11 +57,18 @@ func lostError(found outcome) error {
 // isTemporary reports whether a request that has failed with err may succeed later.
 func (s *server) isTemporary(err error) bool {
 	_, quarantined := errors.AsType[*quorum.UncountedError](err)
-	return quarantined || client.IsTemporary(err) || s.SlotMoves(err)
+	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
 }
 
-// mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage.
+// mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage. It tells
+// a closed client from a node that go-redis has retired, which is an outage too.
 func (b *Backend) mark(err error) error {
+	if errors.Is(err, goredis.ErrClosed) {
+		if b.closing.Load() || !b.server.NodeRetired(err) {
+			return backend.ClientClosed(err)
+		}
+		return backend.Unavailable(err)
+	}
 	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
 		return backend.Unavailable(err)
 	}

@@ -89,8 +89,11 @@ func isBrokenConnection(err error) bool {
 	return errors.As(err, &pgx) && strings.HasSuffix(err.Error(), "conn closed")
 }
 
-// isClosedPool reports whether the program has closed its *sql.DB, for which there is no sentinel.
-func isClosedPool(err error) bool { return err.Error() == "sql: database is closed" }
+// isClosedPool reports whether the program has closed its *sql.DB, for which there is no sentinel, or the
+// pool of pgx from which that takes its connections.
+func isClosedPool(err error) bool {
+	return err.Error() == "sql: database is closed" || err.Error() == "closed pool"
+}
 
 // noPrimary has the words with which pgx and lib/pq refuse a server because of target_session_attrs.
 var noPrimary = []string{"read only connection", "server is in standby mode", "session is read-only", "server is in hot standby mode"}

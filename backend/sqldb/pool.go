@@ -33,7 +33,7 @@ const (
 	maxStatements = 16
 )
 
-var errClosed = errors.New("the backend is closed")
+var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 
 // pool lends the connections of the program's *sql.DB, whose settings it never changes.
 //
@@ -156,7 +156,10 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 	for spare := p.db.Stats().Idle; ; spare-- {
 		conn, err := p.db.Conn(ctx)
 		if err != nil {
-			if p.reached.Load() && p.dialect != SQLite && !isClosedPool(err) {
+			if isClosedPool(err) {
+				return backend.ClientClosed(err)
+			}
+			if p.reached.Load() && p.dialect != SQLite {
 				// The address and the credentials were right, so a token has expired, its source
 				// is down, or a failover has left no server that the driver accepts.
 				return backend.Unavailable(err)

@@ -59,6 +59,7 @@ func TestPostgreSQL(t *testing.T) {
 	d.direct(t)
 	d.run(t, "lazy commits", testLazyCommitsBegin)
 	d.run(t, "listen", testListen)
+	d.run(t, "closed pool of pgx", testClosedPgxPool)
 	d.run(t, "errors", testPostgreSQLErrors)
 	d.full(t, "abandoned statements", testAbandonedStatements)
 	d.common(t)
@@ -134,6 +135,7 @@ func (d *database) direct(t *testing.T) {
 }
 
 func (d *database) common(t *testing.T) {
+	d.run(t, "closed DB", testClosedDB)
 	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)

@@ -1,0 +1,37 @@
+package backend
+
+import "errors"
+
+// ErrClientClosed marks the error of a call that has failed because the program has closed the backend,
+// or the client library's connection that it gave to the backend. No later call can succeed. So
+// retry.Middleware does not repeat the call, and a session that is closing gives its releases up at once.
+// [ClientClosed] adds the mark.
+//
+// A [QuorumError] has the mark if the nodes whose errors lack it are no majority.
+//
+// The outcome of the call is unknown, unless the call is [Unsent].
+var ErrClientClosed = errors.New("the client is closed")
+
+// ClientClosed marks err as [ErrClientClosed], and keeps its text. It returns nil for nil.
+func ClientClosed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &closedError{err}
+}
+
+type closedError struct{ error }
+
+func (e *closedError) Unwrap() error        { return e.error }
+func (e *closedError) Is(target error) bool { return target == ErrClientClosed }
+
+// isClosed reports whether so many nodes are closed that the rest can never decide.
+func (e *QuorumError) isClosed() bool {
+	closed := 0
+	for _, err := range e.Nodes {
+		if errors.Is(err, ErrClientClosed) {
+			closed++
+		}
+	}
+	return closed > 0 && len(e.Nodes)-closed < e.Need
+}

@@ -1,0 +1,41 @@
+package backend_test
+
+import (
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+func TestClientClosedKeepsTheErrorAndItsText(t *testing.T) {
+	err := backend.WrapError(t.Context(), "release", "k", "", backend.ClientClosed(io.ErrClosedPipe))
+	if !errors.Is(err, backend.ErrClientClosed) || !errors.Is(err, io.ErrClosedPipe) || backend.IsDefinite(err) {
+		t.Errorf("got %v, want an unknown outcome with the mark and the cause", err)
+	}
+	if want := `release "k": ` + io.ErrClosedPipe.Error(); err.Error() != want {
+		t.Errorf("got %q, want %q", err, want)
+	}
+	if err := backend.ClientClosed(nil); err != nil {
+		t.Errorf("got %v for nil", err)
+	}
+}
+
+func TestQuorumIsClosedIfItsOtherNodesAreNoMajority(t *testing.T) {
+	closed, down := backend.ClientClosed(io.ErrClosedPipe), backend.Unavailable(io.EOF)
+	for name, c := range map[string]struct {
+		nodes []error
+		want  bool
+	}{
+		"all":                  {[]error{closed, closed, closed}, true},
+		"a majority":           {[]error{closed, nil, closed}, true},
+		"half":                 {[]error{closed, closed, down, down}, true},
+		"one, beside outages":  {[]error{closed, down, down}, false},
+		"two, beside an error": {[]error{closed, closed, io.EOF, nil, nil}, false},
+	} {
+		err := &backend.QuorumError{Op: "release", Key: "k", Need: len(c.nodes)/2 + 1, Nodes: c.nodes}
+		if got := errors.Is(err, backend.ErrClientClosed); got != c.want {
+			t.Errorf("%s: closed is %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// retiring is a hook that fails each command as go-redis does if it has just retired the command's node.
+type retiring struct{ atomic.Bool }
+
+func (r *retiring) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (r *retiring) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		if !r.Load() || ctx.Err() != nil {
+			return next(ctx, cmd)
+		}
+		cmd.SetErr(goredis.ErrClosed)
+		return goredis.ErrClosed
+	}
+}
+
+func (r *retiring) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		if !r.Load() {
+			return next(ctx, cmds)
+		}
+		for _, cmd := range cmds {
+			cmd.SetErr(goredis.ErrClosed)
+		}
+		return goredis.ErrClosed
+	}
+}
+
+// wantPromptClose closes the client while one caller holds a lock and another waits. The terms are so long
+// that a Close which waits for them ends only with its context.
+func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
+	t.Helper()
+	s, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Acquire(t.Context(), lease("busy", time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	waited := make(chan error, 1)
+	go func() { waited <- s.Mutex("busy").Lock(t.Context()) }()
+	err = s.Mutex("held").Do(t.Context(), func(context.Context) error { closeClient(); return nil })
+	if !errors.Is(err, backend.ErrClientClosed) {
+		t.Errorf("Do = %v; want a closed client", err)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	err = s.Close(ctx)
+	if ctx.Err() != nil || !errors.Is(err, backend.ErrClientClosed) || !strings.Contains(err.Error(), `"held"`) {
+		t.Errorf("Close = %v; want a closed client and the key, before its context ends", err)
+	}
+	if err := <-waited; err == nil {
+		t.Error("the waiter has got the lock")
+	}
+}
+
+func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c := goredis.NewClient(patientOptions(s.Addr))
+		wantPromptClose(t, silent(t, c, redis.Options{MaxTTL: time.Hour}), func() { c.Close() })
+	})
+}
+
+func TestSessionClosesPromptlyAfterItsBackend(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, err := open(t, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantPromptClose(t, b, func() { closeWithin(t, b) })
+	})
+}
+
+func TestSessionClosesPromptlyAfterTheClientsOfAQuorum(t *testing.T) {
+	effort.Full(t, "three servers")
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		var clients []goredis.UniversalClient
+		for _, s := range redistest.Start(t, f, 3) {
+			clients = append(clients, s.Client())
+		}
+		o := &redis.Options{MaxTTL: time.Hour, Logger: slog.New(slog.DiscardHandler)}
+		o.Quorum.NodeTimeout = redistest.Patience
+		q, err := redis.NewQuorum(clients, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer closeWithin(t, q)
+		declare(t, q)
+		wantPromptClose(t, q, func() {
+			for _, c := range clients {
+				c.Close()
+			}
+		})
+	})
+}
+
+func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
+	effort.Full(t, "a cluster and sentinels")
+	for name, connect := range map[string]func(*testing.T, redistest.Flavour) goredis.UniversalClient{
+		"cluster": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
+			return goredis.NewClusterClient(patientCluster(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
+		},
+		"Ring": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
+			addrs := map[string]string{"one": redistest.Start(t, f, 1)[0].Addr}
+			return goredis.NewRing(&goredis.RingOptions{Addrs: addrs, ReadTimeout: redistest.Patience})
+		},
+		"sentinels": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
+			addrs := redistest.Addrs(redistest.StartSentinels(t, f, 0, 1).Sentinels)
+			return goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: addrs, ReadTimeout: redistest.Patience})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+				redistest.NeedsControl(t, f)
+				c := connect(t, f)
+				defer c.Close()
+				var retired retiring
+				c.AddHook(&retired)
+				b := silent(t, c, redis.Options{MaxTTL: time.Hour})
+
+				held := mustAcquire(t, b, lease("k", time.Hour))
+				retired.Store(true)
+				if err := b.Release(t.Context(), held); !errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrClientClosed) {
+					t.Errorf("Release = %v; want an outage", err)
+				}
+				retired.Store(false)
+				mustRelease(t, b, held)
+
+				wantPromptClose(t, b, func() { c.Close() })
+			})
+		})
+	}
+}

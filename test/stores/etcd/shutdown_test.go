@@ -1,0 +1,28 @@
+package etcd_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/test/internal/etcdtest"
+)
+
+// The term is so long that a Close which waits for it ends only with its context.
+func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
+	t.Parallel()
+	client := etcdtest.Connect(t, clientv3.Config{Endpoints: etcdtest.Start(t, etcdtest.Options{}).Endpoints()})
+	s := newSession(t, newBackend(t, client, etcd.Options{}), &mutex.Options{TTL: long, Report: func(string, error) {}})
+	err := s.Mutex("k").Do(t.Context(), func(context.Context) error { client.Close(); return nil })
+	wantError(t, "Do", err, backend.ErrClientClosed)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	wantError(t, "Close", s.Close(ctx), backend.ErrClientClosed)
+	must(t, ctx.Err())
+}

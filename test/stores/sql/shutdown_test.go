@@ -1,0 +1,40 @@
+package sql_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func testClosedDB(t *testing.T, d *database) {
+	db := d.open(t, "")
+	closeSessionAfter(t, d.backend(t, db, sqldb.Options{Table: newTable(), Retain: -1}), func() { must(t, db.Close()) })
+}
+
+// testClosedPgxPool closes the pool below a *sql.DB, which stays open.
+func testClosedPgxPool(t *testing.T, d *database) {
+	pool, err := pgxpool.New(t.Context(), d.dsn)
+	must(t, err)
+	db := stdlib.OpenDBFromPool(pool)
+	defer db.Close()
+	closeSessionAfter(t, d.backend(t, db, sqldb.Options{Table: newTable(), Retain: -1}), pool.Close)
+}
+
+// closeSessionAfter closes the client during a hold. The term is so long that a Close which waits for it ends
+// only with its context.
+func closeSessionAfter(t *testing.T, b backend.Backend, closeClient func()) {
+	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
+	must(t, err)
+	is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }), backend.ErrClientClosed)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	is(t, s.Close(ctx), backend.ErrClientClosed)
+	must(t, ctx.Err())
+}
