@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/internal/sleep"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
@@ -36,6 +37,7 @@ var (
 // happens if c waits for a goroutine of this session whose hold is over: that goroutine may hang,
 // and the locks that c has collected would then block other processes for ever.
 func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds, error) {
+	ctx = spanbudget.Share(ctx)
 	for {
 		hs, again, err := s.gatherOnce(ctx, c)
 		if !again {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
@@ -129,6 +130,7 @@ func (hs *Holds) Renew(ctx context.Context) error {
 // be called again while the outcome for one of them is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now() // one time-out for all parts, however many there are
+	ctx = spanbudget.Share(ctx)
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
@@ -157,6 +159,7 @@ func (hs *Holds) announce(ctx context.Context) {
 }
 
 func (hs *Holds) retryInBackground(ctx context.Context) {
+	ctx = spanbudget.Share(ctx)
 	for _, h := range hs.parts {
 		h.retryInBackground(ctx)
 	}

@@ -42,6 +42,21 @@
 // such span. A semaphore has one for all of its slots, and its "acquire lock" shows only the first
 // request and one wait.
 //
+// # How many spans a call makes
+//
+// An exporter's queue is short, and drops the program's own spans when it is full. So one call, such as a
+// Lock, an Unlock or a Close, makes fewer than 400 spans, however many keys, attempts and nodes it has.
+// Metrics count everything.
+//
+//   - The first 64 keys or slots of a call have spans. The others have none, and nor have their renewals.
+//   - Of the others, the first 16 that have to wait and the first 16 that fail still get the span of that
+//     operation, without children.
+//   - The first 128 calls of the backend and of its nodes have spans. A Lock that waits for a holder shows
+//     the rest of its time as one wait, and distmutex.attempts counts all of its attempts.
+//
+// Each renewal counts as a call of its own, and so does each Lock that Lead repeats. The limits need the
+// layer around the backend of the session, and not only around a quorum's nodes.
+//
 // # Outcomes and causes
 //
 // distmutex.outcome is ok, held, lost, canceled, deadline, closed, invalid or unknown. A wait can also

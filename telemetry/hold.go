@@ -18,6 +18,7 @@ type hold struct {
 	mu    sync.Mutex
 	span  trace.Span      // nil if it has none
 	parts map[string]part // by key; those that have not ended
+	muted map[string]bool // the slots that the budget had no spans for, also after their end
 	why   mutex.Reason
 	loss  error
 }
@@ -76,6 +77,13 @@ func (l *layer) acquired(ctx context.Context, e mutex.Event) {
 	if h.parts == nil {
 		h.parts = make(map[string]part)
 	}
+	isFurtherSlot := len(h.parts) > 0
+	if isFurtherSlot && o.budget != nil && !o.budget.TakeKey() {
+		if h.muted == nil {
+			h.muted = make(map[string]bool)
+		}
+		h.muted[e.Key] = true
+	}
 	h.parts[e.Key] = p
 	if !o.recorded || o.lock.leader {
 		return
@@ -89,6 +97,12 @@ func (l *layer) acquired(ctx context.Context, e mutex.Event) {
 	if e.Token != 0 {
 		h.span.SetAttributes(attrToken.Int64(int64(e.Token)))
 	}
+}
+
+func (h *hold) isMuted(key string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.muted[key]
 }
 
 // ended returns the function that takes the error of the loss, or nil if the hold was not measured.

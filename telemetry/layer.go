@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -138,6 +139,13 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 	}
 	if !tracing || a.hidden {
 		return ctx, c
+	}
+	if c.of == nil || c.of.lock == nil { // otherwise beginCall has asked the budget
+		var budget *spanbudget.Budget
+		ctx, budget = spanbudget.Of(ctx)
+		if !budget.TakeCall() {
+			return ctx, c
+		}
 	}
 	c.span = new(trace.Span)
 	ctx, *c.span = l.span(ctx, v.span, c.keys[0])

@@ -72,8 +72,13 @@ func (c *lockCall) beginCall(v *verb) (shown bool) {
 	case !c.o.recorded, c.isSemaphore() && c.hasCall:
 		return false
 	case !v.grants():
-		return true
+		return c.o.budget.TakeCall()
 	case c.gaveUp:
+		return false
+	case !c.o.budget.TakeCall():
+		if c.idleSince.IsZero() { // one wait span stands for all further calls
+			c.idleSince = time.Now()
+		}
 		return false
 	}
 	c.hasCall = true
@@ -176,8 +181,29 @@ func (c *lockCall) end(out outcome) outcome {
 	if c.holder != nil || out.cause == blocked {
 		c.showWait(outcome{word: out.word})
 	}
-	c.showHolder()
 	return out
+}
+
+// hasWaited reports whether a holder was in the Lock's way.
+func (c *lockCall) hasWaited() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.holder != nil
+}
+
+// showHolder names the first holder in the Lock's way on the Lock's span.
+func (c *lockCall) showHolder(span trace.Span) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.holder == nil {
+		return
+	}
+	if c.holder.token != 0 && !c.o.try {
+		span.SetAttributes(attrHolder.Int64(int64(c.holder.token)))
+	}
+	if c.holder.span.IsValid() {
+		span.AddLink(trace.Link{SpanContext: c.holder.span})
+	}
 }
 
 // The methods below expect mu locked.
@@ -245,16 +271,4 @@ func (c *lockCall) showWait(out outcome) {
 		span.SetAttributes(attrToken.Int64(int64(c.token)))
 	}
 	out.end(span)
-}
-
-func (c *lockCall) showHolder() {
-	if c.holder == nil {
-		return
-	}
-	if c.holder.token != 0 && !c.o.try {
-		c.o.span.SetAttributes(attrHolder.Int64(int64(c.holder.token)))
-	}
-	if c.holder.span.IsValid() {
-		c.o.span.AddLink(trace.Link{SpanContext: c.holder.span})
-	}
 }

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -24,6 +25,9 @@ type operation struct {
 	span       trace.Span
 	recorded   bool // the span was recording before it ended
 	attempts   atomic.Int64
+
+	budget *spanbudget.Budget // of the program's call that it belongs to; nil unless it is traced
+	late   *lateSpan          // nil unless the budget had no span for it
 }
 
 // operationOf is the context key of a layer's operation. Each layer has its own, so
@@ -96,8 +100,7 @@ func (l *layer) begin(ctx context.Context, e mutex.Event, name string, how ...tr
 		if e.Reader != reads(ctx) {
 			ctx = context.WithValue(ctx, readerKey{}, e.Reader)
 		}
-		ctx, o.span = l.span(ctx, name, e.Key, append(how, l.spanOptions(e)...)...)
-		o.recorded = o.span.IsRecording()
+		ctx = l.trace(ctx, o, e, name, append(how, l.spanOptions(e)...))
 	}
 	if e.Op == mutex.OpLock {
 		o.lock = l.newLockCall(ctx, o, e)
@@ -162,10 +165,15 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 			m.took(ctx, m.release, took, as)
 		}
 	}
-	if o.op == mutex.OpLock && o.span.IsRecording() {
-		o.span.SetAttributes(attrAttempts.Int64(o.attempts.Load()))
+	span := o.span
+	if o.late != nil && o.earnsLateSpan(out) {
+		_, span = l.span(ctx, o.late.name, key, append(o.late.options, trace.WithTimestamp(o.begun))...)
 	}
-	out.end(o.span)
+	if o.op == mutex.OpLock && span.IsRecording() {
+		span.SetAttributes(attrAttempts.Int64(o.attempts.Load()))
+		o.lock.showHolder(span)
+	}
+	out.end(span)
 }
 
 // timedOut reports whether the session has stopped waiting for the answer to a renewal or a release.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 )
 
 const (
@@ -160,6 +161,7 @@ func (p *pendingReleases) startLocked() {
 // unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
 	defer p.node.q.inFlight.End()
+	ctx := spanbudget.Share(context.Background())
 	for size := 1; ; size = min(2*size, maxRedeliver) {
 		batch := p.take(size)
 		if len(batch) == 0 {
@@ -172,7 +174,7 @@ func (p *pendingReleases) send() {
 			all.Go(func() {
 				defer request.done()
 				request.wait()
-				if !p.deliver(r) {
+				if !p.deliver(ctx, r) {
 					failed.Store(true)
 				}
 			})
@@ -206,11 +208,11 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 }
 
 // deliver sends one release, and puts it back if that fails. It reports whether sending goes on.
-func (p *pendingReleases) deliver(r *pendingRelease) bool {
+func (p *pendingReleases) deliver(ctx context.Context, r *pendingRelease) bool {
 	l := p.node.withOwnerSuffix(r.lease)
 	// Count the term from now. The node may have granted the lease just now, however old the request was.
 	l.Start = time.Now()
-	err := p.node.force("release", l.Key).run(context.Background(), func(ctx context.Context) error {
+	err := p.node.force("release", l.Key).run(ctx, func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
 	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
