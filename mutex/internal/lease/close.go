@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
@@ -20,10 +22,12 @@ var errStrayPark = errors.New("an Export that failed may keep the key locked for
 
 // Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them locked
 // for the rest of MinHold. It waits for that and for Config.Work, until ctx has ended and UnlockTimeout has
-// passed, or until every term has ended. It returns the unknown outcomes, and can be called again.
+// passed, until every term has ended, or until it finds the backend's client closed. It returns the unknown
+// outcomes, and can be called again.
 func (p *Pool) Close(ctx context.Context) error {
 	defer p.stopBackground()
 	begun := time.Now()
+	ctx = spanbudget.Share(ctx)
 	p.cfg.Work.Close()
 	managers, longestTTL := p.list()
 
@@ -31,45 +35,68 @@ func (p *Pool) Close(ctx context.Context) error {
 	defer bound.Cancel(nil)
 	defer stop()
 
-	err := closeAll(ctx, bound, managers, min(closePatience, longestTTL))
-	if running := p.cfg.Work.Wait(bound); running > 0 {
+	errs := p.closeAll(ctx, bound, managers, min(closePatience, longestTTL))
+	running := p.cfg.Work.Wait(bound)
+	err := fail.Summarize(append(errs, p.listUnreleased()...))
+	if running > 0 {
 		unfinished := fmt.Errorf("close session: %d calls under way: %w", running, cmp.Or(ctx.Err(), fail.ErrUnknown))
 		return fail.Summarize([]error{err, unfinished})
 	}
 	return err
 }
 
-// closeAll closes the managers. Those that wait for the end of MinHold are closed again then, apart
-// from the rest, so that neither kind holds up the other.
-func closeAll(ctx, bound context.Context, managers []*Manager, mayWait time.Duration) error {
+// closeAll closes the managers, and returns the outcome for each. Those that wait for the end of MinHold are
+// closed again then, apart from the rest, so that neither kind holds up the other.
+func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait time.Duration) []error {
 	if deadline, ok := ctx.Deadline(); ok {
 		mayWait = min(mayWait, time.Until(deadline))
 	}
 	errs := make([]error, len(managers))
+	again := make([]time.Time, len(managers))
 
+	waits, endWaits := context.WithCancelCause(ctx)
+	defer endWaits(nil)
 	var waiting sync.WaitGroup
 	var due parallel.Queue
 	closeAgain := func(i int, at time.Time) {
 		waiting.Add(1)
-		wait, cancel := context.WithDeadline(ctx, at)
+		wait, cancel := context.WithDeadline(waits, at)
 		context.AfterFunc(wait, func() {
 			cancel()
 			due.Start(func() {
 				defer waiting.Done()
 				_, errs[i] = managers[i].close(ctx, bound, 0)
+				if why := context.Cause(wait); errs[i] == nil && errors.Is(why, backend.ErrClientClosed) {
+					p.noteUnreleased(&backend.Error{Op: "unlock", Key: managers[i].key, Err: why})
+				}
 			})
 		})
 	}
 
 	parallel.Each(bound, len(managers), func(bound context.Context, i int) {
-		var again time.Time
-		again, errs[i] = managers[i].close(ctx, bound, mayWait)
-		if !again.IsZero() {
-			closeAgain(i, again)
+		again[i], errs[i] = managers[i].close(ctx, bound, mayWait)
+		if !again[i].IsZero() {
+			closeAgain(i, again[i])
 		}
 	})
+	if i := slices.IndexFunc(again, time.Now().Before); i >= 0 {
+		if err := p.checkClient(ctx, managers[i].key, again[i]); err != nil {
+			endWaits(err) // no release could follow them
+		}
+	}
 	waiting.Wait()
-	return fail.Summarize(errs)
+	return errs
+}
+
+// checkClient returns an error if the backend's client is closed. It finds that out by inspecting key, which
+// changes nothing.
+func (p *Pool) checkClient(ctx context.Context, key string, deadline time.Time) error {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if _, err := p.cfg.Stack.Inspect(ctx, key); errors.Is(err, backend.ErrClientClosed) {
+		return err
+	}
+	return nil
 }
 
 // close releases the lease, or leaves it locked for the rest of MinHold. If that ends within mayWait and
