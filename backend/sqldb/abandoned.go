@@ -32,18 +32,12 @@ const (
 type tag string
 
 // apply puts the tag behind the statement's verb. Proxies route by the first word, and the
-// server lists only the beginning of a long statement.
+// short process list has only the beginning of a long statement.
 func (t tag) apply(text string) string {
 	if t == "" {
 		return text
 	}
 	return strings.Replace(text, " ", " "+string(t)+" ", 1)
-}
-
-// isOn reports whether the tag was applied to the statement.
-func (t tag) isOn(text string) bool {
-	_, afterVerb, _ := strings.Cut(text, " ")
-	return strings.HasPrefix(afterVerb, string(t))
 }
 
 // tags has the tags of statements that have ended. They are used again, since proxies and monitors
@@ -85,9 +79,9 @@ func (p *pool) withTag(send func(tag) (unanswered bool)) {
 	}
 }
 
-// endAbandoned kills the statement with the tag, and waits until the server no longer lists it. It waits
-// for a free connection too, but gives up if the server does not answer or refuses, which must not block
-// the pool. A closed pool does not wait.
+// endAbandoned kills the statement with the tag as soon as that is safe, and waits until the server no longer
+// lists it. It waits for a free connection too, but gives up if the server does not answer or refuses, which
+// must not block the pool. A closed pool does not wait.
 func (p *pool) endAbandoned(t tag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
@@ -119,8 +113,8 @@ func (p *pool) killIfRunning(t tag) (mayRun bool, err error) {
 			return err
 		}
 		mayRun = true
-		if strings.Contains(found.state.String, "semi-sync") {
-			return nil // a kill could complete the commit without the replica
+		if !found.isSafeToKill() {
+			return nil
 		}
 		_, err = conn.ExecContext(ctx, fmt.Sprintf("KILL QUERY %d", found.id))
 		const noSuchThread = 1094
@@ -147,47 +141,4 @@ func (p *pool) isExhausted(err error) bool {
 	}
 	number, _ := mysqlNumber(err)
 	return number == tooManyConnections || number == tooManyUserConnections || number == userLimitReached
-}
-
-// thread is a row of the process list.
-type thread struct {
-	id               uint64
-	state, statement sql.NullString
-}
-
-// findThread returns the thread that runs the statement with the tag, or nil. The list in information_schema
-// would not do: MySQL fails to read it while a statement has binary data.
-func findThread(ctx context.Context, conn *sql.Conn, t tag) (*thread, error) {
-	rows, err := conn.QueryContext(ctx, "SHOW PROCESSLIST")
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	columns, err := rows.Columns()
-	if err != nil {
-		return nil, err
-	}
-	var row thread
-	targets := make([]any, len(columns))
-	for i, name := range columns {
-		switch strings.ToLower(name) {
-		case "id":
-			targets[i] = &row.id
-		case "state":
-			targets[i] = &row.state
-		case "info":
-			targets[i] = &row.statement
-		default:
-			targets[i] = new(any)
-		}
-	}
-	for rows.Next() {
-		if err := rows.Scan(targets...); err != nil {
-			return nil, err
-		}
-		if t.isOn(row.statement.String) {
-			return &row, nil
-		}
-	}
-	return nil, rows.Err()
 }

@@ -22,7 +22,7 @@ func (*processList) Columns() []string { return []string{"Id", "User", "State", 
 func (r *rig) nextStatement(state string) oneRow {
 	t := r.pool.tags.take()
 	r.pool.tags.giveBack(t)
-	return oneRow{int64(7), "app", state, t.apply("SELECT 1")}
+	return oneRow{int64(7), "app", state, t.apply("UPDATE locks SET version = 1")}
 }
 
 func (s *server) list(row oneRow) {
@@ -49,6 +49,7 @@ func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
 		"gone at the kill":    {state: "updating", killErr: mysqlReply{1094}, killed: true},
 		"kill refused":        {state: "updating", killErr: mysqlReply{1095}, killed: true, reports: 1},
 		"waits for a replica": {state: "Waiting for semi-sync ACK from slave"},
+		"queued for a commit": {state: "Commit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, MySQL, func(t *testing.T, r *rig) {

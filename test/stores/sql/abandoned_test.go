@@ -3,9 +3,12 @@ package sql_test
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/go-sql-driver/mysql"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/sqldb"
@@ -17,7 +20,7 @@ import (
 func testAbandonedStatements(t *testing.T, d *database) {
 	const lockRows = "UPDATE {table} SET version = version"
 	if d.dialect == sqldb.PostgreSQL {
-		abandonBehind(t, d, lockRows, d.dsn)
+		abandonBehind(t, d, lockRows, sqlOpener(t, d.driver, d.dsn))
 		return
 	}
 	execute(t, d.open(t, ""), "CREATE USER modest@localhost", "GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO modest@localhost")
@@ -28,18 +31,65 @@ func testAbandonedStatements(t *testing.T, d *database) {
 		"dump":              {"LOCK TABLES {table} READ LOCAL", ""},
 		"restore, prepared": {"LOCK TABLES {table} WRITE", "&interpolateParams=false"},
 	} {
-		t.Run(name, func(t *testing.T) { abandonBehind(t, d, c.obstacle, dsn+c.params) })
+		t.Run(name, func(t *testing.T) { abandonBehind(t, d, c.obstacle, sqlOpener(t, d.driver, dsn+c.params)) })
+	}
+	for name, comment := range map[string]string{
+		"behind a comment":      "/*service='shop'*/ ",
+		"behind a long comment": "/*trace='" + strings.Repeat("0", 200) + "'*/ ",
+	} {
+		t.Run(name, func(t *testing.T) { abandonBehind(t, d, lockRows, commentingOpener(t, dsn, comment)) })
 	}
 }
 
-func abandonBehind(t *testing.T, d *database, obstacle, dsn string) {
+func sqlOpener(t *testing.T, driver, dsn string) func() *sql.DB {
+	return func() *sql.DB { return sqltest.Open(t, driver, dsn) }
+}
+
+// commentingOpener opens pools whose driver puts a comment before each statement, as those of monitors do.
+func commentingOpener(t *testing.T, dsn, comment string) func() *sql.DB {
+	connector, err := mysql.MySQLDriver{}.OpenConnector(dsn)
+	must(t, err)
+	return func() *sql.DB {
+		db := sql.OpenDB(commentingConnector{connector, comment})
+		t.Cleanup(func() { db.Close() })
+		return db
+	}
+}
+
+type commentingConnector struct {
+	driver.Connector
+	comment string
+}
+
+func (c commentingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return commentingConn{conn, c.comment}, nil
+}
+
+type commentingConn struct {
+	driver.Conn
+	comment string
+}
+
+func (c commentingConn) ExecContext(ctx context.Context, text string, args []driver.NamedValue) (driver.Result, error) {
+	return c.Conn.(driver.ExecerContext).ExecContext(ctx, c.comment+text, args)
+}
+
+func (c commentingConn) QueryContext(ctx context.Context, text string, args []driver.NamedValue) (driver.Rows, error) {
+	return c.Conn.(driver.QueryerContext).QueryContext(ctx, c.comment+text, args)
+}
+
+func abandonBehind(t *testing.T, d *database, obstacle string, open func() *sql.DB) {
 	const key = "\xff\xfe is no UTF-8"
 	options := sqldb.Options{Table: newTable(), Retain: -1, Report: func(err error) { t.Error(err) }}
 	admin := d.primary.Open(t)
 	admin.SetMaxIdleConns(0) // only the end of its connection undoes LOCK TABLES
 	must(t, d.backend(t, d.open(t, ""), options).Check(t.Context()))
 	newProcess := func() backend.Backend {
-		db := sqltest.Open(t, d.driver, dsn)
+		db := open()
 		db.SetMaxOpenConns(1)
 		return d.backend(t, db, options)
 	}

@@ -1,0 +1,135 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// shortListLimit is the number of characters that SHOW PROCESSLIST shows of a statement.
+const shortListLimit = 100
+
+// thread is a row of MySQL's process list.
+type thread struct {
+	id               uint64
+	state, statement sql.NullString
+}
+
+// waitsBeforeCommit has the states, in lower case, in which a write waits for a lock and has not begun
+// to commit. A write that waits for a row stays in the state of its work.
+var waitsBeforeCommit = []string{
+	"update", "updating", "searching rows for update",
+	"waiting for table metadata lock", "waiting for schema metadata lock", "waiting for table level lock", "waiting for table flush",
+	"waiting for global read lock", "waiting for commit lock", "waiting for backup lock",
+}
+
+// isSafeToKill reports whether a kill would undo the statement. A kill does not undo a write that has begun to
+// commit: it ends the wait for a semi-synchronous replica, so others could read what a failover then loses. The
+// states of a commit differ between servers, so a write is killed only in a state that is known to come before.
+func (t *thread) isSafeToKill() bool {
+	verb, _ := cutVerb(t.statement.String)
+	return strings.EqualFold(verb, "SELECT") || slices.Contains(waitsBeforeCommit, strings.ToLower(t.state.String))
+}
+
+// findThread returns the thread that runs the statement with the tag, or nil. The list in information_schema
+// would not do: MySQL fails to read it while a statement has binary data.
+func findThread(ctx context.Context, conn *sql.Conn, t tag) (*thread, error) {
+	isTagged := func(row thread) bool { return t.isOn(row.statement.String) }
+	threads, err := listThreads(ctx, conn, "SHOW PROCESSLIST")
+	if !slices.ContainsFunc(threads, isTagged) && slices.ContainsFunc(threads, mayHideTag) {
+		// The full list can be large, since it has the program's own statements too.
+		threads, err = listThreads(ctx, conn, "SHOW FULL PROCESSLIST")
+	}
+	if i := slices.IndexFunc(threads, isTagged); i >= 0 {
+		return &threads[i], nil
+	}
+	return nil, err
+}
+
+// listThreads returns the threads that run a statement.
+func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []thread, _ error) {
+	rows, err := conn.QueryContext(ctx, show)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	columns, err := rows.Columns()
+	if err != nil {
+		return nil, err
+	}
+	var row thread
+	targets := make([]any, len(columns))
+	for i, name := range columns {
+		switch strings.ToLower(name) {
+		case "id":
+			targets[i] = &row.id
+		case "state":
+			targets[i] = &row.state
+		case "info":
+			targets[i] = &row.statement
+		default:
+			targets[i] = new(any)
+		}
+	}
+	for rows.Next() {
+		if err := rows.Scan(targets...); err != nil {
+			return nil, err
+		}
+		if row.statement.Valid {
+			threads = append(threads, row)
+		}
+	}
+	return threads, rows.Err()
+}
+
+// isOn reports whether the tag was applied to the statement. A driver may have put its own comments before
+// or behind the verb. A tag further back does not count, since a monitor's statement may quote ours.
+func (t tag) isOn(text string) bool {
+	_, rest := cutVerb(text)
+	for isComment := true; isComment; rest, isComment = cutComment(rest) {
+		if strings.HasPrefix(rest, string(t)) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayHideTag reports whether the short list ends a statement before it shows more than its verb and comments.
+func mayHideTag(row thread) bool {
+	_, rest := cutVerb(row.statement.String)
+	rest = skipComments(rest)
+	endsInComments := rest == "" || rest == "/" || rest == "-"
+	return endsInComments && len(row.statement.String) >= shortListLimit
+}
+
+// cutVerb returns the first word of a statement that is not in a comment, and the text behind it.
+func cutVerb(text string) (verb, rest string) {
+	text = skipComments(text)
+	rest = strings.TrimLeftFunc(text, unicode.IsLetter)
+	return text[:len(text)-len(rest)], strings.TrimSpace(rest)
+}
+
+// skipComments removes the comments and the white space with which text begins.
+func skipComments(text string) string {
+	text = strings.TrimSpace(text)
+	for isComment := true; isComment; {
+		text, isComment = cutComment(text)
+	}
+	return text
+}
+
+// cutComment removes the comment with which text begins, and the white space behind it. A comment without
+// an end takes up all of text.
+func cutComment(text string) (rest string, found bool) {
+	switch {
+	case strings.HasPrefix(text, "/*"):
+		_, rest, _ = strings.Cut(text[len("/*"):], "*/")
+	case strings.HasPrefix(text, "--"), strings.HasPrefix(text, "#"):
+		_, rest, _ = strings.Cut(text, "\n")
+	default:
+		return text, false
+	}
+	return strings.TrimSpace(rest), true
+}

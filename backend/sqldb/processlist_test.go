@@ -1,0 +1,68 @@
+package sqldb
+
+import (
+	"database/sql"
+	"strings"
+	"testing"
+)
+
+const ourTag tag = "/* distmutex ABCDEFGHIJKLMNOPQRSTUVWXYZ */"
+
+func running(state, statement string) thread {
+	return thread{state: sql.NullString{String: state, Valid: state != ""}, statement: sql.NullString{String: statement, Valid: true}}
+}
+
+func TestTagIsFoundAmongADriversComments(t *testing.T) {
+	ours := ourTag.apply("UPDATE locks SET version = 1")
+	for text, want := range map[string]bool{
+		ours:                            true,
+		"/*dddbs='a shop'*/ " + ours:    true,
+		"/**//*/ a */\n" + ours:         true,
+		" -- a\n# b\n" + ours + " /**/": true,
+		strings.Replace(ours, " ", " /*+ a hint */ ", 1): true,
+
+		"":                false,
+		"EXPLAIN " + ours: false,
+		"-- " + ours:      false,
+		"INSERT INTO log VALUES ('" + ours + "')": false,
+		"UPDATE /* distmutex OTHER */ locks":      false,
+	} {
+		if got := ourTag.isOn(text); got != want {
+			t.Errorf("%q: got %v, want %v", text, got, want)
+		}
+	}
+}
+
+func TestFullListIsReadOnlyIfTheShortOneMayHideTheTag(t *testing.T) {
+	for n := range 2 * shortListLimit {
+		full := "/*" + strings.Repeat("x", n) + "*/ " + ourTag.apply("UPDATE locks SET version = 1"+strings.Repeat(" ", shortListLimit))
+		if short := full[:shortListLimit]; !ourTag.isOn(short) && !mayHideTag(running("", short)) {
+			t.Errorf("the statement %q is missed", short)
+		}
+	}
+	if foreign := "/* app */ INSERT INTO photos VALUES ('" + strings.Repeat("x", shortListLimit); mayHideTag(running("", foreign[:shortListLimit])) {
+		t.Error("a statement of the program calls for the full list")
+	}
+}
+
+func TestWriteIsKilledOnlyBeforeItsCommit(t *testing.T) {
+	for state, want := range map[string]bool{
+		"Updating":                             true,
+		"update":                               true,
+		"Waiting for table metadata lock":      true,
+		"Commit":                               false,
+		"query end":                            false,
+		"waiting for handler commit":           false,
+		"Waiting for semi-sync ACK from slave": false,
+		"a state of a later version":           false,
+		"":                                     false,
+	} {
+		write, read := running(state, "/* SELECT */ UPDATE locks"), running(state, "/* app */ SELECT 1")
+		if got := write.isSafeToKill(); got != want {
+			t.Errorf("a write in state %q: got %v, want %v", state, got, want)
+		}
+		if !read.isSafeToKill() {
+			t.Errorf("a read in state %q is not killed", state)
+		}
+	}
+}
