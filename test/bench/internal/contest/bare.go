@@ -16,13 +16,12 @@ var deleteIfOwned = goredis.NewScript(`if redis.call("GET", KEYS[1]) == ARGV[1] 
 type bareClient struct {
 	conns goredis.UniversalClient
 	c     goredis.Cmdable
-	ttl   time.Duration
 }
 
 func newBare(s *spec) (*bareClient, error) {
 	conns := dialAll(s)[0]
 	c, err := autoPipeline(s, conns)
-	return &bareClient{conns, c, s.ttl()}, err
+	return &bareClient{conns, c}, err
 }
 
 func (b *bareClient) Mutex(key string) Lock { return &bareLock{b: b, key: key} }
@@ -37,7 +36,7 @@ type bareLock struct {
 func (l *bareLock) Lock(ctx context.Context) error {
 	l.owner = rand.Text()
 	for {
-		ok, err := setNX(ctx, l.b.c, l.key, l.owner, l.b.ttl)
+		ok, err := setNX(ctx, l.b.c, l.key, l.owner, ttl)
 		if ok || err != nil {
 			return err
 		}
@@ -72,7 +71,6 @@ func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) erro
 type bareNodes struct {
 	all    []goredis.UniversalClient
 	queues []chan func()
-	ttl    time.Duration
 }
 
 // behind is how many commands may be pending for a server. A server that is merely slow must not
@@ -81,7 +79,7 @@ type bareNodes struct {
 const behind = 1 << 12
 
 func newBareNodes(s *spec) *bareNodes {
-	b := &bareNodes{all: dialAll(s), ttl: s.ttl()}
+	b := &bareNodes{all: dialAll(s)}
 	for range b.all {
 		queue := make(chan func(), behind)
 		b.queues = append(b.queues, queue)
@@ -114,7 +112,7 @@ func (l *bareNodesLock) Lock(context.Context) error {
 	owner := rand.Text()
 	l.owner = owner
 	err := l.b.most(func(c goredis.UniversalClient) error {
-		ok, err := setNX(context.Background(), c, l.key, owner, l.b.ttl)
+		ok, err := setNX(context.Background(), c, l.key, owner, ttl)
 		if err == nil && !ok {
 			err = errors.New("held")
 		}

@@ -25,14 +25,8 @@ type job interface {
 
 func newJob(s *spec) (job, error) {
 	switch s.Job {
-	case "cycles", "handover":
+	case "cycles":
 		return newCycles(s)
-	case "holds":
-		return newHolds(s)
-	case "waiters":
-		return newWaiters(s)
-	case "all", "semaphore", "semaphore-full":
-		return newSeveral(s)
 	case "tight":
 		return newTight(s)
 	}

@@ -90,7 +90,7 @@ func parse() settings {
 	for _, sc := range scenarios {
 		names = append(names, sc.name)
 	}
-	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; those of doc/performance.md if empty: "+strings.Join(names, ", "))
+	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; all if empty: "+strings.Join(names, ", "))
 	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
 	flags.IntVar(&s.rounds, "rounds", 7, "rounds that count, after one that does not")
 	seconds := flags.Float64("seconds", 0.15, "length of a round, unless the scenario needs longer ones")

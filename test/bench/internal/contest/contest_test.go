@@ -41,17 +41,10 @@ func TestRun(t *testing.T) {
 		small(t, "sentinels-free", 1, 2),
 		small(t, "cluster-free", 1, 2),
 		small(t, "quorum-one-1ms", 1, 1),
-		small(t, "waiters", 1, 20),
-		small(t, "handover", 2, 1),
 		small(t, "dead1", 1, 1),
-		small(t, "holds", 1, 20),
-		small(t, "all", 1, 1),
-		small(t, "semaphore", 1, 1),
-		small(t, "semaphore-full", 1, 1),
-		small(t, "memory", 1, 1),
 		small(t, "postgres-8", 2, 1),
 		small(t, "postgres-8-readers-4", 2, 2),
-		small(t, "etcd-8", 2, 1),
+		small(t, "etcd-32", 2, 1),
 	}
 	s := settings{rounds: 2, length: 50 * time.Millisecond, out: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
 	for _, sc := range few {
@@ -72,7 +65,7 @@ func TestRun(t *testing.T) {
 				t.Errorf("%s: %s has %d rounds of %d", sc.name, peer, n, s.rounds)
 			}
 			for _, c := range sc.columns {
-				if c.cell(all, sc, peer) == "–" && sc.name != "handover" {
+				if c.cell(all, sc, peer) == "–" {
 					t.Errorf("%s: %s has no %q", sc.name, peer, c.head)
 				}
 			}
@@ -102,18 +95,10 @@ func small(t *testing.T, name string, processes, goroutines int) scenario {
 	}
 	sc := chosen[0]
 	sc.processes, sc.job.Goroutines, sc.length = processes, goroutines, 0
-	sc.job.Settle = 0
-	if name == "holds" { // long enough for a renewal
-		sc.job.TTL, sc.length = 2*time.Second, 1500*time.Millisecond
-		sc.peers = []string{ours}
-	}
 	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
 		sc.length = time.Second
 	}
-	if name == "dead1" { // half of a round is on healthy servers
-		sc.length = 200 * time.Millisecond
-	}
-	if name == "processes" || name == "waiters" || name == "dead1" {
+	if name == "processes" || name == "dead1" {
 		sc.peers = []string{bare, ours}
 	}
 	return sc
@@ -237,32 +222,5 @@ func TestOverviewHasRoundedFigures(t *testing.T) {
 	want := "| **longest wait**, 8 processes | – | – | – | – | – | 429 |\n"
 	if got := overview.tables(a); !strings.Contains(got, want) {
 		t.Errorf("the overview lacks %q:\n%s", want, got)
-	}
-}
-
-// The cost of unhealthy servers is computed within a round, however much the machine's speed
-// changes between rounds. Older results, which lack that figure, show none.
-func TestSickIsComparedWithHealthyOfTheSameRound(t *testing.T) {
-	a := results{}
-	for _, name := range []string{"nodes", "dead1"} {
-		a[name] = map[string][]record{ours: {{Round: 1, Values: map[string]float64{"cycle median": 1}}}}
-	}
-	sc := small(t, "dead1", 1, 1)
-	if got := inHealthy.cell(a, sc, ours); got != "–" {
-		t.Errorf("%q in the table without healthy servers", got)
-	}
-
-	rounds := []record{}
-	for _, took := range [][2]float64{{110, 100}, {330, 300}, {400, 200}} { // µs, sick and healthy
-		r := record{Values: map[string]float64{"cycle median": took[0], "violations": 1}}
-		r.compare(record{Values: map[string]float64{"cycle median": took[1], "violations": 2}})
-		rounds = append(rounds, r)
-	}
-	a["dead1"][ours] = rounds
-	if got, want := inHealthy.cell(a, sc, ours), "1.10 (1.10–1.55)"; got != want { // the medians' ratio is 1.65
-		t.Errorf("%q in the table, want %q", got, want)
-	}
-	if got := rounds[0].Values["violations"]; got != 3 {
-		t.Errorf("%v violations of 1 and 2", got)
 	}
 }

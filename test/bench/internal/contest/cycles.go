@@ -2,12 +2,9 @@ package contest
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	goredis "github.com/redis/go-redis/v9"
 )
 
 // cycles locks and unlocks for as long as a round lasts.
@@ -16,8 +13,7 @@ type cycles struct {
 	clients []Client
 	locks   []Lock
 	checks  *checks
-	keys    atomic.Int64    // distinct ones so far
-	pinger  *goredis.Client // for hand-overs: what a round trip takes
+	keys    atomic.Int64 // distinct ones so far
 }
 
 func newCycles(s *spec) (*cycles, error) {
@@ -33,9 +29,6 @@ func newCycles(s *spec) (*cycles, error) {
 			j.locks = append(j.locks, c.Mutex(key))
 		}
 	}
-	if s.handsOver() {
-		j.pinger = dial(s.Addrs[0])
-	}
 	var err error
 	j.checks, err = openChecks(s.Shared)
 	return j, err
@@ -48,11 +41,6 @@ func (j *cycles) close() {
 }
 
 func (j *cycles) round(o order, r *report) error {
-	if j.pinger != nil {
-		if err := j.ping(r); err != nil {
-			return err
-		}
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(o.For, cancel).Stop()
 	waiting := ctx
@@ -67,17 +55,11 @@ func (j *cycles) round(o order, r *report) error {
 	all := make([]runner, len(j.locks))
 	for i, l := range j.locks {
 		_, number := j.s.key(i)
-		all[i] = runner{j: j, l: l, me: int64(j.s.First + i + 1), check: j.checks.of(number), reader: j.s.Readers, waiting: waiting, steady: steady}
-		if j.s.Samples || j.s.handsOver() {
+		all[i] = runner{j: j, l: l, check: j.checks.of(number), reader: j.s.Readers, waiting: waiting, steady: steady}
+		if j.s.Samples {
 			all[i].samples = make([]float64, 0, 1<<16)
 		}
-		wg.Go(func() {
-			if j.s.handsOver() {
-				all[i].handOver(ctx)
-			} else {
-				all[i].run(ctx)
-			}
-		})
+		wg.Go(func() { all[i].run(ctx) })
 	}
 	if j.s.queues() {
 		<-ctx.Done()
@@ -91,11 +73,7 @@ func (j *cycles) round(o order, r *report) error {
 		r.Sums["failures"] += float64(w.failures)
 		r.Sums["violations"] += float64(w.violations)
 		r.Sums["stale"] += float64(w.stale)
-		name := "cycle"
-		if j.s.handsOver() {
-			name = "handover"
-		}
-		r.Samples[name] = append(r.Samples[name], w.samples...)
+		r.Samples["cycle"] = append(r.Samples["cycle"], w.samples...)
 		if err == nil && w.cycles == 0 {
 			err = w.err // it never worked
 		}
@@ -107,7 +85,6 @@ func (j *cycles) round(o order, r *report) error {
 type runner struct {
 	j       *cycles
 	l       Lock
-	me      int64
 	check   *check
 	reader  bool
 	waiting context.Context // of each Lock
@@ -131,11 +108,7 @@ func (w *runner) run(ctx context.Context) {
 			return
 		}
 		w.enter()
-		if w.reader {
-			time.Sleep(w.j.s.Hold) // hold would keep the processor from the other readers
-		} else if w.j.s.Hold > 0 {
-			hold(w.j.s.Hold)
-		}
+		time.Sleep(w.j.s.Hold)
 		w.leave()
 		if err := w.l.Unlock(); err != nil {
 			w.failed(err)
@@ -188,49 +161,3 @@ func (w *runner) count() {
 }
 
 func (w *runner) leave() { atomic.AddInt64(&w.check.inside, -1) }
-
-// handOver has the other process wait for each release of this one.
-func (w *runner) handOver(ctx context.Context) {
-	defer atomic.StoreInt64(&w.check.holder, 0) // the next round knows nothing of this one
-	for ctx.Err() == nil {
-		if !w.lock(ctx, time.Now()) {
-			return
-		}
-		now := time.Now().UnixNano()
-		w.enter()
-		if before := atomic.SwapInt64(&w.check.holder, w.me); before != 0 && before != w.me {
-			w.samples = append(w.samples, float64(now-atomic.LoadInt64(&w.check.released))/1000)
-		}
-		rest()
-		w.leave()
-		atomic.StoreInt64(&w.check.released, time.Now().UnixNano())
-		if err := w.l.Unlock(); err != nil {
-			w.failed(err)
-		}
-		w.count()
-		for until := time.Now().Add(time.Second); atomic.LoadInt64(&w.check.holder) == w.me && time.Now().Before(until) && ctx.Err() == nil; {
-			time.Sleep(200 * time.Microsecond)
-		}
-	}
-}
-
-// ping samples the time of a round trip with the client that most peers use: back to back, and at
-// the pace of the hand-overs. A process that has slept that long takes longer to wake.
-func (j *cycles) ping(r *report) error {
-	for i := range 250 {
-		name := "ping"
-		if i >= 200 {
-			name = "rested ping"
-			rest()
-		}
-		began := time.Now()
-		if err := j.pinger.Ping(context.Background()).Err(); err != nil {
-			return err
-		}
-		r.Samples[name] = append(r.Samples[name], micros(time.Since(began)))
-	}
-	return nil
-}
-
-// rest is how long a lock is held before it is handed over.
-func rest() { time.Sleep(10*time.Millisecond + rand.N(10*time.Millisecond)) }

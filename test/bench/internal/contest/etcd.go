@@ -57,7 +57,7 @@ func newConcurrency(s *spec) (concurrencyClient, error) {
 	if err != nil {
 		return concurrencyClient{}, err
 	}
-	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(s.ttl()/time.Second)))
+	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(ttl/time.Second)))
 	return concurrencyClient{session}, err
 }
 

@@ -20,7 +20,6 @@ type fleet struct {
 	servers        *servers
 	length         time.Duration // the shortest round
 	faulty         bool          // some of the servers will not answer
-	healthy        *fleet        // the same peer on healthy servers, if some will not
 	all            []*process
 	checks         *checks
 	overlong       int // rounds so far that took far too long
@@ -64,12 +63,6 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 			return nil, fmt.Errorf("a process did not start: %w", err)
 		}
 	}
-	if s.healthy != nil {
-		if f.healthy, err = h.launch(ctx, sc, peer, "", s.healthy); err != nil {
-			f.stop()
-			return nil, err
-		}
-	}
 	return f, nil
 }
 
@@ -109,9 +102,6 @@ func (f *fleet) bound(d time.Duration) func() bool {
 
 // stop ends the processes. What they hold ends with the servers.
 func (f *fleet) stop() {
-	if f.healthy != nil {
-		f.healthy.stop()
-	}
 	for _, p := range f.all {
 		p.in.Close() // which ends them, unless a server keeps them waiting
 	}
@@ -119,26 +109,6 @@ func (f *fleet) stop() {
 	for _, p := range f.all {
 		p.cmd.Wait() // their exit status no longer matters
 	}
-}
-
-// take runs a peer's part of round n. If some servers are unhealthy, half of it runs on healthy
-// ones, alternately just before and just after. The machine's speed changes too much to compare
-// measurements that are farther apart.
-func (f *fleet) take(ctx context.Context, n int, length time.Duration) (record, error) {
-	if f.healthy == nil {
-		return f.round(ctx, length)
-	}
-	halves := [2]record{}
-	for i := range halves {
-		half := (i + n) % 2
-		r, err := [2]*fleet{f, f.healthy}[half].round(ctx, length/2)
-		if err != nil {
-			return r, err
-		}
-		halves[half] = r
-	}
-	halves[0].compare(halves[1])
-	return halves[0], nil
 }
 
 // round lets all processes do their job at the same time.

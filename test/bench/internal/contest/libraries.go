@@ -40,7 +40,7 @@ func newRedsync(s *spec) (*redsyncClient, error) {
 func (c *redsyncClient) Close() { closeAll(c.all) }
 
 func (c *redsyncClient) Mutex(key string) Lock {
-	options := []redsync.Option{redsync.WithExpiry(c.spec.ttl())}
+	options := []redsync.Option{redsync.WithExpiry(ttl)}
 	if c.spec.tuned() {
 		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
 	}
@@ -87,7 +87,7 @@ func (l *redislockLock) Lock(ctx context.Context) (err error) {
 		pause = tunedPause
 	}
 	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(pause)}
-	l.held, err = l.c.l.Obtain(ctx, l.key, l.c.spec.ttl(), wait)
+	l.held, err = l.c.l.Obtain(ctx, l.key, ttl, wait)
 	return err
 }
 
@@ -107,10 +107,10 @@ func newRueidis(s *spec) (*rueidisClient, error) {
 		ClientOption:   client,
 		KeyMajority:    1,
 		NoLoopTracking: true,
-		KeyValidity:    s.ttl(),
+		KeyValidity:    ttl,
 
 		// By default it gives up a request after 20 ms, and may then wait for a free key for ever.
-		TryNextAfter: s.ttl(),
+		TryNextAfter: ttl,
 	})
 	return &rueidisClient{l}, err
 }
@@ -121,7 +121,6 @@ func (c *rueidisClient) Mutex(key string) Lock { return &rueidisLock{c: c, key: 
 type rueidisLock struct {
 	c      *rueidisClient
 	key    string
-	held   context.Context
 	unlock context.CancelFunc
 }
 
@@ -130,7 +129,7 @@ type rueidisLock struct {
 func (l *rueidisLock) Lock(ctx context.Context) (err error) {
 	hold, cancel := context.WithCancel(context.Background())
 	waited := context.AfterFunc(ctx, cancel)
-	l.held, l.unlock, err = l.c.l.WithContext(hold, l.key)
+	_, l.unlock, err = l.c.l.WithContext(hold, l.key)
 	switch {
 	case err != nil:
 		cancel()
@@ -140,8 +139,6 @@ func (l *rueidisLock) Lock(ctx context.Context) (err error) {
 	}
 	return err
 }
-
-func (l *rueidisLock) Lost() bool { return l.held.Err() != nil }
 
 func (l *rueidisLock) Unlock() error { l.unlock(); return nil }
 func (l *rueidisLock) Token() int64  { return 0 }

@@ -91,13 +91,11 @@ func measureOnce(s settings, sc scenario, raw io.Writer, figures func(peer strin
 
 // enlist starts the servers, and the processes of each peer. They end with the host.
 func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Writer) (fleets []*fleet, err error) {
-	var on *servers
+	on, err := h.serve(ctx, s.flavour, sc)
+	if err != nil {
+		return nil, err
+	}
 	for _, peer := range sc.peers {
-		if on == nil || sc.apart {
-			if on, err = h.serve(ctx, s.flavour, sc); err != nil {
-				return nil, err
-			}
-		}
 		profile := ""
 		if s.profile {
 			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(peer, "/", "-"))
@@ -131,7 +129,7 @@ func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw io.Writer
 		if n == 0 {
 			length = min(length, time.Second/2)
 		}
-		r, err := f.take(ctx, n, length)
+		r, err := f.round(ctx, length)
 		switch {
 		case err != nil:
 			r = failure(f.scenario, f.peer, errors.Join(context.Cause(ctx), err))

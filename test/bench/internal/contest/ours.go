@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	metricnoop "go.opentelemetry.io/otel/metric/noop"
 	tracenoop "go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/telemetry"
@@ -31,19 +29,13 @@ func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &mutex.Options{TTL: s.ttl(), AsyncUnlock: s.Peer == oursAsync}
-	if s.Peer == oursLingering {
-		// Seven other processes wait for less than 50 ms.
-		o.HandOver, o.Linger = 5*time.Millisecond, time.Millisecond
-	}
+	o := &mutex.Options{TTL: ttl, AsyncUnlock: s.Peer == oursAsync}
 	m, err := mutex.NewSession(backend.Wrap(b, tel.Middleware), o)
 	if err != nil {
 		return nil, err
 	}
 	return &session{m, clean, s.Readers}, nil
 }
-
-func newMemory(s *spec) (*session, error) { return newSession(s, memory.New(nil), func() {}) }
 
 func newOurs(s *spec) (*session, error) {
 	switch s.Store {
@@ -109,4 +101,3 @@ func (l *leased) Lock(ctx context.Context) (err error) {
 
 func (l *leased) Unlock() error { return l.h.Unlock(context.Background()) }
 func (l *leased) Token() int64  { return int64(l.h.Token()) }
-func (l *leased) Lost() bool    { return l.h.Err() != nil }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 func copyOfPage(t *testing.T) (path string) {
@@ -83,6 +85,22 @@ func TestDeploymentsCanBeMeasuredAlone(t *testing.T) {
 		"| quorum | 7 / 7 | – | – | 7 |\n")
 }
 
+func TestThePageShowsEveryScenario(t *testing.T) {
+	shown := map[string]bool{}
+	for _, sc := range pageScenarios() {
+		shown[sc.name] = true
+	}
+	for _, sc := range scenarios {
+		if !shown[sc.name] {
+			t.Errorf("no table shows the scenario %q", sc.name)
+		}
+		delete(shown, sc.name)
+	}
+	if len(shown) > 0 {
+		t.Error("a table names a scenario that does not exist")
+	}
+}
+
 func TestMultiplesHaveTwoDigits(t *testing.T) {
 	for v, want := range map[float64]string{0.062: "0.06", 0.946: "0.95", 0.999: "1.0", 1.39: "1.4", 9.97: "10", 133.69: "130"} {
 		if got := multiple(v); got != want {
@@ -120,9 +138,10 @@ func TestPeerThatFailsLeavesTheOthers(t *testing.T) {
 	if _, err := openChecks(filepath.Join(t.TempDir(), "shared")); err != nil {
 		t.Skip("not checked: ", err)
 	}
-	sc, _ := find("memory")
-	sc.peers = []string{ours + "/unknown", channelPeer}
-	s := settings{rounds: 1, length: time.Millisecond, out: t.TempDir(), log: t.Output()}
+	redistest.NeedsControl(t, redistest.Redis8)
+	sc, _ := find("one")
+	sc.peers = []string{ours + "/unknown", bare}
+	s := settings{rounds: 1, length: time.Millisecond, out: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
 	if err := measure(t.Context(), s, sc); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +149,7 @@ func TestPeerThatFailsLeavesTheOthers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !a.failed(sc.name, sc.peers[0]) || len(a.values(sc.name, channelPeer, rate.key)) != 1 {
+	if !a.failed(sc.name, sc.peers[0]) || len(a.values(sc.name, bare, rate.key)) != 1 {
 		t.Errorf("got %v, want a failure of the first peer and a round of the second", a)
 	}
 }

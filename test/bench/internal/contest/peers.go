@@ -18,16 +18,12 @@ const (
 	redislockPeer   = "redislock"
 	rueidisPeer     = "rueidislock"
 	ours            = "distmutex"
-	oursLingering   = "distmutex/linger" // keeps a lease for a moment after the unlock
-	oursNew         = "distmutex/New"    // on the program's own client
+	oursNew         = "distmutex/New" // on the program's own client
 	oursAsync       = "distmutex/AsyncUnlock"
 	oursUnsharded   = "distmutex/Unsharded"
 	oursListening   = "distmutex/Listen" // on PostgreSQL
 	advisoryPeer    = "advisory lock"
 	concurrencyPeer = "concurrency.Mutex"
-	channelPeer     = "channel"
-	selectPeer      = "channel/select" // the same, with a wait that a context can end
-	memoryPeer      = "distmutex/memory"
 )
 
 func isOurs(peer string) bool { return strings.HasPrefix(peer, ours) }
@@ -74,14 +70,8 @@ func openPeer(s *spec) (Client, error) {
 		return newAdvisory(s)
 	case concurrencyPeer:
 		return newConcurrency(s)
-	case ours, oursListening, oursLingering, oursNew, oursAsync, oursUnsharded:
+	case ours, oursListening, oursNew, oursAsync, oursUnsharded:
 		return newOurs(s)
-	case memoryPeer:
-		return newMemory(s)
-	case channelPeer:
-		return channel(make(chan struct{}, 1)), nil
-	case selectPeer:
-		return selecting{make(channel, 1)}, nil
 	}
 	return nil, fmt.Errorf("there is no peer %q", s.Peer)
 }
@@ -103,28 +93,5 @@ func sleep(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
-	}
-}
-
-// channel is a bare lock within one process.
-type channel chan struct{}
-
-func (c channel) Mutex(string) Lock          { return c }
-func (c channel) Close()                     {}
-func (c channel) Lock(context.Context) error { c <- struct{}{}; return nil }
-func (c channel) Unlock() error              { <-c; return nil }
-func (c channel) Token() int64               { return 0 }
-
-// selecting is a channel whose wait a context can end.
-type selecting struct{ channel }
-
-func (c selecting) Mutex(string) Lock { return c }
-
-func (c selecting) Lock(ctx context.Context) error {
-	select {
-	case c.channel <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }

@@ -23,7 +23,7 @@ type record struct {
 	Server         string             `json:",omitempty"` // its version
 	Err            string             `json:",omitempty"` // why the peer has no figures in this scenario
 	Values         map[string]float64 // what columns show; times are in µs
-	Commands       map[string]float64 `json:",omitempty"` // a cycle or renewal, by name
+	Commands       map[string]float64 `json:",omitempty"` // a cycle, by name
 }
 
 func failure(scenario, peer string, err error) record {
@@ -58,8 +58,6 @@ func (r *record) fill(rep report, server info, link delays) {
 		v[name+" median"], v[name+" p99"] = quantile(samples, 0.5), quantile(samples, 0.99)
 		v[name+" max"] = quantile(samples, 1)
 	}
-	v["in pings"] = v["handover median"] / v["ping median"]
-	v["in rested pings"] = v["handover median"] / v["rested ping median"]
 	if link != (delays{}) {
 		v["link"], v["link read"], v["link write"] = link.added, link.read, link.write
 		period := 1e6 / v["rate"]
@@ -73,45 +71,16 @@ func (r *record) fill(rep report, server info, link delays) {
 	}
 }
 
-// compare adds the same peer's figures on healthy servers in the same round, and the ratio of the
-// cycle times. Errors on the healthy servers count too.
-func (r *record) compare(healthy record) {
-	for name, v := range healthy.Values {
-		r.Values["healthy "+name] = v
-	}
-	for _, name := range []string{"cycle median", "cycle p99"} {
-		if v, w := r.Values[name], healthy.Values[name]; v > 0 && w > 0 {
-			r.Values[name+" in healthy"] = v / w
-		}
-	}
-	for _, name := range wrongs {
-		r.Values[name] += healthy.Values[name]
-	}
-}
-
-// fillServer adds the servers' statistics. For holds it counts renewals: one script each, or a
-// conditional SET if the server has that.
+// fillServer adds the servers' statistics.
 func (r *record) fillServer(server info) {
 	v := r.Values
-	if server.total() == 0 {
-		return
-	}
 	of := server.cycles
-	if _, waited := v["waiter commands"]; waited || v["round trips"] > 0 {
-		return // the job has counted for itself
-	}
-	if of == 0 {
-		of = server.calls["evalsha"]
-		if of == 0 {
-			of = server.calls["set"]
-		}
-		v["renewals"] = of / v["seconds"]
-		v["client cpu"] = v["cpu"] / of * 1e6
+	if server.total() == 0 || of == 0 {
+		return
 	}
 	v["commands"] = server.total() / of
 	v["server cpu"] = server.cpu / of * 1e6
 	v["reads"] = server.reads / of
-	v["per read"] = of / server.reads
 	r.Commands = map[string]float64{}
 	for name, n := range server.calls {
 		r.Commands[name] = n / of
@@ -132,7 +101,7 @@ func (r record) String() string {
 		return failedCell + ": " + r.Err
 	}
 	var s strings.Builder
-	for _, c := range append([]column{rate, median, handover, longest, perCycle, renewals, heapEach, clientInstructions, serverInstructions}, storeColumns...) {
+	for _, c := range append([]column{rate, median, longest, clientInstructions, serverInstructions}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
 		}

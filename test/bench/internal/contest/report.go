@@ -20,8 +20,6 @@ var (
 	perFloor    = column{head: "× floor", key: "rate", unit: 1, digits: 2, ratio: true}
 	clientTime  = column{head: "client CPU a cycle, µs", key: "client cpu", unit: 1, digits: 1}
 	serverTime  = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
-	roundTrips  = column{head: "round trips a cycle", key: "round trips", unit: 1, digits: 1}
-	toLock      = column{head: "round trips to lock", key: "round trips to lock", unit: 1, digits: 1}
 	serverReads = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
 	commands    = column{head: "commands a cycle", key: "commands", unit: 1, digits: 1}
 	allocs      = column{head: "allocations a cycle", key: "allocs", unit: 1, digits: 1}
@@ -32,39 +30,18 @@ var (
 	inReads  = column{head: "from grant to grant, in round trips", key: "in reads", unit: 1, digits: 1}
 	inWrites = column{head: "in writes", key: "in writes", unit: 1, digits: 1}
 
-	median        = column{head: "median, µs", key: "cycle median", unit: 1}
-	medianMillis  = column{head: "median, ms", key: "cycle median", unit: 1000, digits: 1}
-	tail          = column{head: "99 %, µs", key: "cycle p99", unit: 1}
-	inHealthy     = column{head: "× healthy", key: "cycle median in healthy", unit: 1, digits: 2}
-	tailInHealthy = column{head: "99 % × healthy", key: "cycle p99 in healthy", unit: 1, digits: 2}
-	slowest       = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
-	first         = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
-
-	handover     = column{head: "median, µs", key: "handover median", unit: 1}
-	handoverTail = column{head: "99 %, µs", key: "handover p99", unit: 1}
-	ping         = column{head: "PING, µs", key: "ping median", unit: 1}
-	inPings      = column{head: "× PING", key: "in pings", unit: 1, digits: 1}
-	rested       = column{head: "PING after as long a rest, µs", key: "rested ping median", unit: 1}
-	inRested     = column{head: "× that", key: "in rested pings", unit: 1, digits: 1}
-
-	goroutines     = column{head: "goroutines", key: "goroutines", unit: 1}
-	heapEach       = column{head: "heap bytes each", key: "heap each", unit: 1}
-	stackEach      = column{head: "stack bytes each", key: "stack each", unit: 1}
-	renewals       = column{head: "renewals/s", key: "renewals", unit: 1}
-	perRead        = column{head: "renewals a read of the server", key: "per read", unit: 1, digits: 2}
-	clientCPU      = column{head: "client CPU a renewal, µs", key: "client cpu", unit: 1, digits: 1}
-	serverCPU      = column{head: "server CPU a renewal, µs", key: "server cpu", unit: 1, digits: 1}
-	waiterCommands = column{head: "commands a second and waiter", key: "waiter commands", unit: 1, digits: 3}
+	median       = column{head: "median, µs", key: "cycle median", unit: 1}
+	medianMillis = column{head: "median, ms", key: "cycle median", unit: 1000, digits: 1}
+	tail         = column{head: "99 %, µs", key: "cycle p99", unit: 1}
+	slowest      = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
+	first        = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
 
 	clientInstructions = column{head: "thousand instructions of the client", key: "client instructions", unit: 1000, digits: 1}
 	serverInstructions = column{head: "thousand instructions of the server", key: "server instructions", unit: 1000, digits: 1}
-
-	perCycle   = column{head: "ns a cycle", key: "per cycle", unit: 1}
-	timesFloor = column{head: "× channel", key: "per cycle", unit: 1, digits: 1, ratio: true}
 )
 
 // wrongs are the figures that should be 0.
-var wrongs = []string{"violations", "stale", "failures", "lost"}
+var wrongs = []string{"violations", "stale", "failures"}
 
 func (c column) show(v float64) string { return fmt.Sprintf("%.*f", c.digits, v/c.unit) }
 

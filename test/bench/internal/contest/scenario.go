@@ -11,7 +11,6 @@ type scenario struct {
 	name, what string
 	peers      []string // ratios are relative to the first
 	servers    int
-	apart      bool          // each peer has its own servers, since it keeps them busy between its rounds
 	link       time.Duration // added to each round trip
 	processes  int
 	length     time.Duration // of a round, where one has to be longer than the others
@@ -31,7 +30,6 @@ var (
 	cycleColumns   = []column{rate, perFloor, commands, clientTime, serverTime, allocs, allocBytes}
 	contendColumns = []column{rate, perFloor, commands, serverReads, clientTime, serverTime, jain, longest}
 	nodeColumns    = []column{rate, perFloor, commands, clientTime, serverTime, median, tail, slowest, first}
-	sickColumns    = []column{rate, perFloor, median, inHealthy, tail, tailInHealthy, slowest, first}
 )
 
 // instructions is the scenario that counts under valgrind.
@@ -95,70 +93,31 @@ func find(name string) (sc scenario, found bool) {
 	return scenarios[i], true
 }
 
+// scenarios are those that doc/performance.md shows.
 var scenarios = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
-	distinctKeys, distinctKeys.over(nearLink), distinctKeys.over(farLink),
+	distinctKeys.over(nearLink),
 	freeKeys,
 	{name: "local", what: "32 goroutines, one key, one process", peers: append(slices.Clone(concurrent), ours), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 32}, columns: contendColumns},
-	eightProcesses, eightProcesses.over(nearLink), eightProcesses.over(farLink),
-	{name: "linger", what: "8 processes, one key, which a process may keep", peers: []string{ours, oursLingering}, servers: 1, processes: 8, length: time.Second,
-		job: eightProcesses.job, columns: contendColumns},
+	eightProcesses, eightProcesses.over(nearLink),
 	{name: instructions, what: "instructions of a free cycle", peers: counted,
 		job: spec{Job: "tight"}, columns: []column{clientInstructions, serverInstructions}},
-	{name: "hold", what: "64 processes, one key, 5 ms hold (200/s possible)", peers: contending, servers: 1, processes: 64, length: 4 * time.Second,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
-	{name: "crowd", what: "512 clients in 64 processes, one key, 5 ms hold", peers: []string{bare, redislockPeer, ours}, servers: 1, processes: 64, length: 12 * time.Second,
-		job: spec{Job: "cycles", Clients: 8, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
-	{name: "handover", what: "hand-over between two processes: from before Unlock to after the other's Lock", peers: contending, servers: 1, processes: 2, length: time.Second,
-		job: spec{Job: "handover", Clients: 1, Goroutines: 1}, columns: []column{handover, handoverTail, ping, inPings, rested, inRested}},
 
 	freeKeys.on(sentinels), eightProcesses.on(sentinels),
 	freeKeys.on(cluster), eightProcesses.on(cluster),
 	oneGoroutine.onQuorum(), eightProcesses.onQuorum(),
 
-	nodeScenario("nodes", "5 nodes, 1 goroutine, free key"),
-	sickScenario("dead1", "5 nodes, one dead", func(s *servers) { s.all[0].Kill() }),
-	sickScenario("dead2", "5 nodes, two dead", func(s *servers) { s.all[0].Kill(); s.all[1].Kill() }),
-	sickScenario("frozen1", "5 nodes, one frozen", func(s *servers) { s.all[0].Freeze() }),
-	sickScenario("frozen2", "5 nodes, two frozen", func(s *servers) { s.all[0].Freeze(); s.all[1].Freeze() }),
-
+	{name: "nodes", what: "5 nodes, 1 goroutine, free key", peers: onNodes, servers: 5, processes: 1,
+		job: oneGoroutine.job, columns: nodeColumns},
+	// This job is not patient, since a Lock may wait for the dead node for long.
+	{name: "dead1", what: "5 nodes, one dead", peers: onNodes, servers: 5, processes: 1, fault: func(s *servers) { s.all[0].Kill() },
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: []column{rate, perFloor, median, tail, slowest, first}},
 	{name: "nodes-processes", what: "5 nodes, 16 processes, one key", peers: onNodes[1:], servers: 5, processes: 16, length: 2 * contendedRound,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns},
-	{name: "nodes-hold", what: "5 nodes, 64 clients in 16 processes, one key, 5 ms hold", peers: onNodes[1:], servers: 5, processes: 16, length: 4 * time.Second,
-		job: spec{Job: "cycles", Clients: 4, Goroutines: 1, Hold: 5 * time.Millisecond}, columns: contendColumns},
+		job: eightProcesses.job, columns: contendColumns},
 
 	besideOwnLock(onPostgres, 1), besideOwnLock(onPostgres, 8),
-	besideOwnLock(onPostgres, 8).reading(1), besideOwnLock(onPostgres, 32).reading(1),
-	besideOwnLock(onPostgres, 8).reading(4), besideOwnLock(onPostgres, 32).reading(4),
-	besideOwnLock(onEtcd, 1), besideOwnLock(onEtcd, 8), besideOwnLock(onEtcd, 32),
+	besideOwnLock(onPostgres, 8).reading(1), besideOwnLock(onPostgres, 32).reading(1), besideOwnLock(onPostgres, 8).reading(4),
+	besideOwnLock(onEtcd, 1), besideOwnLock(onEtcd, 32),
 	{name: everyStore, what: "distmutex on every store, ms", peers: storeNames, columns: storeColumns},
-
-	{name: "all", what: "All of 100 free keys", peers: []string{ours}, servers: 1, processes: 1,
-		job: spec{Job: "all", Keys: 100}, columns: []column{toLock, roundTrips, median}},
-	{name: "semaphore", what: "a semaphore of 1,000 with one slot free", peers: []string{ours}, servers: 1, processes: 1,
-		job: spec{Job: "semaphore", Keys: 1000}, columns: []column{toLock, roundTrips, median}},
-	{name: "semaphore-full", what: "an idle waiter of a full semaphore of 1,000", peers: []string{ours}, servers: 1, processes: 1, length: 2 * time.Second,
-		job: spec{Job: "semaphore-full", Keys: 1000, Settle: time.Second}, columns: []column{waiterCommands}},
-
-	{name: "holds", what: "10,000 holds renewed by one process", peers: []string{rueidisPeer, ours}, servers: 1, apart: true, processes: 1, length: 5 * time.Second,
-		job: spec{Job: "holds", Clients: 1, Goroutines: 10_000, OwnKeys: true, TTL: 10 * time.Second, Settle: time.Second}, columns: []column{goroutines, heapEach, stackEach, renewals, perRead, clientCPU, serverCPU}},
-	{name: "waiters", what: "2,000 goroutines of one process wait for one key that another process holds", peers: onServer, servers: 1, apart: true, length: time.Second, processes: 1,
-		job: spec{Job: "waiters", Clients: 1, Goroutines: 2_000, Settle: 2 * time.Second}, columns: []column{goroutines, heapEach, stackEach, waiterCommands}},
-	{name: "waiters-keys", what: "2,000 goroutines of one process wait for 2,000 keys that another process holds", peers: onServer, servers: 1, apart: true, length: time.Second, processes: 1,
-		job: spec{Job: "waiters", Clients: 1, Goroutines: 2_000, Settle: 2 * time.Second, OwnKeys: true}, columns: []column{goroutines, heapEach, stackEach, waiterCommands}},
-	{name: "memory", what: "memory backend, uncontended, beside a one-slot channel", peers: []string{channelPeer, selectPeer, memoryPeer}, processes: 1,
-		job: spec{Job: "tight", Clients: 1, Goroutines: 1}, columns: []column{perCycle, timesFloor, allocs, allocBytes}},
-}
-
-func nodeScenario(name, what string) scenario {
-	return scenario{name: name, what: what, peers: onNodes, servers: 5, processes: 1,
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true, Patient: true}, columns: nodeColumns}
-}
-
-func sickScenario(name, what string, fault func(*servers)) scenario {
-	sc := nodeScenario(name, what)
-	sc.fault, sc.columns = fault, sickColumns
-	sc.job.Patient = false // a Lock may wait for a sick node for long
-	return sc
 }

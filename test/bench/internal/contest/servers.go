@@ -71,14 +71,10 @@ type servers struct {
 	clients []*goredis.Client
 	delays  delays // of the last link; zero without one
 	version string
-	healthy *servers // as many servers without faults; nil if these have none either
 }
 
 func (h *host) start(f redistest.Flavour, sc scenario) *servers {
 	s := &servers{}
-	if sc.servers == 0 {
-		return s
-	}
 	redistest.NeedsControl(h, f)
 	s.all, s.addrs = sc.job.Topology.start(h, f, sc.servers)
 	for _, one := range s.all {

@@ -16,18 +16,15 @@ type spec struct {
 	Clients    int // independent ones in this process, each with connections of its own
 	Goroutines int // for each client
 	First      int // number of this process's first goroutine among all
-	Keys       int // of All, or the slots of a semaphore
 	OwnKeys    bool
 	Distinct   bool // each cycle locks a new key
 	Readers    bool // all share the lock
 	Patient    bool // the end of a round cancels no Lock, which would cost a connection or leave work for the next round
-	Cycles     int  // of a tight loop; 0: as many as fit into the round
+	Cycles     int  // of a tight loop
 	Hold       time.Duration
-	TTL        time.Duration
-	Settle     time.Duration // before memory and commands are looked at
-	Samples    bool          // keep how long each cycle took
-	Profile    string        // prefix of the profiles' file names; empty for none
-	Shared     string        // the file by which the processes check each other
+	Samples    bool   // keep how long each cycle took
+	Profile    string // prefix of the profiles' file names; empty for none
+	Shared     string // the file by which the processes check each other
 }
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
@@ -46,15 +43,8 @@ func (s *spec) tuned() bool { return strings.Contains(s.Peer, tuned) }
 // Only the cycles in between count, since they show the steady state.
 func (s *spec) queues() bool { return s.Patient && s.Processes > 1 }
 
-// handsOver says whether the processes pass the lock to each other, and wait for it.
-func (s *spec) handsOver() bool { return s.Job == "handover" }
-
-func (s *spec) ttl() time.Duration {
-	if s.TTL == 0 {
-		return 8 * time.Second
-	}
-	return s.TTL
-}
+// ttl is the term of every lock.
+const ttl = 8 * time.Second
 
 // order begins a round in a process, at a moment that all share.
 type order struct {

@@ -53,9 +53,6 @@ func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*se
 		s = h.startEtcd()
 		connect = h.etcdRequests
 	}
-	if sc.fault != nil {
-		s.healthy = h.start(f, sc)
-	}
 	if sc.link == 0 {
 		return s, nil
 	}

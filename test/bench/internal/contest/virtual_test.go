@@ -2,7 +2,6 @@ package contest
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -111,19 +110,18 @@ func TestQuorumCostsTwoTripsToItsMajority(t *testing.T) {
 	}
 }
 
-var queueLength = flag.Int("waiters", 1000, "how many wait in the queue of one server")
-
 // Many processes wait in the queue of one server. Each gets the lock once, and a hand-over costs at
 // most one round trip: the release, and the notification.
 func TestHandOverInAQueueCostsOneTrip(t *testing.T) {
+	const waiters = 1000
 	for _, d := range []time.Duration{time.Millisecond, 50 * time.Millisecond} {
 		t.Run(d.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var calls atomic.Int64
 				server := news(d/2, &calls)
-				took := crowd(t, *queueLength, func() backend.Backend { return server })
-				each := took / time.Duration(*queueLength)
-				t.Logf("%d waiters, round trip %v: %v each, %.2f calls", *queueLength, d, each, float64(calls.Load())/float64(*queueLength))
+				took := crowd(t, waiters, func() backend.Backend { return server })
+				each := took / waiters
+				t.Logf("%d waiters, round trip %v: %v each, %.2f calls", waiters, d, each, float64(calls.Load())/waiters)
 				if each > d+d/10 {
 					t.Errorf("a hand-over takes %v, more than a round trip of %v", each, d)
 				}
