@@ -6,7 +6,7 @@
 # make search  gives each request of short programs each fault, in virtual time; part of make check
 # make long    every test, with chaos, storms, planted faults and every flavour; also make test LONG=1
 # make long-redis  one of its parts: see LONG_PARTS
-# make bench   distmutex and its peers on real servers: rewrites the tables and the plot of doc/performance.md
+# make bench   distmutex and its peers on real servers: rewrites doc/performance.md's tables and plot, and the README's tables
 # make micro   the benchmarks of single packages
 # make fuzz    each fuzz test for FUZZTIME
 # make soak    simulated schedules on all cores for SOAKTIME, without the race detector
@@ -18,7 +18,7 @@ FUZZTIME ?= 20s
 SOAKTIME ?= 10m
 BENCH    ?= .
 
-# Further flags for the benchmark, such as -scenario one,free or -rounds 3. -page= leaves the page alone.
+# Further flags for the benchmark, such as -scenario open,free or -rounds 9. -page= leaves the pages alone.
 BENCHFLAGS ?=
 
 # The modules of go.work.
@@ -65,8 +65,7 @@ bench:
 	@mkdir -p .cache
 	@go build -o .cache/bench-run ./test/bench
 	@go test -c -vet=off -o .cache/bench-stores ./test/stores/command || true # only its own table needs it
-	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -limit 10m30s $(BENCHFLAGS)
-	@go test -count=1 -vet=off -v -run='Quorum|Queue' ./test/bench/internal/contest -waiters=10000 | sed -n 's/^ *virtual_test.go:[0-9]*: /virtual time: /p'
+	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 15m $(BENCHFLAGS)
 
 micro:
 	@$(call each,go test -run='^$$' -bench='$(BENCH)' -benchmem ./...)

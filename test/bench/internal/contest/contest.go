@@ -34,6 +34,7 @@ type settings struct {
 	reportOnly       bool
 	profile          bool
 	page             string // to paste the results into; empty for none
+	readme           string // likewise, for the short tables
 	machine          string // describes it
 	log              io.Writer
 }
@@ -86,16 +87,13 @@ func parse() settings {
 
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	s := settings{log: os.Stderr}
-	var names []string
-	for _, sc := range scenarios {
-		names = append(names, sc.name)
-	}
-	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; all if empty: "+strings.Join(names, ", "))
+	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; all if empty: "+strings.Join(namesOf(scenarios), ", "))
 	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
-	flags.IntVar(&s.rounds, "rounds", 7, "rounds that count, after one that does not")
+	flags.IntVar(&s.rounds, "rounds", leastRounds, "rounds that count, after one that does not")
 	seconds := flags.Float64("seconds", 0.15, "length of a round, unless the scenario needs longer ones")
 	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
 	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
+	flags.StringVar(&s.readme, "readme", "", "paste the short tables into this file; only with -page")
 	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores/command makes, for the scenario stores")
 	flavour := flags.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
 	flags.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
@@ -134,7 +132,7 @@ func run(ctx context.Context, s settings, w io.Writer) error {
 		return err
 	}
 	if s.page != "" && s.peers == "" && ctx.Err() == nil {
-		if err := paste(all, s.page); err != nil {
+		if err := publish(all, s.page, s.readme); err != nil {
 			return err
 		}
 	}

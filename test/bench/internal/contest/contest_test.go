@@ -35,6 +35,10 @@ func TestRun(t *testing.T) {
 	effort.Long(t, "the benchmark on real servers")
 	redistest.NeedsControl(t, redistest.Redis8)
 	few := []scenario{ // of each kind, smaller
+		small(t, "open", 2, 1),
+		small(t, "open-sentinels", 2, 1),
+		small(t, "open-cluster", 2, 1),
+		small(t, "open-quorum", 2, 1),
 		small(t, "one", 1, 1),
 		small(t, "distinct-0.2ms", 1, 1),
 		small(t, "processes", 3, 1),
@@ -65,7 +69,8 @@ func TestRun(t *testing.T) {
 				t.Errorf("%s: %s has %d rounds of %d", sc.name, peer, n, s.rounds)
 			}
 			for _, c := range sc.columns {
-				if c.cell(all, sc, peer) == "–" {
+				optional := c == handOver || peer == idealPeer && c == serverTime // a call may never have waited
+				if c.cell(all, sc, peer) == "–" && !optional {
 					t.Errorf("%s: %s has no %q", sc.name, peer, c.head)
 				}
 			}
@@ -73,6 +78,13 @@ func TestRun(t *testing.T) {
 		for _, what := range []string{"violations", "stale", "failures"} {
 			if v := all.values(sc.name, ours, what); len(v) > 0 && quantile(v, 1) > 0 {
 				t.Errorf("%s: %v %s", sc.name, v, what)
+			}
+		}
+	}
+	for _, name := range namesOf(onEachDeployment) { // a client that bypassed the links would send nothing over them
+		for peer := range all[name] {
+			if n := quantile(all.values(name, peer, requestsEach.key), 0); !(n > 0) {
+				t.Errorf("%s: %s sent %v requests for a lock", name, peer, n)
 			}
 		}
 	}
@@ -95,6 +107,7 @@ func small(t *testing.T, name string, processes, goroutines int) scenario {
 	}
 	sc := chosen[0]
 	sc.processes, sc.job.Goroutines, sc.length = processes, goroutines, 0
+	sc.calls = min(sc.calls, 20)
 	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
 		sc.length = time.Second
 	}
@@ -192,7 +205,7 @@ func TestLink(t *testing.T) {
 	h := newHost()
 	defer h.end(&err)
 	const delay = 20 * time.Millisecond
-	c, err := net.Dial("tcp", h.link(echo.Addr().String(), delay).addr)
+	c, err := net.Dial("tcp", h.link(onEtcd, echo.Addr().String(), delay).addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,8 +231,8 @@ func TestOverviewHasRoundedFigures(t *testing.T) {
 			t.Errorf("%v is shown as %q, want %q", v, got, want)
 		}
 	}
-	a := results{"processes": {ours: {{Round: 1, Values: map[string]float64{"rate": 171, "longest": 428_800}}}}}
-	want := "| **longest wait**, 8 processes | – | – | – | – | – | 429 |\n"
+	a := results{"dead1": {ours: {{Round: 1, Values: map[string]float64{"cycle median": 428_800}}}}}
+	want := "| **a cycle**, one of 5 nodes dead | – | – | – | – | – | 429 |\n"
 	if got := overview.tables(a); !strings.Contains(got, want) {
 		t.Errorf("the overview lacks %q:\n%s", want, got)
 	}

@@ -70,9 +70,7 @@ func (j *cycles) round(o order, r *report) error {
 	for i := range all {
 		w := &all[i]
 		r.Workers = append(r.Workers, worker{w.cycles, micros(w.longest)})
-		r.Sums["failures"] += float64(w.failures)
-		r.Sums["violations"] += float64(w.violations)
-		r.Sums["stale"] += float64(w.stale)
+		w.addWrongs(r)
 		r.Samples["cycle"] = append(r.Samples["cycle"], w.samples...)
 		if err == nil && w.cycles == 0 {
 			err = w.err // it never worked
@@ -142,6 +140,13 @@ func (w *runner) lock(ctx context.Context, began time.Time) bool {
 func (w *runner) failed(err error) {
 	w.failures++
 	w.err = err
+}
+
+// addWrongs reports the figures that should be 0.
+func (w *runner) addWrongs(r *report) {
+	r.Sums["failures"] += float64(w.failures)
+	r.Sums["violations"] += float64(w.violations)
+	r.Sums["stale"] += float64(w.stale)
 }
 
 // enter and leave check exclusion and, if the peer has tokens, their order.

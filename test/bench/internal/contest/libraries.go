@@ -41,7 +41,10 @@ func (c *redsyncClient) Close() { closeAll(c.all) }
 
 func (c *redsyncClient) Mutex(key string) Lock {
 	options := []redsync.Option{redsync.WithExpiry(ttl)}
-	if c.spec.tuned() {
+	switch {
+	case c.spec.gated():
+		options = append(options, redsync.WithRetryDelayFunc(func(int) time.Duration { return c.spec.randomPause() }), redsync.WithTries(math.MaxInt))
+	case c.spec.tuned():
 		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
 	}
 	return &redsyncLock{c.rs.NewMutex(key, options...)}
@@ -82,17 +85,23 @@ type redislockLock struct {
 
 // Lock waits as the library's own example does; by default it does not wait.
 func (l *redislockLock) Lock(ctx context.Context) (err error) {
-	pause := 100 * time.Millisecond
-	if l.c.spec.tuned() {
-		pause = tunedPause
+	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(100 * time.Millisecond)}
+	switch {
+	case l.c.spec.gated():
+		wait.RetryStrategy = randomBackoff{l.c.spec}
+	case l.c.spec.tuned():
+		wait.RetryStrategy = redislock.LinearBackoff(tunedPause)
 	}
-	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(pause)}
 	l.held, err = l.c.l.Obtain(ctx, l.key, ttl, wait)
 	return err
 }
 
 func (l *redislockLock) Unlock() error { return l.held.Release(context.Background()) }
 func (l *redislockLock) Token() int64  { return 0 }
+
+type randomBackoff struct{ spec *spec }
+
+func (b randomBackoff) NextBackoff() time.Duration { return b.spec.randomPause() }
 
 // rueidisClient has the two settings that the library's own page recommends for
 // one server.

@@ -13,17 +13,19 @@ import (
 // only what the server sends: no client can tell that from half of the delay in each direction.
 type link struct {
 	addr, server string
+	toRedis      bool
 	delay        atomic.Int64 // nanoseconds
+	requests     atomic.Int64 // that clients have sent, if the server is Redis
 }
 
 // link starts a relay that ends with the host.
-func (h *host) link(server string, delay time.Duration) *link {
+func (h *host) link(on store, server string, delay time.Duration) *link {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		h.Fatal(err)
 	}
 	h.Cleanup(func() { listener.Close() })
-	l := &link{addr: listener.Addr().String(), server: server}
+	l := &link{addr: listener.Addr().String(), server: server, toRedis: on == onRedis}
 	l.delay.Store(int64(delay))
 	go func() {
 		for {
@@ -51,7 +53,11 @@ func (l *link) relay(client net.Conn) {
 	}
 	go func() {
 		defer server.Close()
-		io.Copy(struct{ io.Writer }{server}, struct{ io.Reader }{client}) // splice is slower for short messages
+		passedOn := io.TeeReader(client, server)
+		if l.toRedis {
+			countRequests(passedOn, &l.requests)
+		}
+		io.Copy(io.Discard, passedOn)
 	}()
 	type packet struct {
 		data []byte

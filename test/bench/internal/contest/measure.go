@@ -18,7 +18,7 @@ const patience = time.Minute
 // measure runs one scenario, and replaces its file of records. A peer that fails gets a record with
 // its error, and the others go on. So measure itself fails only if it can't write.
 func measure(ctx context.Context, s settings, sc scenario) error {
-	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return !s.wants(peer) })
+	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return peer != idealPeer && !s.wants(peer) })
 	if len(sc.peers) == 0 {
 		return nil
 	}
@@ -67,7 +67,12 @@ func contend(ctx context.Context, s settings, sc scenario, raw io.Writer) (err e
 		if n == 1 && sc.fault != nil {
 			sc.fault(fleets[0].servers)
 		}
-		if err := turn(ctx, s, fleets, n, raw); err != nil {
+		if sc.isOpen() {
+			err = openTurn(ctx, s, sc, fleets, n, raw)
+		} else {
+			err = turn(ctx, s, fleets, n, raw)
+		}
+		if err != nil {
 			return err
 		}
 	}

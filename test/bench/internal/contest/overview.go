@@ -44,9 +44,6 @@ var overview = comparison{
 		{what: "16 processes, one key", scenario: "nodes-processes", column: rate},
 	},
 	times: []line{
-		{what: "**longest wait**, 8 processes", scenario: "processes", column: longest},
-		{what: "over 0.2 ms", scenario: "processes-0.2ms", column: longest},
-		{what: "5 nodes, 16 processes", scenario: "nodes-processes", column: longest},
 		{what: "**a cycle**, one of 5 nodes dead", scenario: "dead1", column: medianMillis},
 	},
 }
@@ -63,11 +60,23 @@ var deployments = comparison{
 		{what: "**quorum**, 1 goroutine, free key", scenario: "quorum-one-1ms", column: rate},
 		{what: "8 processes, one key", scenario: "quorum-processes-1ms", column: rate},
 	},
-	times: []line{
-		{what: "**longest wait**, sentinels", scenario: "sentinels-processes", column: longest},
-		{what: "cluster", scenario: "cluster-processes", column: longest},
-		{what: "quorum", scenario: "quorum-processes-1ms", column: longest},
-	},
+}
+
+// ratesInBrief is the README's table of closed loops.
+func ratesInBrief(a results) string {
+	lines := []line{
+		{what: "1 goroutine", scenario: "one"},
+		{what: "64 goroutines on different keys", scenario: "free"},
+		{what: "8 processes on one key", scenario: "processes"},
+		{what: "1 goroutine on a quorum of five", scenario: "nodes"},
+	}
+	table := a.table("cycles/s", []string{ours, redsyncPeer, redsyncPeer + tuned}, lines, func(l line) (cells []string) {
+		for _, peer := range []string{ours, redsyncPeer, a.bestTuned(l.scenario, redsyncPeer)} {
+			cells = append(cells, a.figure(l.scenario, peer, rate))
+		}
+		return cells
+	})
+	return strings.TrimSuffix(table, "\n")
 }
 
 // scenariosOf returns each scenario of the tables once.

@@ -37,6 +37,7 @@ func besideOwnLock(on store, processes int) scenario {
 func (sc scenario) reading(goroutines int) scenario {
 	sc.name += "-readers-" + itoa(goroutines)
 	sc.what += fmt.Sprintf(": readers alone, %d in each process", goroutines)
+	sc.peers = []string{advisoryPeer, ours} // readers never wait, so Listen changes nothing
 	sc.job.Readers = true
 	sc.job.Goroutines = goroutines
 	sc.job.Hold = readerHold

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// section is the tables of doc/performance.md between two comments with its name.
+// section is the tables of a page between two comments with its name.
 type section struct {
 	name      string
 	scenarios []string // that it shows
@@ -16,11 +16,21 @@ type section struct {
 
 func sections() []section {
 	return []section{
+		{"waits", namesOf(openLoads), waitsOfAll},
 		{"times", overview.scenarios(), overview.tables},
 		{"deployments", deployments.scenarios(), deployments.tables},
 		{"own locks", scenariosOf(ownLockRates, ownLockWaits), ownLockTables},
 		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
 		{"instructions", []string{instructions}, func(a results) string { return a.byPeer(instructions, "a free cycle") }},
+	}
+}
+
+// readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
+// run rewrites both or neither.
+func readmeSections() []section {
+	return []section{
+		{"waits", namesOf(openLoads), waitsInBrief},
+		{"times", overview.scenarios(), ratesInBrief},
 	}
 }
 
@@ -40,14 +50,31 @@ func (a results) has(scenarios ...string) bool {
 	return !slices.ContainsFunc(scenarios, func(name string) bool { return len(a[name]) == 0 })
 }
 
-// paste puts the tables into a page, and the plot beside it. A section that would lack a row stays as it is.
-func paste(a results, path string) error {
+// publish puts the tables into the page and, if it has a path, into the README. It writes the plot
+// beside the page, unless a panel would be missing.
+func publish(a results, page, readme string) error {
+	if err := paste(a, sections(), page); err != nil {
+		return err
+	}
+	if readme != "" {
+		if err := paste(a, readmeSections(), readme); err != nil {
+			return err
+		}
+	}
+	if slices.ContainsFunc(panels, func(p panel) bool { return !a.has(p.scenario) }) {
+		return nil
+	}
+	return os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(plot(a)), 0o666)
+}
+
+// paste replaces the sections of a file. A section that would lack a row stays as it is.
+func paste(a results, all []section, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	page := string(text)
-	for _, s := range sections() {
+	for _, s := range all {
 		if !a.has(s.scenarios...) {
 			continue
 		}
@@ -59,11 +86,5 @@ func paste(a results, path string) error {
 		}
 		page = before + begin + "\n" + s.table(a) + "\n" + end + after
 	}
-	if err := os.WriteFile(path, []byte(page), 0o666); err != nil {
-		return err
-	}
-	if slices.ContainsFunc(panels, func(p panel) bool { return !a.has(p.scenario) }) {
-		return nil
-	}
-	return os.WriteFile(strings.TrimSuffix(path, ".md")+".svg", []byte(plot(a)), 0o666)
+	return os.WriteFile(path, []byte(page), 0o666)
 }

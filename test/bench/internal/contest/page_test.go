@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,7 +49,7 @@ func uniform(v float64) results {
 		}
 		a[sc.name] = map[string][]record{}
 		for _, peer := range sc.peers {
-			a[sc.name][peer] = []record{r}
+			a[sc.name][peer] = slices.Repeat([]record{r}, leastRounds)
 		}
 	}
 	return a
@@ -58,7 +59,8 @@ func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 	path := copyOfPage(t)
 	partial := uniform(222e6)
 	delete(partial, "etcd-32")
-	if err := errors.Join(paste(uniform(111e6), path), paste(partial, path)); err != nil {
+	delete(partial, "open-cluster")
+	if err := errors.Join(publish(uniform(111e6), path, ""), publish(partial, path, "")); err != nil {
 		t.Fatal(err)
 	}
 	page := contents(t, path)
@@ -69,6 +71,17 @@ func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 	wantParts(t, contents(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
 }
 
+func TestPublishRewritesTheReadme(t *testing.T) {
+	readme := filepath.Join(t.TempDir(), "README.md")
+	if err := os.WriteFile(readme, []byte(contents(t, "../../../../README.md")), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	if err := publish(uniform(777), copyOfPage(t), readme); err != nil {
+		t.Fatal(err)
+	}
+	wantParts(t, contents(t, readme), "| **distmutex** | 777 | 777 |", "| 8 processes on one key | 777 | 777 | 777 |")
+}
+
 func TestDeploymentsCanBeMeasuredAlone(t *testing.T) {
 	path := copyOfPage(t)
 	before, _, _ := strings.Cut(contents(t, path), "<!-- deployments -->")
@@ -77,12 +90,12 @@ func TestDeploymentsCanBeMeasuredAlone(t *testing.T) {
 	for _, name := range deployments.scenarios() {
 		a[name] = uniform(7)[name]
 	}
-	if err := paste(a, path); err != nil {
+	if err := publish(a, path, ""); err != nil {
 		t.Fatal(err)
 	}
 	wantParts(t, contents(t, path), before, after,
 		"| **cluster**, 64 goroutines, free keys | 7 / 7 | 7 / 7 | 7 | 7 | 1.0 |",
-		"| quorum | 7 / 7 | – | – | 7 |\n")
+		"| **quorum**, 1 goroutine, free key | 7 / 7 | – | – | 7 | 1.0 |\n")
 }
 
 func TestThePageShowsEveryScenario(t *testing.T) {
@@ -117,13 +130,13 @@ func TestTableOfOwnLocks(t *testing.T) {
 		return []record{r}
 	}
 	a := results{
-		"postgres-8-readers-1":  {advisoryPeer: of(100), ours: of(20), oursListening: of(50)},
-		"postgres-32-readers-1": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
-		"etcd-32":               {concurrencyPeer: of(100), ours: of(200)},
+		"postgres-1": {advisoryPeer: of(100), ours: of(20), oursListening: of(50)},
+		"postgres-8": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
+		"etcd-32":    {concurrencyPeer: of(100), ours: of(200)},
 	}
 	wantParts(t, ownLockTables(a),
-		"| readers alone: 8 processes | 100 | 20 / 50 | 0.20 / 0.50 |",
-		"| – 32 processes | 400 | 10 / failed | 0.03 / – |",
+		"| **PostgreSQL**, free key | 100 | 20 / 50 | 0.20 / 0.50 |",
+		"| 8 processes, one key | 400 | 10 / failed | 0.03 / – |",
 		"| etcd, 32 processes | 10 | 5 |\n",
 		"a round trip took 2.0 to 2.0 ms, and with a write 4.0 to 4.0 ms")
 }

@@ -13,7 +13,8 @@ import (
 // that compares and deletes.
 const (
 	bare            = "bare"
-	listPeer        = "list" // the lower bound for a fair lock
+	idealPeer       = "ideal" // computed, for an open load
+	listPeer        = "list"  // the lower bound for a fair lock
 	redsyncPeer     = "redsync"
 	redislockPeer   = "redislock"
 	rueidisPeer     = "rueidislock"
@@ -45,10 +46,15 @@ type Lock interface {
 // open makes a client of a peer. Unless it is tuned, it has its own defaults but for the term.
 func open(s *spec) (Client, error) {
 	c, err := openPeer(s)
-	if err == nil && s.tuned() && s.Distinct {
-		c = inBackground(c)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.gated():
+		return behindGate(c), nil
+	case s.tuned() && s.Distinct:
+		return inBackground(c), nil
 	}
-	return c, err
+	return c, nil
 }
 
 func openPeer(s *spec) (Client, error) {

@@ -22,11 +22,11 @@ type panel struct {
 }
 
 var panels = []panel{
-	{"one", rate}, {"one-0.2ms", rate},
-	{"distinct-0.2ms", rate}, {"free", rate},
-	{"processes-0.2ms", rate}, {"processes-0.2ms", longest},
-	{"postgres-8", rate}, {"etcd-32", rate},
-	{"local", rate},
+	{"open", waitTail}, {"open-sentinels", waitTail},
+	{"open-cluster", waitTail}, {"open-quorum", waitTail},
+	{"open-long", waitTail}, {"one", rate},
+	{"free", rate}, {"local", rate},
+	{"processes-0.2ms", rate},
 }
 
 // worstRow returns the rate on Redis in which distmutex is farthest behind the fastest
@@ -60,11 +60,11 @@ func plot(a results) string {
 		if !found || !a.has(p.scenario) {
 			continue
 		}
-		note := "cycles/s, more is better"
-		if p.column == longest {
-			note = "longest wait in ms, less is better; the end of a round cuts it off"
+		note := "closed loop: cycles/s, more is better"
+		if sc.isOpen() {
+			note = "open load: 99th percentile of the wait in ms, less is better"
 		} else if p == worst {
-			note += "; the worst row of distmutex on Redis"
+			note += "; our worst row"
 		}
 		if n%2 == 0 {
 			top = height
@@ -78,8 +78,14 @@ func plot(a results) string {
 		"<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n%s</svg>\n", width, height, width, height, &body)
 }
 
-// plotted returns the peers that get a bar. Of a library's tunings, only the best does.
+// plotted returns the peers that get a bar. Of a library's tunings, only the best does. Under an
+// open load its defaults get none, since their bars would dwarf the others.
 func (a results) plotted(sc scenario) []string {
+	if sc.isOpen() {
+		return slices.DeleteFunc(a.withBestTunings(sc), func(peer string) bool {
+			return !isTuned(peer) && peer != ours && peer != idealPeer
+		})
+	}
 	return slices.DeleteFunc(a.peers(sc), func(peer string) bool {
 		library := untuned(peer)
 		return peer != library && peer != a.bestTuned(sc.name, library)
@@ -91,12 +97,15 @@ func draw(a results, sc scenario, c column, note string) string {
 	type bar struct {
 		peer           string
 		low, mid, high float64
+		text           string
 	}
 	var bars []bar
-	most := 0.0
+	most := math.SmallestNonzeroFloat64 // a panel may have no bar
 	for _, peer := range a.plotted(sc) {
-		if v := a.values(sc.name, peer, c.key); len(v) > 0 {
-			b := bar{peer, quantile(v, 0.25) / c.unit, quantile(v, 0.5) / c.unit, quantile(v, 0.75) / c.unit}
+		if why := a.withheld(sc.name, peer); sc.isOpen() && why != "" {
+			bars = append(bars, bar{peer: peer, text: why})
+		} else if v := a.values(sc.name, peer, c.key); len(v) > 0 {
+			b := bar{peer, quantile(v, 0.25) / c.unit, quantile(v, 0.5) / c.unit, quantile(v, 0.75) / c.unit, a.figure(sc.name, peer, c)}
 			bars = append(bars, b)
 			most = max(most, b.high)
 		}
@@ -104,12 +113,14 @@ func draw(a results, sc scenario, c column, note string) string {
 	const space = panelWidth - labelWidth - 60
 	at := func(v float64) float64 { return v / most * space }
 	var s strings.Builder
-	fmt.Fprintf(&s, "<text y=\"12\" font-weight=\"bold\">%s</text>\n<text y=\"26\" fill=\"#666\">%s</text>\n", title(sc), note)
+	fmt.Fprintf(&s, "<text y=\"12\" font-weight=\"bold\">%s</text>\n<text y=\"26\" fill=\"#666\">%s</text>\n", sc.what, note)
 	for i, b := range bars {
 		y := 32 + i*barHeight
 		colour := "#b8c4d0"
 		if b.peer == ours {
 			colour = "#2b6cb0"
+		} else if b.peer == idealPeer {
+			colour = "#9ccc9c"
 		} else if isOurs(b.peer) {
 			colour = "#7fb0e0"
 		}
@@ -117,19 +128,9 @@ func draw(a results, sc scenario, c column, note string) string {
 		fmt.Fprintf(&s, "<text x=\"%d\" y=\"%d\" text-anchor=\"end\">%s</text>\n", labelWidth-6, middle+4, label(b.peer))
 		fmt.Fprintf(&s, "<rect x=\"%d\" y=\"%d\" width=\"%.1f\" height=\"%d\" fill=\"%s\"/>\n", labelWidth, y+2, at(b.mid), barHeight-4, colour)
 		fmt.Fprintf(&s, "<line x1=\"%.1f\" x2=\"%.1f\" y1=\"%d\" y2=\"%d\" stroke=\"#333\"/>\n", labelWidth+at(b.low), labelWidth+at(b.high), middle, middle)
-		fmt.Fprintf(&s, "<text x=\"%.1f\" y=\"%d\">%s</text>\n", labelWidth+at(b.high)+5, middle+4, rounded(b.mid))
+		fmt.Fprintf(&s, "<text x=\"%.1f\" y=\"%d\">%s</text>\n", labelWidth+at(b.high)+5, middle+4, b.text)
 	}
 	return s.String()
-}
-
-// title is short enough for a panel.
-func title(sc scenario) string {
-	short, _, _ := strings.Cut(sc.what, ":")
-	short, _, _ = strings.Cut(short, " (")
-	if sc.job.Store == onRedis {
-		return "Redis, " + short
-	}
-	return short
 }
 
 func label(peer string) string {

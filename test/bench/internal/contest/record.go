@@ -58,6 +58,10 @@ func (r *record) fill(rep report, server info, link delays) {
 		v[name+" median"], v[name+" p99"] = quantile(samples, 0.5), quantile(samples, 0.99)
 		v[name+" max"] = quantile(samples, 1)
 	}
+	if len(rep.Samples["wait"]) > 0 {
+		v[failedCalls.key] = rep.Sums[failedCalls.key] // also if there were none
+		v[requestsEach.key] = v["requests"] / cycles
+	}
 	if link != (delays{}) {
 		v["link"], v["link read"], v["link write"] = link.added, link.read, link.write
 		period := 1e6 / v["rate"]
@@ -101,7 +105,7 @@ func (r record) String() string {
 		return failedCell + ": " + r.Err
 	}
 	var s strings.Builder
-	for _, c := range append([]column{rate, median, longest, clientInstructions, serverInstructions}, storeColumns...) {
+	for _, c := range append([]column{rate, median, waitMedian, waitTail, handOver, holdTime, tripTime, longest, clientInstructions, serverInstructions}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
 		}

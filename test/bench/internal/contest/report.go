@@ -36,6 +36,14 @@ var (
 	slowest      = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
 	first        = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
 
+	waitMedian   = column{head: "median, ms", key: "wait median", unit: 1000, digits: 1}
+	waitTail     = column{head: "99th percentile, ms", key: "wait p99", unit: 1000, digits: 1}
+	failedCalls  = column{head: "failed calls", key: "failed calls", unit: 1}
+	requestsEach = column{head: "requests for a lock", key: "requests each", unit: 1, digits: 1}
+	handOver     = column{head: "hand-over between processes, µs", key: "handover median", unit: 1}
+	holdTime     = column{head: "a hold, µs", key: "hold", unit: 1}
+	tripTime     = column{head: "a round trip, µs", key: "trip", unit: 1}
+
 	clientInstructions = column{head: "thousand instructions of the client", key: "client instructions", unit: 1000, digits: 1}
 	serverInstructions = column{head: "thousand instructions of the server", key: "server instructions", unit: 1000, digits: 1}
 )
@@ -109,13 +117,6 @@ func (a results) conditions(sc scenario) string {
 	rounds, wrong := 0, []string{}
 	for _, peer := range a.peers(sc) {
 		rounds = max(rounds, len(a[sc.name][peer]))
-		sum := func(key string) float64 {
-			total := 0.0
-			for _, v := range a.values(sc.name, peer, key) {
-				total += v
-			}
-			return total
-		}
 		for _, r := range a[sc.name][peer] {
 			loads = append(loads, number(r.Load))
 			lengths = append(lengths, r.Values["seconds"])
@@ -124,7 +125,7 @@ func (a results) conditions(sc scenario) string {
 			wrong = append(wrong, peer+": "+failedCell)
 		}
 		for _, what := range wrongs {
-			if n := sum(what); n > 0 {
+			if n := sum(a.values(sc.name, peer, what)); n > 0 {
 				wrong = append(wrong, fmt.Sprintf("%s: %.0f %s", peer, n, what))
 			}
 		}

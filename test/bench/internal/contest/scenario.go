@@ -13,6 +13,7 @@ type scenario struct {
 	servers    int
 	link       time.Duration // added to each round trip
 	processes  int
+	calls      int           // of a round, under an open load; 0 in a closed loop
 	length     time.Duration // of a round, where one has to be longer than the others
 	job        spec          // what each process does
 	fault      func(*servers)
@@ -84,6 +85,13 @@ func (sc scenario) onQuorum() scenario {
 	return sc.over(farLink)
 }
 
+func namesOf(all []scenario) (names []string) {
+	for _, sc := range all {
+		names = append(names, sc.name)
+	}
+	return names
+}
+
 // find returns the scenario with a name.
 func find(name string) (sc scenario, found bool) {
 	i := slices.IndexFunc(scenarios, func(sc scenario) bool { return sc.name == name })
@@ -94,7 +102,9 @@ func find(name string) (sc scenario, found bool) {
 }
 
 // scenarios are those that doc/performance.md shows.
-var scenarios = []scenario{
+var scenarios = slices.Concat(openLoads, closedLoops)
+
+var closedLoops = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
 	distinctKeys.over(nearLink),
 	freeKeys,

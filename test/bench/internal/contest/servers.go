@@ -67,10 +67,19 @@ func (h *host) end(err *error) {
 // servers are those of all peers, or of one.
 type servers struct {
 	all     []*redistest.Server // without replicas and sentinels
-	addrs   []string
+	addrs   []string            // for the clients of the locks
+	links   []*link             // in front of the primaries, if the scenario has a link
 	clients []*goredis.Client
 	delays  delays // of the last link; zero without one
 	version string
+}
+
+// requests returns how many commands clients have sent over the links.
+func (s *servers) requests() (n int64) {
+	for _, l := range s.links {
+		n += l.requests.Load()
+	}
+	return n
 }
 
 func (h *host) start(f redistest.Flavour, sc scenario) *servers {

@@ -22,9 +22,10 @@ type spec struct {
 	Patient    bool // the end of a round cancels no Lock, which would cost a connection or leave work for the next round
 	Cycles     int  // of a tight loop
 	Hold       time.Duration
-	Samples    bool   // keep how long each cycle took
-	Profile    string // prefix of the profiles' file names; empty for none
-	Shared     string // the file by which the processes check each other
+	Busy       float64 // under an open load: the share of the time that the ideal lock is held or on its way
+	Samples    bool    // keep how long each cycle took
+	Profile    string  // prefix of the profiles' file names; empty for none
+	Shared     string  // the file by which the processes check each other
 }
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
@@ -37,7 +38,10 @@ func (s *spec) key(goroutine int) (string, int) {
 }
 
 // tuned says whether a library has a tuning instead of its defaults.
-func (s *spec) tuned() bool { return strings.Contains(s.Peer, tuned) }
+func (s *spec) tuned() bool { return isTuned(s.Peer) }
+
+// gated says whether a library has a tuning for an open load.
+func (s *spec) gated() bool { return strings.Contains(s.Peer, gated) }
 
 // queues says whether processes form a queue when a round begins, and finish one by one after its end.
 // Only the cycles in between count, since they show the steady state.
@@ -49,7 +53,10 @@ const ttl = 8 * time.Second
 // order begins a round in a process, at a moment that all share.
 type order struct {
 	At  time.Time
-	For time.Duration
+	For time.Duration // of a closed loop
+
+	Calls int // of all processes, under an open load
+	Pace  pace
 }
 
 // report is what a process says of a round.

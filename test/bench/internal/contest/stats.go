@@ -19,13 +19,20 @@ func quantile(values []float64, q float64) float64 {
 	return s[low] + (at-float64(low))*(s[low+1]-s[low])
 }
 
+func sum(values []float64) (total float64) {
+	for _, v := range values {
+		total += v
+	}
+	return total
+}
+
 // jainIndex returns Jain's fairness index: 1 if all shares are equal, 1/n if one has
 // everything, and NaN if all are zero.
 func jainIndex(shares []float64) float64 {
-	var sum, squares float64
+	var squares float64
 	for _, s := range shares {
-		sum += s
 		squares += s * s
 	}
-	return sum * sum / (float64(len(shares)) * squares)
+	total := sum(shares)
+	return total * total / (float64(len(shares)) * squares)
 }

@@ -56,15 +56,19 @@ func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*se
 	if sc.link == 0 {
 		return s, nil
 	}
-	for i, addr := range s.addrs {
-		l := h.link(addr, sc.link)
-		s.addrs[i] = l.addr
+	primaries := s.addrs
+	if sc.job.Topology == sentinels {
+		primaries = redistest.Addrs(s.all)
+	}
+	for _, addr := range primaries {
+		l := h.link(sc.job.Store, addr, sc.link)
+		s.links = append(s.links, l)
 		var err error
 		if s.delays, err = l.calibrate(ctx, connect(l.server), connect(l.addr)); err != nil {
 			return nil, err
 		}
 	}
-	return s, nil
+	return s, sc.job.Topology.routeOverLinks(ctx, s)
 }
 
 func (h *host) redisRequests(addr string) requests {

@@ -1,8 +1,13 @@
 package contest
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -30,6 +35,60 @@ func (t topology) start(h *host, f redistest.Flavour, n int) (primaries []*redis
 		primaries = redistest.Start(h, f, n)
 	}
 	return primaries, redistest.Addrs(primaries)
+}
+
+// routeOverLinks makes clients reach the primaries over their links. Sentinels and a cluster tell
+// their clients where the primaries are, so they have to name the links.
+func (t topology) routeOverLinks(ctx context.Context, s *servers) error {
+	if t == sentinels {
+		return watchOverLink(ctx, s.addrs, s.links[0])
+	}
+	for i, l := range s.links {
+		s.addrs[i] = l.addr
+	}
+	if t == cluster {
+		return announceLinks(ctx, s)
+	}
+	return nil
+}
+
+// watchOverLink has the sentinels take the link for the primary.
+func watchOverLink(ctx context.Context, sentinels []string, l *link) error {
+	host, port, _ := net.SplitHostPort(l.addr)
+	for _, addr := range sentinels {
+		c := goredis.NewSentinelClient(&goredis.Options{Addr: addr})
+		err := errors.Join(
+			c.Remove(ctx, redistest.Watched).Err(),
+			c.Monitor(ctx, redistest.Watched, host, port, itoa(len(sentinels)/2+1)).Err(),
+			c.Close(),
+		)
+		if err != nil {
+			return fmt.Errorf("sentinel %s: %w", addr, err)
+		}
+	}
+	return nil
+}
+
+// announceLinks has each node of a cluster announce the port of its link, and waits until all know all.
+func announceLinks(ctx context.Context, s *servers) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for i, c := range s.clients {
+		_, port, _ := net.SplitHostPort(s.addrs[i])
+		if err := c.ConfigSet(ctx, "cluster-announce-port", port).Err(); err != nil {
+			return err
+		}
+	}
+	for _, c := range s.clients {
+		for _, addr := range s.addrs {
+			for !strings.Contains(c.ClusterNodes(ctx).Val(), addr+"@") {
+				if !sleep(ctx, 50*time.Millisecond) {
+					return fmt.Errorf("a node has not learnt of the link at %s: %w", addr, context.Cause(ctx))
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // clients returns one client for sentinels or a cluster, and else one for each address.

@@ -1,6 +1,7 @@
 package contest
 
 import (
+	"math/rand/v2"
 	"runtime"
 	"strings"
 	"time"
@@ -20,8 +21,26 @@ const (
 	duplex    = tuned + "+duplex"
 	unordered = tuned + "+unordered"
 
-	tunedPause = time.Millisecond
+	// gated is for an open load: a gate in each process, and random pauses of up to tunedPause. It lacks
+	// WithFailFast, which gains nothing where all nodes are equally near.
+	gated = tuned + "+gate"
+
+	// relaxed has pauses of up to relaxedPause instead. A refused try of redsync sends two requests to
+	// each node, so short pauses can use up the processor.
+	relaxed = gated + "+relaxed"
+
+	relaxedPause = 5 * time.Millisecond
+	tunedPause   = time.Millisecond
 )
+
+// randomPause keeps processes that poll from falling into step. Go rounds the sleep of an idle
+// process up to whole milliseconds, so a pause just above tunedPause would be twice as long.
+func (s *spec) randomPause() time.Duration {
+	if strings.HasSuffix(s.Peer, relaxed) {
+		return 1 + rand.N(relaxedPause)
+	}
+	return 1 + rand.N(tunedPause)
+}
 
 var tunings = []string{tuned, pipelined, duplex, unordered}
 
@@ -35,6 +54,8 @@ func allTunings(libraries ...string) (peers []string) {
 	}
 	return peers
 }
+
+func isTuned(peer string) bool { return strings.Contains(peer, tuned) }
 
 // untuned returns a peer's name without its tuning.
 func untuned(peer string) string {

@@ -1,0 +1,127 @@
+package contest
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// callTimeout is how long a call of an open load waits for the lock. A call that fails counts as
+// having waited that long.
+const callTimeout = 2 * time.Second
+
+// calls is one process's part of an open load. Each call starts at its planned time in a goroutine
+// of its own, whether or not earlier calls were served.
+type calls struct {
+	s      *spec
+	client Client
+	check  *check
+
+	// Go's timers would lengthen a hold of 1 ms by up to as much again.
+	nextCall, endOfHold alarm
+}
+
+func newCalls(s *spec) (*calls, error) {
+	all, err := openChecks(s.Shared)
+	if err != nil {
+		return nil, err
+	}
+	j := &calls{s: s, check: all.of(0)}
+	if j.nextCall, err = newAlarm(); err != nil {
+		return nil, err
+	}
+	if j.endOfHold, err = newAlarm(); err != nil {
+		return nil, err
+	}
+	j.client, err = open(s)
+	return j, err
+}
+
+func (j *calls) close() {
+	j.client.Close()
+	j.nextCall.Close()
+	j.endOfHold.Close()
+}
+
+// outcome is what happened to one call.
+type outcome struct {
+	runner                 // with the checks, and the error of Unlock
+	due      time.Time     // its planned start
+	served   bool          // it got the lock
+	wait     time.Duration // since it was due, so that a late start can't hide a wait
+	handOver time.Duration // since another process began to unlock; 0 unless the call waited for that
+	alarmErr error
+}
+
+func (j *calls) round(o order, r *report) error {
+	var outcomes []*outcome
+	var due time.Time
+	var running sync.WaitGroup
+	defer running.Wait()
+	for _, call := range arrivals(o.Calls, j.s.Processes, j.s.Busy, o.Pace) {
+		due = o.At.Add(call.at)
+		if call.process != j.s.First {
+			continue
+		}
+		if err := j.nextCall.sleep(time.Until(due)); err != nil {
+			return err
+		}
+		out := &outcome{due: due}
+		outcomes = append(outcomes, out)
+		running.Go(func() { j.serve(out) })
+	}
+	running.Wait()
+	time.Sleep(time.Until(due)) // an earlier report would take the core from the last calls of other processes
+	var err error
+	for _, out := range outcomes {
+		out.addTo(r)
+		err = errors.Join(err, out.alarmErr)
+	}
+	return err
+}
+
+// serve locks, holds and unlocks once.
+func (j *calls) serve(out *outcome) {
+	ctx, cancel := context.WithDeadline(context.Background(), out.due.Add(callTimeout))
+	defer cancel()
+	key, _ := j.s.key(0)
+	out.l = j.client.Mutex(key)
+	out.check = j.check
+	if out.l.Lock(ctx) != nil {
+		out.wait = callTimeout
+		return
+	}
+	granted := time.Now()
+	out.served = true
+	out.wait = granted.Sub(out.due)
+	out.enter()
+
+	me := int64(j.s.First + 1)
+	previous := atomic.SwapInt64(&j.check.holder, me)
+	released := time.Unix(0, atomic.LoadInt64(&j.check.released))
+	if previous != me && out.due.Before(released) {
+		out.handOver = granted.Sub(released)
+	}
+
+	out.alarmErr = j.endOfHold.sleep(j.s.Hold)
+	out.count()
+	atomic.StoreInt64(&j.check.released, time.Now().UnixNano())
+	out.leave()
+	if err := out.l.Unlock(); err != nil {
+		out.failed(err)
+	}
+}
+
+func (out *outcome) addTo(r *report) {
+	r.Workers = append(r.Workers, worker{out.cycles, micros(out.wait)})
+	r.Samples["wait"] = append(r.Samples["wait"], micros(out.wait))
+	if out.handOver > 0 {
+		r.Samples["handover"] = append(r.Samples["handover"], micros(out.handOver))
+	}
+	if !out.served {
+		r.Sums[failedCalls.key]++
+	}
+	out.addWrongs(r)
+}

@@ -1,0 +1,56 @@
+package contest
+
+import (
+	"bufio"
+	"bytes"
+	"io"
+	"strconv"
+	"sync/atomic"
+)
+
+// countRequests adds the commands that a client sends to Redis to n, until the stream ends or is no
+// RESP. A sentinel is no client of a lock, so its commands don't count.
+func countRequests(stream io.Reader, n *atomic.Int64) {
+	r := bufio.NewReaderSize(stream, 32<<10)
+	for {
+		fromSentinel, err := skipCommand(r)
+		if err != nil || fromSentinel {
+			return
+		}
+		n.Add(1)
+	}
+}
+
+// sentinelName begins the name that a sentinel gives its connection, with its first command.
+var sentinelName = []byte("sentinel-")
+
+// skipCommand reads one command, and says whether it has the name of a sentinel's connection.
+func skipCommand(r *bufio.Reader) (fromSentinel bool, err error) {
+	arguments, err := readLength(r)
+	if err != nil {
+		return false, err
+	}
+	for range arguments {
+		size, err := readLength(r)
+		if err != nil {
+			return false, err
+		}
+		if start, _ := r.Peek(min(size, len(sentinelName))); bytes.Equal(start, sentinelName) {
+			fromSentinel = true
+		}
+		if _, err := r.Discard(size + len("\r\n")); err != nil {
+			return false, err
+		}
+	}
+	return fromSentinel, nil
+}
+
+// readLength reads the header of an array or a string, such as "*3\r\n".
+func readLength(r *bufio.Reader) (int, error) {
+	line, err := r.ReadSlice('\n')
+	if err != nil {
+		return 0, err
+	}
+	n, err := strconv.ParseUint(string(bytes.TrimSpace(line[1:])), 10, 31)
+	return int(n), err
+}
