@@ -8,8 +8,8 @@ import (
 // longestOutagePause is the longest pause between attempts at a server that refuses calls.
 const longestOutagePause = time.Second
 
-// Outage is a time in which the backend is unavailable. A Client has one for all keys, and each key has its
-// own, since one part of a cluster can be unavailable while the others answer.
+// Outage is a time in which the backend is unavailable. A Client has one Outage for all keys. Each key also
+// has its own, since one part of a cluster can be unavailable while the others answer.
 //
 // The zero value is no outage. It may be used concurrently.
 type Outage struct {
@@ -38,12 +38,12 @@ func (o *Outage) failed(err error, began, now, patience time.Duration) {
 	o.err.Store(&err)
 }
 
-// watchedUntil notes that a caller is waiting for the backend until then.
+// watchedUntil notes that a caller is waiting for the backend until t.
 func (o *Outage) watchedUntil(t time.Duration) { o.watched.Store(max(o.watched.Load(), int64(t))) }
 
 // end notes that the backend has answered.
 func (o *Outage) end() {
-	if o.err.Load() != nil { // mostly there is none, and a write would cost more
+	if o.err.Load() != nil { // read first: mostly there is no outage, and a write costs more
 		o.err.Store(nil)
 	}
 }

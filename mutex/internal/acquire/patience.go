@@ -27,8 +27,8 @@ var (
 	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // calls time out
 )
 
-// Without Config.Wait, a pause is one of defaultWait, plus a tenth of the time for which the caller has waited
-// for the same hold. That is at most a second in all.
+// defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which the caller has
+// waited for the same hold, up to maxSlowDown. A pause is then at most a second in all.
 var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 const maxSlowDown = 750 * time.Millisecond
@@ -49,7 +49,7 @@ type patience struct {
 	failures    int           // calls that got neither a grant nor a refusal
 	sent        bool          // one of the calls may have reached a server
 	unavailable error         // see Findings
-	gaveUp      error         // likewise
+	gaveUp      error         // see Findings
 
 	splits     int             // split votes that were retried
 	lateGrants int             // grants that came after their term
@@ -102,7 +102,7 @@ func (p *patience) watchCall(ctx *lazy.Context) *time.Timer {
 	if p.hasDeadline() || p.limit() < 0 {
 		return nil
 	}
-	atLeast := min(lastCallTimeout, p.limit()) // or no call could find that a long outage is over
+	atLeast := min(lastCallTimeout, p.limit()) // always allow some time, or no call could find that a long outage is over
 	return time.AfterFunc(max(p.left(p.calledAt), atLeast), func() { ctx.Cancel(errPatience) })
 }
 
@@ -117,9 +117,9 @@ func (p *patience) answered() {
 	}
 }
 
-// waitOut follows a call that has failed with err, which is no refusal. If the backend may come back in
-// time, it pauses and returns nil. Otherwise it returns the error with which the caller gives up. The
-// pauses are drawn from seed.
+// waitOut decides whether to try again after a call has failed with err, which is no refusal. If the backend may
+// come back in time, it pauses and returns nil. Otherwise it returns the error with which the caller gives up.
+// The pauses are drawn from seed.
 func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	if !backend.Unsent(err) {
 		p.sent = true
@@ -157,7 +157,8 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	left := p.left(now)
 	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
 	if !temporary || outOfTime {
-		// A deadline is the caller's own, but Config.Patience ends for the callers behind it too.
+		// Tell the callers behind this one if Config.Patience is over, since it ends for them too. A deadline
+		// concerns only this caller.
 		if !p.hasDeadline() && (temporary || left <= 0) {
 			p.gaveUp = err
 		}
@@ -185,11 +186,12 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	longest := pauseLimit(p.failures, now-p.calledAt, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
 	if lasts := backend.UnavailableFor(p.unavailable); lasts > 0 && p.waits == ForServer {
-		// All hosts of a job try when the outage ends. A later host could find the job done and the key free.
+		// Try again just when the outage ends, as all hosts of the job do. A later host could find the job done and
+		// the key free.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	}
 	if !p.hasDeadline() {
-		pause = min(pause, left) // for a last attempt
+		pause = min(pause, left) // wake in time for a last attempt
 	}
 	for _, o := range p.outages() {
 		o.watchedUntil(now + min(pause, left))
@@ -197,12 +199,12 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	return sleep.For(ctx, pause)
 }
 
-// pauseLimit bounds the random pause after the nth failure, of a call that took so long. A refusal
+// pauseLimit bounds the random pause after the nth failure, whose call lasted for took. A refusal
 // is quick and cheap. A time-out may come from overload, which lasts for as long as all clients
 // keep connecting anew, so its pauses grow longer. They leave time for further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
 	limit := outageBackOff.Limit(n)
-	if took < fail.SlowCall || n == 1 { // the first may have met a dead connection
+	if took < fail.SlowCall || n == 1 { // a first time-out may only have met a dead connection
 		return limit
 	}
 	overloaded := overloadBackOff.Limit(2*n - 1) // four times as long each time
@@ -240,7 +242,8 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 }
 
 // allowLateGrant counts a grant that came after its term, and reports whether it is worth another attempt.
-// The first one is: the process or the server may have stalled. A second one means that the term is too short.
+// The first late grant is worth it, since the process or the server may have stalled. A second late grant means
+// that the term is too short.
 func (p *patience) allowLateGrant() bool {
 	p.lateGrants++
 	waitsForServer := p.limit() >= 0 && p.waits != ForNothing

@@ -45,8 +45,8 @@ func (p *Pool) Close(ctx context.Context) error {
 	return err
 }
 
-// closeAll closes the managers, and returns the outcome for each. Those that wait for the end of MinHold are
-// closed again then, apart from the rest, so that neither kind holds up the other.
+// closeAll closes the managers, and returns the outcome for each. A manager that waits for the end of MinHold
+// is closed again at that time, from a separate queue, so that the waits and the other releases don't delay each other.
 func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait time.Duration) []error {
 	if deadline, ok := ctx.Deadline(); ok {
 		mayWait = min(mayWait, time.Until(deadline))
@@ -81,7 +81,7 @@ func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait
 	})
 	if i := slices.IndexFunc(again, time.Now().Before); i >= 0 {
 		if err := p.checkClient(ctx, managers[i].key, again[i]); err != nil {
-			endWaits(err) // no release could follow them
+			endWaits(err) // stop waiting for MinHold, since a closed client could send no release afterwards
 		}
 	}
 	waiting.Wait()
@@ -99,8 +99,8 @@ func (p *Pool) checkClient(ctx context.Context, key string, deadline time.Time) 
 	return nil
 }
 
-// close releases the lease, or leaves it locked for the rest of MinHold. If that ends within mayWait and
-// the key would stay locked for longer, it returns the time at which to call it again.
+// close releases the lease, or leaves it locked for the rest of MinHold. If MinHold ends within mayWait and
+// the key would stay locked for longer, close returns the time at which it has to be called again.
 func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
 	m.loseByClose()
 
@@ -153,7 +153,7 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 		return time.Time{}, err
 	}
 	if err == nil && m.outlastsMinHold(m.need()) {
-		// Only a release would free the key on time.
+		// Wait for the end of MinHold if that is near, since only a release would free the key on time.
 		end := m.hold.minHoldEnd
 		if end-m.elapsed() < mayWait {
 			return m.pool.cfg.Clock.Time(end), nil
