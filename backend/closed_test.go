@@ -1,12 +1,24 @@
 package backend_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
 )
+
+// A session that is closing gives up a release with this error, and does not repeat it.
+func ExampleClientClosed() {
+	err := backend.WrapError(context.Background(), "release", "report", "", backend.ClientClosed(errors.New("the pool is closed")))
+	fmt.Println(err)
+	fmt.Println(errors.Is(err, backend.ErrClientClosed))
+	// Output:
+	// release "report": the pool is closed
+	// true
+}
 
 func TestClientClosedKeepsTheErrorAndItsText(t *testing.T) {
 	err := backend.WrapError(t.Context(), "release", "k", "", backend.ClientClosed(io.ErrClosedPipe))

@@ -41,7 +41,7 @@ var needNoRow = []string{
 	"does not name the primary", "has an option that selects replicas", "the sentinels know no primary",
 	"is not separated from the one before",
 	// They say that a call came after Close, or that the context of Close ended.
-	"session closed", "the backend is closed", "the quorum is closed", "the etcd client is closed",
+	"session closed", "the backend is closed", "the quorum is closed",
 	"close session", "closing a quorum", "close %s: calls are still in progress",
 	// They say what is wrong with a backend, a store or a source of tokens of one's own.
 	"a Swap with a wrong version must return", "the store returned a ", "it does not keep tokens", "the number of its results is wrong",
