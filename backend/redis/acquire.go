@@ -29,6 +29,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 // acquireResult turns the reply to an attempt into the result of Acquire.
 func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *secret, r reply, err error) (backend.Lease, error) {
+	if err == nil && (r.outcome == lockTaken || want.Ticket != "") {
+		b.server.contended.note(want.Key, r.time)
+	}
 	switch {
 	case err != nil:
 		failed := b.wrap(ctx, "acquire", want.Key, err)

@@ -82,6 +82,9 @@ func (q *Quorum) SetTurnLife(d time.Duration) {
 	}
 }
 
+// SetContendedFor sets for how long a key counts as contended. Before the first call only.
+func (b *Backend) SetContendedFor(d time.Duration) { b.server.contended.life = d }
+
 // Entry is the entry of a ticket of q in the queues.
 func (q *Quorum) Entry(ticket string) string {
 	return ticket + " " + q.nodes[0].server.subscribers.all.Inbox

@@ -75,14 +75,17 @@ func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
 	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueued)
 }
 
-// ticketFor returns the caller's ticket, or makes one. Reading the clock takes a request of its own:
-// if the script that joins made the ticket, nobody could remove the entry after a lost reply.
+// ticketFor returns the caller's ticket, or makes one. Usually a recent attempt has shown the primary's clock.
+// Otherwise reading the clock takes a request of its own: if the script that joins made the ticket, nobody
+// could remove the entry after a lost reply.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
 	if ticket, _ := h.ticketOf(want); cameAt(ticket) > 0 {
 		return ticket, nil
 	}
-	rank := backend.RankOf(want.Ticket)
-	if rank == 0 || h.server.Route(want.Key) == nil { // after a first reply, the client knows where to subscribe
+	now := h.server.contended.now(want.Key)
+	rank := cmp.Or(backend.RankOf(want.Ticket), now)
+	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil // after a first reply, the client knows where to subscribe
+	if rank == 0 || !knowsPrimary {
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
 			return h.server.runScript(ctx, clockScript, []string{want.Key}, &secret{})
 		})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,6 +48,7 @@ func (q queued) run(t *testing.T) {
 // runSingleCalls is run for a client that offers no batches.
 func (q queued) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
+	t.Run("after a refusal", q.joinsWithOneRequest)
 	t.Run("rank", q.keepsARank)
 	t.Run("turn", q.reservesTheLock)
 	t.Run("no ticket", q.servesACallerThatDropsItsTicket)
@@ -69,7 +71,13 @@ func (q queued) awaitLength(t *testing.T, key string, n int) {
 // enter lets a new process wait as one of n. When it has the lock, it reports its owner and releases.
 func (q queued) enter(t *testing.T, want backend.Lease, n int, served chan<- string) {
 	t.Helper()
-	b, owner := q.process(t), want.Owner
+	q.enterWith(t, q.process(t), want, n, served)
+}
+
+// enterWith is enter for the process b.
+func (q queued) enterWith(t *testing.T, b *redis.Backend, want backend.Lease, n int, served chan<- string) {
+	t.Helper()
+	owner := want.Owner
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
@@ -112,6 +120,56 @@ func (q queued) servesInOrder(t *testing.T) {
 	}
 	mustRelease(t, b, held)
 	wantServed(t, served, all...)
+}
+
+// A refused attempt shows the primary's clock, so the Wait after it does not ask for that. Its ticket is behind
+// the earlier waiters and ahead of the later ones, although those have asked.
+func (q queued) joinsWithOneRequest(t *testing.T) {
+	b, served := q.process(t), make(chan string, 3)
+	held := mustAcquire(t, b, lease("{q}refused", 30*time.Second))
+	earlier, want, later := lease(held.Key, held.TTL), lease(held.Key, held.TTL), lease(held.Key, held.TTL)
+	q.enter(t, earlier, 1, served)
+
+	c, clock := q.client("", ""), &watchForScript{text: redis.Lua("clock")}
+	c.AddHook(clock)
+	refused := over(t, c)
+	refused.SetTurnLife(time.Hour)
+	refused.SetContendedFor(time.Hour)
+	if _, err := refused.Acquire(t.Context(), lease(held.Key, held.TTL)); !errors.Is(err, backend.ErrHeld) {
+		t.Fatalf("got %v, want ErrHeld", err)
+	}
+	q.enterWith(t, refused, want, 2, served)
+	if clock.sent.Load() {
+		t.Error("the waiter has asked for the clock")
+	}
+
+	q.enter(t, later, 3, served)
+	mustRelease(t, b, held)
+	wantServed(t, served, earlier, want, later)
+}
+
+// watchForScript is a hook that notes whether a script was sent. A Backend sends the text the first time.
+type watchForScript struct {
+	text string
+	sent atomic.Bool
+}
+
+func (w *watchForScript) note(cmds ...goredis.Cmder) {
+	for _, cmd := range cmds {
+		if cmd.Name() == "eval" && cmd.Args()[1] == w.text {
+			w.sent.Store(true)
+		}
+	}
+}
+
+func (*watchForScript) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (w *watchForScript) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error { w.note(cmd); return next(ctx, cmd) }
+}
+
+func (w *watchForScript) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
 // waitInQueue calls Wait until it fails, or the lock is reserved.

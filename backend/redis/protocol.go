@@ -24,14 +24,14 @@ import (
 //	             acquire  renew         wait     release
 //	handoff      acquire  renew         join     pass
 //	ticketQueue  acquire  renew         enqueue  reserve
-//	hinted       acquire  renew         enqueue  reserve  (and clock, before the first wait)
+//	hinted       acquire  renew         enqueue  reserve  (and clock, unless an attempt has just shown the time)
 //	scripted     acquire  renew         wait     release
 //	readers      read     renew_reader  read     leave
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
-// (native.go). Locking and unlocking a free key thus takes two round trips (keys.go names the
-// keys):
+// (native.go), unless the key was contended a moment ago (contended.go). Locking and unlocking a
+// free key thus takes two round trips (keys.go names the keys):
 //
 //	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token
 //	DELEX key IFEQ value  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass

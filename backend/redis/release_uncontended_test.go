@@ -32,6 +32,29 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	})
 }
 
+// A native command would probably fail on a key that was just contended. Other keys keep the native command.
+func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
+		b.SetContendedFor(time.Hour)
+		warm(t, b)
+		rival := mustAcquire(t, other, lease("hot", 20*time.Second))
+		if _, err := b.Acquire(t.Context(), lease("hot", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("got %v, want ErrHeld", err)
+		}
+		mustRelease(t, other, rival)
+		hot, calm := mustAcquire(t, b, lease("hot", 20*time.Second)), mustAcquire(t, b, lease("calm", 20*time.Second))
+
+		admin.ConfigResetStat(t.Context())
+		mustRelease(t, b, hot)
+		wantStats(t, admin, map[string]int{"del": 1, "delex": 0, "delifeq": 0})
+		mustRelease(t, b, calm)
+		if native := deleter(s.Flavour); native != "" {
+			wantStats(t, admin, map[string]int{"del": 1, native: 1})
+		}
+	})
+}
+
 // Whoever waits takes the mark off, and nothing else: the term stays, and the owner can
 // do all that it could before. Its release then notifies the waiter.
 func TestWaiterTakesTheMarkOff(t *testing.T) {

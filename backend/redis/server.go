@@ -20,6 +20,7 @@ type server struct {
 	keepCounter time.Duration // see Options.keepCounter
 	turnLife    time.Duration // tests lengthen it
 	owners      owners
+	contended   contendedKeys
 	subscribers subscribers
 	quarantine  *quarantineLog            // nil without Options.Quarantine
 	replicas    int                       // see Options.Replicas
@@ -33,6 +34,7 @@ type server struct {
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
 	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
+	s.contended.life = contendedFor
 	s.subscribers.client = c
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
