@@ -89,15 +89,24 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
 	case s.hinted:
 		queue, turn := s.ticketQueueKeys(want.Key)
-		r, err = s.runScript(ctx, acquireInTurnScript, append(keys, queue, turn), value, append(args, entry)...)
+		r, err = s.runScript(ctx, acquireScript, append(keys, queue, turn), value, append(args, entry)...)
 	default:
 		r, err = s.runScript(ctx, acquireScript, keys, value, args...)
+	}
+	if r.outcome == asProposed && !s.isInReach(want, r.time) {
+		return reply{}, fmt.Errorf("%w: a number that is not the time of a grant", errReply)
 	}
 	return r.withProposal(want), err
 }
 
 // clockReach is the largest distance of a proposed token from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
+
+// isInReach reports whether a server whose clock shows serverTime may accept the token that want proposes.
+func (s *server) isInReach(want backend.Lease, serverTime time.Time) bool {
+	proposed := time.UnixMicro(want.Start.UnixMicro())
+	return serverTime.Sub(proposed).Abs() <= s.clockReach()
+}
 
 // withProposal fills in the token of a grant that has the proposed one.
 func (r reply) withProposal(want backend.Lease) reply {

@@ -99,11 +99,14 @@ func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend
 // Lua is the text of files in the folder lua.
 var Lua = lua
 
+// ValuesOf returns the status and the fields of a script's reply.
+var ValuesOf = valuesOf
+
 // Scripts are the texts of all scripts that are the same for every server.
 func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
-		acquireInTurnScript, clockScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
+		clockScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
 		readScript, leaveScript, reopenScript, renewReaderScript, renewApartScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)

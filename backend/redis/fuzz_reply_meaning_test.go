@@ -27,7 +27,8 @@ func (s said) means(verb string) []string {
 	return all
 }
 
-// script is what the answer of a script means.
+// script is what the answer of a script means. A bare number is a grant only if it is the present time, which
+// no input is.
 func (s said) script(verb string) string {
 	a, _ := s.v.([]any)
 	if len(a) == 0 {

@@ -114,7 +114,7 @@ func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(..
 	}
 	return &comparison{
 		t: t, c: c,
-		acquire:     load(redis.Lua("lib/guard", "lib/park", "lib/turn", "acquire")),
+		acquire:     load(redis.Lua("lib/guard", "acquire")),
 		acquireMany: load(lua("lib/many", "lib/guard", "acquire_many")),
 		release:     load(redis.Lua("lib/holder", "lib/counter", "lib/tombstone", "release")),
 		releaseMany: load(lua("lib/many", "lib/counter", "release_many")),
@@ -233,6 +233,11 @@ func (m *comparison) compare(data []stored, many []any, usual bool, one func(i i
 		return fmt.Errorf("after %v: %v leaves a usual case undecided", data, answers)
 	}
 	replies, want := m.run(data, singles...)
+	for i, r := range replies {
+		if time, ok := r.(int64); ok { // the short form of a grant
+			replies[i] = []any{int64(2), time}
+		}
+	}
 	for _, r := range slices.Concat(decided, replies) {
 		if values, ok := r.([]any); ok && len(values) == 4 && (values[0] == int64(0) || values[0] == int64(-3)) {
 			values[2] = (time.Duration(values[2].(int64)) * time.Millisecond).Round(time.Hour)

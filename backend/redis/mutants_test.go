@@ -311,7 +311,7 @@ func clampsClocks(t *testing.T, b backend.Backend) {
 	fast.Start = fast.Start.AddDate(1, 0, 0)
 	got, err := b.Acquire(t.Context(), fast)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("noticed: a client whose clock is wrong gets %v", err)
 	}
 	if ahead := time.Until(time.UnixMicro(int64(got.Token))); ahead > time.Hour {
 		t.Errorf("noticed: a client's clock moved a token by %v", ahead)

@@ -93,7 +93,7 @@ func (m *modelled) step() (step, got, want string) {
 }
 
 func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed backend.Token) (got, want string) {
-	script := redis.Lua("lib/park") + strings.Replace(redis.Lua("acquire"), "redis.call('TIME')", "{1800000000, 0}", 1)
+	script := strings.Replace(redis.Lua("acquire"), "redis.call('TIME')", "{1800000000, 0}", 1)
 	keys, ttl, life := []string{"lock", "counter", "tombstones", "park"}, term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
 	var r []any
 	if floor == 0 && m.dice.IntN(2) == 0 {
@@ -120,7 +120,7 @@ func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed b
 func (m *modelled) nearClock() backend.Token { return modelClock - 20 + backend.Token(m.dice.IntN(41)) }
 
 func (m *modelled) run(script string, keys []string, args ...any) []any {
-	reply, err := m.c.Eval(m.t.Context(), script, keys, args...).Slice()
+	reply, err := redis.ValuesOf(m.c.Eval(m.t.Context(), script, keys, args...))
 	if err != nil {
 		m.t.Fatal(err)
 	}

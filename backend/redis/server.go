@@ -97,11 +97,21 @@ func (s *server) sendScript(ctx context.Context, by, script any, keys []string, 
 		if err := s.doAndDetect(ctx, keys[0], request); err != nil {
 			return err
 		}
-		values, err = cmd.Slice()
+		values, err = valuesOf(cmd)
 		if client.IsReadOnly(err) {
 			owner.answered()
 		}
 		return err
 	})
 	return values, err
+}
+
+// valuesOf returns the status and the fields of a script's reply. A bare number is short for the status 2
+// with that number: see lua/acquire.lua.
+func valuesOf(cmd *goredis.Cmd) ([]any, error) {
+	value, err := cmd.Result()
+	if _, isNumber := value.(int64); isNumber && err == nil {
+		return []any{int64(2), value}, nil
+	}
+	return cmd.Slice()
 }
