@@ -61,7 +61,7 @@ func (s *server) isTemporary(err error) bool {
 }
 
 // mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage. It tells
-// a closed client from a node that go-redis has retired, which is an outage too.
+// a closed client from a node that go-redis has retired, which is an outage too. It adds the remedies to a denial.
 func (b *Backend) mark(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {
@@ -72,7 +72,7 @@ func (b *Backend) mark(err error) error {
 	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
 		return backend.Unavailable(err)
 	}
-	return mark(err)
+	return mark(b.server.explainDenied(err))
 }
 
 // mark adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to an error

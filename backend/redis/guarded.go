@@ -88,7 +88,8 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []s
 		s.ServerChanged()
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
-		return reply{}, err
+		text, _ := guardedTexts("") // it has the same lines for each process
+		return reply{}, s.explainDeniedInScript(err, text)
 	}
 	return f.parse(values)
 }

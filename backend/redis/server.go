@@ -72,7 +72,7 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
 	}
 	if err != nil {
-		return reply{}, err
+		return reply{}, s.explainDeniedInScript(err, script.text)
 	}
 	return script.forms.parse(values)
 }

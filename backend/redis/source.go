@@ -61,7 +61,7 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 			return token, nil
 		}
 	}
-	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.name, Err: mark(client.Cause(ctx, err))}
+	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.name, Err: mark(explainDeniedKeys(client.Cause(ctx, err), false))}
 }
 
 func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (backend.Token, error) {
@@ -71,7 +71,7 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 	keys := []string{sourceKey(key)}
 	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), counterLife.Milliseconds()).Text()
 	switch {
-	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"):
+	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"), isDeniedInScript(err):
 		token, err := t.drawPlainly(ctx, key, floor)
 		if err == nil {
 			t.plain.Store(true)

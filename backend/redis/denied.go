@@ -1,0 +1,140 @@
+package redis
+
+// This file explains the errors of a server that denies a command or a key. Servers word them in many
+// ways, and most name neither the command nor the key.
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+var (
+	deniedKey     = regexp.MustCompile(`(?i)no permissions to access (a key|one of the keys|the '.*' key)|can't access at least one of the keys`)
+	deniedToUser  = regexp.MustCompile(`no permissions to run the '([^']+)' command|can't run this command or subcommand`)
+	deniedToAll   = regexp.MustCompile(`command is not allowed from script|Unknown (\w+ )?command called from script`)
+	deniedScripts = regexp.MustCompile("(?i)^(NOPERM .* run the|ERR unknown command|ERR command is not available:) ['`](eval|evalsha)['`]")
+
+	failedLine    = regexp.MustCompile(`user_script:(\d+)`)
+	calledCommand = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
+)
+
+// The remedies that are not rights. The command dmutex prints them too, and has neither.
+const (
+	usePrefix = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
+	usePlain  = "do without scripts and side keys (in Go, with Options.Plain)"
+)
+
+// plainCommands are the commands of scripts that Options.Plain needs too.
+var plainCommands = []string{"get", "set", "del", "pttl", "pexpire"}
+
+// replyText returns the server's words in err, or "".
+func replyText(err error) string {
+	if reply, ok := errors.AsType[goredis.Error](err); ok {
+		return reply.Error()
+	}
+	return ""
+}
+
+// isDeniedInScript reports whether a script has failed since it may not call one of its commands.
+func isDeniedInScript(err error) bool {
+	text := replyText(err)
+	byRights := deniedToUser.MatchString(text) && !strings.HasPrefix(text, "NOPERM") // NOPERM denies the script itself
+	return byRights || deniedToAll.MatchString(text)
+}
+
+// plainHelps reports whether Options.Plain is a way out for this backend.
+func (s *server) plainHelps() bool { return s.hasScripts && s.quarantine == nil }
+
+// explainDenied adds the remedies to an error by which the server denies a key, or all scripts.
+func (s *server) explainDenied(err error) error {
+	text := replyText(err)
+	switch {
+	case deniedKey.MatchString(text) && !s.hasScripts:
+		return fmt.Errorf("the user may not use the lock's key: allow that key, or %s: %w", usePrefix, err)
+	case deniedKey.MatchString(text):
+		return explainDeniedKeys(err, s.plainHelps())
+	case deniedScripts.MatchString(text):
+		var remedies []string
+		if strings.HasPrefix(text, "NOPERM") {
+			remedies = append(remedies, "allow +eval +evalsha")
+		}
+		if s.plainHelps() {
+			remedies = append(remedies, usePlain)
+		}
+		return fmt.Errorf("the server does not run scripts: %s: %w", anyOf(remedies), err)
+	}
+	return err
+}
+
+// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side key.
+// The server does not say which.
+func explainDeniedKeys(err error, plainHelps bool) error {
+	if !deniedKey.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") { // which names the pattern already
+		return err
+	}
+	remedies := []string{"allow ~distmutex:1:* (doc/security.md has a narrower pattern)", usePrefix}
+	if plainHelps {
+		remedies = append(remedies, usePlain)
+	}
+	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", anyOf(remedies), err)
+}
+
+// explainDeniedInScript adds the command and the remedies to the error of a script that may not call
+// one of its commands.
+func (s *server) explainDeniedInScript(err error, script string) error {
+	if !isDeniedInScript(err) {
+		return err
+	}
+	text := replyText(err)
+	commands := deniedCommands(text, script)
+	name, rights := "one of their commands", "the commands that doc/security.md lists"
+	if len(commands) > 0 {
+		name = strings.ToUpper(strings.Join(commands, " or "))
+		rights = "+" + strings.Join(commands, " +")
+	}
+	var remedies []string
+	if deniedToUser.MatchString(text) {
+		remedies = append(remedies, "allow "+rights)
+	}
+	plainNeedsIt := slices.ContainsFunc(commands, func(c string) bool { return slices.Contains(plainCommands, c) })
+	if s.plainHelps() && !plainNeedsIt {
+		remedies = append(remedies, usePlain)
+	}
+	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, anyOf(remedies), err)
+}
+
+// deniedCommands returns in lower case the command that a denial names, or else the commands in the
+// line of the script that it names.
+func deniedCommands(denial, script string) (commands []string) {
+	if m := deniedToUser.FindStringSubmatch(denial); m != nil && m[1] != "" {
+		return m[1:]
+	}
+	m := failedLine.FindStringSubmatch(denial)
+	if m == nil {
+		return nil
+	}
+	lines := strings.Split(script, "\n")
+	number, _ := strconv.Atoi(m[1])
+	if number < 1 || number > len(lines) {
+		return nil
+	}
+	for _, call := range calledCommand.FindAllStringSubmatch(lines[number-1], -1) {
+		commands = append(commands, strings.ToLower(call[1]))
+	}
+	slices.Sort(commands)
+	return slices.Compact(commands)
+}
+
+// anyOf joins remedies, each of which may be the one that helps.
+func anyOf(remedies []string) string {
+	if len(remedies) == 0 {
+		return "use another server"
+	}
+	return strings.Join(remedies, ", or ")
+}

@@ -1,0 +1,142 @@
+package redis_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// wantAdvice checks that err is the server's own, lasting error, and has all of words. It must not have
+// the words that begin with "not ".
+func wantAdvice(t *testing.T, err error, words ...string) {
+	t.Helper()
+	if _, isReply := errors.AsType[goredis.Error](err); !isReply || errors.Is(err, backend.ErrUnavailable) {
+		t.Fatalf("got %v, want the server's denial", err)
+	}
+	for _, w := range words {
+		if w, absent := strings.CutPrefix(w, "not "); strings.Contains(err.Error(), w) == absent {
+			t.Errorf("%q should be absent (%t) in: %v", w, absent, err)
+		}
+	}
+}
+
+func attempt(t *testing.T, b backend.Backend, key string) error {
+	_, err := b.Acquire(t.Context(), lease(key, time.Second))
+	return err
+}
+
+func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		client := func(rights string) *goredis.Client {
+			return defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, strings.Fields("+@all &* "+rights)...))
+		}
+		for rights, words := range map[string][]string{
+			"~* -time":          {"scripts call TIME", "allow +time", "Options.Plain"},
+			"~* -zscore":        {"scripts call ZSCORE", "allow +zscore", "Options.Plain"},
+			"~* -set":           {"scripts call SET", "allow +set", "not Plain"},
+			"~* -eval -evalsha": {"allow +eval +evalsha", "Options.Plain", "not scripts call"},
+			"~app/*":            {"allow ~distmutex:1:*", "backend.Prefix", "Options.Plain"},
+			"~distmutex:1:*":    {"the lock's key", "backend.Prefix"},
+		} {
+			t.Run(rights, func(t *testing.T) { wantAdvice(t, attempt(t, newBackend(t, client(rights)), "app/job"), words...) })
+		}
+
+		t.Run("the remedies work", func(t *testing.T) {
+			plain := silent(t, client("~app/* -time -eval -evalsha"), redis.Options{Plain: true})
+			wantAdvice(t, attempt(t, plain, "job"), "backend.Prefix", "not Plain", "not distmutex:1:")
+			if err := attempt(t, plain, "app/plain"); err != nil {
+				t.Error(err)
+			}
+			prefixed := backend.Wrap(newBackend(t, client("~app/* ~distmutex:1:*")), backend.Prefix("app/"))
+			if err := attempt(t, prefixed, "prefixed"); err != nil {
+				t.Error(err)
+			}
+		})
+		t.Run("tokens", func(t *testing.T) {
+			tokens, err := redis.NewTokens(client("~app/*"))
+			if err == nil {
+				_, err = tokens.Next(t.Context(), "app/job", 0)
+			}
+			wantAdvice(t, err, "allow ~distmutex:1:*", "not Plain")
+		})
+		t.Run("quorum", func(t *testing.T) {
+			s.Wipe()
+			open := func(rights string) *redis.Quorum {
+				o := &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.DiscardHandler)}
+				q, err := redis.NewQuorum([]goredis.UniversalClient{client(rights)}, o)
+				if err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { closeWithin(t, q) })
+				return q
+			}
+			declare(t, open("~*"))
+			wantAdvice(t, attempt(t, open("~* -zscore").FirstNode(), "app/job"), "scripts call ZSCORE", "allow +zscore")
+			wantAdvice(t, attempt(t, open("~app/*").FirstNode(), "app/job"), "allow ~distmutex:1:*")
+		})
+	})
+}
+
+// No right helps against a server that lacks a command, and its error does not say which it lacks.
+func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b := newBackend(t, defaultClient(t, s.Addr))
+		for range 2 { // by its text, and by its hash
+			wantAdvice(t, attempt(t, b, "job"), "scripts call TIME", "Options.Plain", "not allow +")
+		}
+	}, "--rename-command", "TIME", "hidden")
+}
+
+// withoutClockInScripts is a hook that imitates a service which answers TIME, but not to scripts. It puts
+// a command that no script may call in its place.
+type withoutClockInScripts struct{ foreign }
+
+func (withoutClockInScripts) change(cmds ...goredis.Cmder) {
+	for _, cmd := range cmds {
+		if args := cmd.Args(); cmd.Name() == "eval" {
+			args[1] = strings.ReplaceAll(args[1].(string), "'TIME'", "'MULTI'")
+		}
+	}
+}
+
+func (h withoutClockInScripts) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		h.change(cmd)
+		return next(ctx, cmd)
+	}
+}
+
+func (h withoutClockInScripts) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		h.change(cmds...)
+		return next(ctx, cmds)
+	}
+}
+
+func TestServiceWhoseScriptsHaveNoClock(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		c := defaultClient(t, s.Addr)
+		c.AddHook(withoutClockInScripts{})
+		wantAdvice(t, attempt(t, newBackend(t, c), "job"), "scripts call TIME", "Options.Plain", "not allow +")
+		if err := attempt(t, silent(t, c, redis.Options{Plain: true}), "job"); err != nil {
+			t.Errorf("with Plain: %v", err)
+		}
+		tokens, err := redis.NewTokens(c)
+		if err == nil {
+			_, err = tokens.Next(t.Context(), "job", 0)
+		}
+		if err != nil {
+			t.Errorf("a token for a lock with Plain: %v", err)
+		}
+	})
+}
