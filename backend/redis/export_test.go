@@ -46,6 +46,7 @@ var (
 	GapKey         = gapKey
 	SourceKey      = sourceKey // where Tokens counts
 	Slot           = slot
+	KeySlot        = keySlot
 )
 
 // Unawaited is before the owner of a lock for which nobody waits.
@@ -106,7 +107,7 @@ var ValuesOf = valuesOf
 func Scripts() (texts []string) {
 	for _, s := range []script{
 		acquireScript, renewScript, releaseScript, waitScript, passScript, joinScript, reserveScript, enqueueScript,
-		clockScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
+		clockScript, reachScript, parkScript, describeScript, inspectScript, revokeScript, transferScript,
 		readScript, leaveScript, reopenScript, renewReaderScript, renewApartScript, describeReaderScript,
 	} {
 		texts = append(texts, s.text)

@@ -9,14 +9,13 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring
 // and through a wrapper. It uses a ticketQueue, with tickets from that primary's clock. A message only tells
 // the first waiter to ask, so a message that is lost, stale or miscounted costs order and not exclusion.
 //
-// A waiter that gets no messages, or lacks the rights for the queue, would never have its turn. It stays
+// A waiter that misses the messages, or lacks the rights for the queue, would never have its turn. It stays
 // outside, and competes with the first waiter as Unordered clients do.
 type hinted struct {
 	poller         // in the queue
@@ -107,15 +106,15 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	if err != nil {
 		return hint, err
 	}
-	w, err := subscriber.Listen(ctx, want.Ticket, subscriber.Inbox, wakeChannel(want.Key))
+	w, err := h.server.listenInQueue(ctx, subscriber, want.Key, want.Ticket, wakeChannel(want.Key))
 	if err != nil {
 		return hint, err
 	}
 	defer w.Leave()
 	var last reply
 	for {
-		live := w.Live()
-		r, queued, err := h.pollOnce(ctx, want, live)
+		mayJoin := w.mayJoin()
+		r, queued, err := h.pollOnce(ctx, want, mayJoin)
 		if err != nil {
 			return hint, last.explainEndless(ctx, err)
 		}
@@ -130,9 +129,9 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 		hint.Key = want.Key
 		var try bool
 		if queued {
-			try, err = awaitTurn(ctx, w, &r, r.pollDelay())
+			try, err = awaitTurn(ctx, w, r)
 		} else {
-			try, err = awaitOutside(ctx, w, r, live)
+			try, err = awaitOutside(ctx, w, r, mayJoin)
 		}
 		if err != nil {
 			return hint, r.explainEndless(ctx, err)
@@ -143,9 +142,9 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 }
 
-// pollOnce polls in the queue if the waiter gets messages and the server allows it, and else outside.
-func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, live bool) (r reply, queued bool, err error) {
-	if live {
+// pollOnce polls in the queue if the waiter may join it and the server allows it, and else outside.
+func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, mayJoin bool) (r reply, queued bool, err error) {
+	if mayJoin {
 		r, err = h.poller.poll(ctx, want)
 		if !client.IsReply(err) || h.server.isTemporary(err) {
 			return r, true, err
@@ -157,10 +156,7 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, live bool) (r
 
 // awaitOutside is awaitTurn for a waiter outside the queue. It returns false if the waiter's
 // subscription has just begun, so that it can join.
-func awaitOutside(ctx context.Context, w *wake.Waiter, r reply, wasLive bool) (bool, error) {
-	if !wasLive {
-		r.position = -1 // without notifications, it polls often
-	}
-	_, err := w.Wait(ctx, r.pollDelay())
-	return wasLive || !w.Live(), err
+func awaitOutside(ctx context.Context, w listener, r reply, couldJoin bool) (bool, error) {
+	_, err := w.Wait(ctx, w.delayOutside(r))
+	return couldJoin || !w.mayJoin(), err
 }

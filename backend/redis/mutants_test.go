@@ -82,7 +82,7 @@ var mutants = map[string]mutant{
 	"one who was told stays in front": {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
 	"a turn that is not kept":         {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
 	"a turn that is kept for ever":    {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
-	"a turn that is not told":         {"lib/turn", "tell(first, '') ~= 0", "true", "turns"},
+	"a turn that is not told":         {"lib/turn", "tell(first, '')", "1", "turns"},
 	"reserved, and not released":      {"reserve", "redis.call('DEL', KEYS[1])", "", "turns"},
 	"reserved by whoever releases":    {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
 	"a turn that is kept after all":   {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},

@@ -28,6 +28,8 @@ import (
 //	scripted     acquire  renew         wait     release
 //	readers      read     renew_reader  read     leave
 //
+// Before a wait, the script reach now and then tests where a release may publish (inbox.go).
+//
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
 // (native.go), unless the key was contended a moment ago (contended.go). Locking and unlocking a

@@ -22,6 +22,7 @@ type server struct {
 	owners      owners
 	contended   contendedKeys
 	subscribers subscribers
+	inboxes     inboxes
 	quarantine  *quarantineLog            // nil without Options.Quarantine
 	replicas    int                       // see Options.Replicas
 	unsharded   bool                      // see Options.Unsharded

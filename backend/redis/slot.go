@@ -16,9 +16,8 @@ func hashTag(key string) (string, bool) {
 	return tag, ok && tag != ""
 }
 
-// slotTag returns the least number, in decimal, in the same slot as a key without a
-// hash tag.
-func slotTag(key string) string { return strconv.Itoa(slotTags()[slot(key)]) }
+// slotTag returns the least number, in decimal, in the same slot as a key.
+func slotTag(key string) string { return strconv.Itoa(slotTags()[keySlot(key)]) }
 
 var slotTags = sync.OnceValue(func() []int {
 	tags := make([]int, slots)

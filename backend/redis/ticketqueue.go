@@ -8,7 +8,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // turnLife is the time for which a server reserves a lock for the waiter whose turn it is.
@@ -32,9 +31,9 @@ func (q ticketQueue) entry(l backend.Lease) string {
 	case l.Ticket == "":
 		return ""
 	case l.Reader:
-		return l.Ticket + " reader " + q.subscribers.all.Inbox
+		return l.Ticket + " reader " + q.inbox(l.Key)
 	}
-	return l.Ticket + " " + q.subscribers.all.Inbox
+	return l.Ticket + " " + q.inbox(l.Key)
 }
 
 func (q ticketQueue) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
@@ -94,7 +93,7 @@ func (q ticketQueue) wait(ctx context.Context, want backend.Lease) (backend.Leas
 
 // waitForTurn waits in the queue, and calls enqueue for each request.
 func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func() (reply, error)) (seen backend.Lease, err error) {
-	w, err := q.subscribers.all.Listen(ctx, want.Ticket, q.subscribers.all.Inbox, wakeChannel(want.Key))
+	w, err := q.listenInQueue(ctx, q.subscribers.all, want.Key, want.Ticket, wakeChannel(want.Key))
 	if err != nil {
 		return seen, err
 	}
@@ -108,10 +107,7 @@ func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueu
 			return backend.Lease{Key: seen.Key, Ticket: want.Ticket}, nil
 		}
 		seen.Key = want.Key
-		if !w.Live() {
-			r.position = -1 // without notifications, it polls often
-		}
-		turn, err := awaitTurn(ctx, w, &r, r.pollDelay())
+		turn, err := awaitTurn(ctx, w, r)
 		switch {
 		case err != nil:
 			return seen, err
@@ -134,8 +130,8 @@ func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error
 
 // awaitTurn returns true when it is the waiter's turn, and false when it is time to ask
 // again.
-func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duration) (bool, error) {
-	for end := time.Now().Add(pause); ; {
+func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
+	for end := time.Now().Add(w.delayInQueue(r)); ; {
 		told, err := w.Wait(ctx, time.Until(end))
 		if err != nil {
 			return false, err
@@ -145,7 +141,7 @@ func awaitTurn(ctx context.Context, w *wake.Waiter, r *reply, pause time.Duratio
 		for _, m := range told {
 			switch {
 			case m.Text == reservedText: // for the waiters outside the queue
-			case !strings.HasPrefix(m.Channel, inboxPrefix):
+			case m.Channel != w.inbox:
 				free = true // the lock was released, and no waiter was named
 			case strings.HasPrefix(m.Text, "?"): // it has only become the first
 				ask = true

@@ -52,6 +52,7 @@ func (s scripted) look(ctx context.Context, want backend.Lease) (reply, error) {
 const (
 	pollInterval = time.Second            // while notifications arrive; longer further back in the queue
 	fallbackPoll = 200 * time.Millisecond // while they don't
+	frontPoll    = 20 * time.Millisecond  // of the first waiter at first, if scripts may not publish
 	foreignPoll  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
 	expirySpread = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
 )
@@ -65,7 +66,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	if err != nil {
 		return seen, err
 	}
-	w, err := subscriber.Listen(ctx, "", wakeChannel(want.Key))
+	w, err := s.listenOutside(ctx, subscriber, want.Key)
 	if err != nil {
 		return seen, err
 	}
@@ -82,10 +83,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 		}
 		last = r
 		seen.Key = want.Key
-		if !w.Live() {
-			r.position = -1 // without notifications, it polls often
-		}
-		told, err := w.Wait(ctx, min(r.pollDelay(), 2*pollInterval-time.Since(began)))
+		told, err := w.Wait(ctx, min(w.delayOutside(r), 2*pollInterval-time.Since(began)))
 		if err != nil {
 			return seen, r.explainEndless(ctx, err)
 		}

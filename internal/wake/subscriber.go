@@ -45,7 +45,8 @@ type Config struct {
 	Log   *slog.Logger
 
 	// Inbox is a channel of this process alone. The first word of each message there is the
-	// address of one waiter, after a question mark or not.
+	// address of one waiter, after a question mark or not. A channel whose name ends with
+	// Inbox is an inbox too.
 	Inbox string
 
 	// Undelivered, if set, gets the messages of the inbox whose waiter has left.
@@ -223,7 +224,7 @@ func (s *Subscriber) confirm(name string) {
 func (s *Subscriber) tell(m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if m.Channel == s.Inbox {
+	if s.Inbox != "" && strings.HasSuffix(m.Channel, s.Inbox) {
 		address, _, _ := strings.Cut(strings.TrimPrefix(m.Text, "?"), " ")
 		w := s.addresses[address]
 		if w != nil {

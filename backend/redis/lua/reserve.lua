@@ -38,8 +38,8 @@ if not holder and redis.call('GET', KEYS[4]) == ARGV[4] then
 end
 
 if free then
-  local turn = offer(KEYS[3], KEYS[4], ARGV[5])
-  if not turn and (awaited or ARGV[4] ~= '') then
+  local turn, untold = offer(KEYS[3], KEYS[4], ARGV[5])
+  if untold or not turn and (awaited or ARGV[4] ~= '') then -- the first in the queue listens there too
     redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
   elseif turn and ARGV[7] ~= '-1' and not redis.pcall('ZRANGE', KEYS[3], ARGV[7], ARGV[7])[1] then
     redis.pcall('PUBLISH', ARGV[3], 'reserved')

@@ -13,7 +13,7 @@ local function before(a, b)
   return x ~= nil and (x < y or x == y and a < b)
 end
 
--- tell sends a ticket to its process, and returns how many subscribers got it.
+-- tell sends a ticket to its process, and returns how many subscribers got it, or the server's refusal.
 local function tell(ticket, sign)
   return redis.pcall('PUBLISH', string.match(ticket, '%S+$'), sign .. ticket)
 end
@@ -22,21 +22,28 @@ end
 -- before it have died, or join again with their next poll. The lock is reserved for that
 -- ticket, which is returned, for so many milliseconds; if no process is subscribed, for
 -- the first of all. Without tickets it returns nil.
+--
+-- If the server refuses the message, the second result is true, and the turn lasts twice as long,
+-- so that the waiter's next poll falls within it.
 local function offer(queue, turn, ms)
-  local kept
+  local kept, untold
   for _ = 1, 1000 do
     local first = redis.pcall('ZPOPMIN', queue)[1] -- the user may lack the right
     if not first then
       break
     end
     kept = kept or first
-    if tell(first, '') ~= 0 then -- or the user may not publish
-      kept = first
+    local heard = tell(first, '')
+    if heard ~= 0 then
+      kept, untold = first, type(heard) == 'table'
       break
     end
+  end
+  if untold then
+    ms = 2 * ms
   end
   if kept then
     redis.pcall('SET', turn, kept, 'PX', ms) -- without memory for it, the fastest gets the lock
   end
-  return kept
+  return kept, untold
 end

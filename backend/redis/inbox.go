@@ -1,0 +1,132 @@
+package redis
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+
+	"github.com/distmutex/distmutex/internal/wake"
+)
+
+// A waiter's entry in a queue names its inbox: the channel on which a release notifies it. Usually a
+// process has one inbox for all locks. But a server may refuse the PUBLISH of a script, and only the
+// script learns of that. So a waiter finds out beforehand what can reach it:
+//
+//   - If a script may publish only within the slot of its lock, the waiter uses an inbox that is
+//     named after the lock. The scripts of earlier releases publish to that inbox too.
+//   - If a script may not publish at all, the waiter polls. It still joins the queue, since a release
+//     that can't publish serves the first waiter without a message.
+
+// inboxes remembers which kind of inbox the server's scripts can reach.
+type inboxes struct {
+	perLock atomic.Bool               // waiters use an inbox for each lock
+	reached atomic.Pointer[time.Time] // when a script last reached the inbox of the process; nil: never
+	warned  atomic.Bool               // the log says that scripts may not publish
+}
+
+// reachedFor is how long waiters rely on the inbox of the process before one of them tests it again.
+const reachedFor = time.Minute
+
+// inbox returns the channel on which the waiters for a key are notified.
+func (s *server) inbox(key string) string {
+	if s.inboxes.perLock.Load() {
+		return s.lockInbox(key)
+	}
+	return s.subscribers.all.Inbox
+}
+
+// lockInbox returns an inbox of this process in the slot of a key. Spaces separate the fields of an
+// entry, so a number of the same slot stands in for a key that has one.
+func (s *server) lockInbox(key string) string {
+	if strings.ContainsFunc(key, unicode.IsSpace) {
+		key = slotTag(key)
+	}
+	return wakeChannel(key) + s.subscribers.all.Inbox
+}
+
+// chooseInbox selects an inbox that the scripts of a key can reach, and returns false if there is
+// none. If the server does not answer, the choice stays, and the waiter's next request reports the error.
+func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
+	perLock := s.inboxes.perLock.Load()
+	reached := s.inboxes.reached.Load()
+	if !perLock && reached != nil && time.Since(*reached) < reachedFor {
+		return true
+	}
+	// The kind in use goes first and stays if it works, since a change leaves old entries in the queues.
+	channels := []any{s.subscribers.all.Inbox, s.lockInbox(key)}
+	if perLock {
+		slices.Reverse(channels)
+	}
+	r, err := s.runScript(ctx, reachScript, []string{key}, &secret{}, channels...)
+	switch {
+	case err != nil:
+	case r.position < 0:
+		s.warnOfPolling(ctx)
+		return false
+	case r.position > 0:
+		s.inboxes.perLock.Store(!perLock)
+	case !perLock:
+		s.inboxes.reached.Store(new(time.Now()))
+	}
+	return true
+}
+
+func (s *server) warnOfPolling(ctx context.Context) {
+	if !s.inboxes.warned.Swap(true) {
+		s.subscribers.all.Log.WarnContext(ctx, "distmutex: the server does not let scripts publish, so waiters poll: "+
+			"allow +publish +subscribe +unsubscribe +ping and &distmutex:1:wake*", "server", s.Name)
+	}
+}
+
+// listener receives the notifications of one waiter, and says when the waiter polls.
+type listener struct {
+	*wake.Waiter
+	inbox string // empty for a waiter that joins no queue
+	mute  bool   // scripts may not publish, so a release may send no message
+	began time.Time
+}
+
+// listenInQueue subscribes a waiter with that address to its inbox, and to more channels.
+func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, address string, more ...string) (listener, error) {
+	l := listener{mute: !s.chooseInbox(ctx, key), began: time.Now()}
+	l.inbox = s.inbox(key)
+	var err error
+	l.Waiter, err = at.Listen(ctx, address, append(more, l.inbox)...)
+	return l, err
+}
+
+// listenOutside subscribes a waiter that joins no queue to the releases of a key.
+func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string) (listener, error) {
+	l := listener{mute: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
+	var err error
+	l.Waiter, err = at.Listen(ctx, "", wakeChannel(key))
+	return l, err
+}
+
+// mayJoin reports whether a release would serve the waiter's entry. A release that can publish drops the
+// entries whose process is not subscribed.
+func (l listener) mayJoin() bool { return l.mute || l.Live() }
+
+// delayOutside returns the pause of a waiter that is in no queue, after the reply r.
+func (l listener) delayOutside(r reply) time.Duration {
+	if l.mute || !l.Live() {
+		r.position = -1 // without notifications, it polls often
+	}
+	return r.pollDelay()
+}
+
+// delayInQueue returns the pause of a waiter that is in a queue, after the reply r.
+//
+// If no message announces a turn, the lock stands idle until the first waiter polls. So the waiters at
+// the front poll faster, unless they have waited so long that the idle time hardly counts.
+func (l listener) delayInQueue(r reply) time.Duration {
+	usual := l.delayOutside(r)
+	if !l.mute || r.position < 0 {
+		return usual
+	}
+	byPosition := frontPoll * time.Duration(1+min(r.position, farPosition))
+	return min(usual, jitter(max(byPosition, time.Since(l.began)/8)))
+}

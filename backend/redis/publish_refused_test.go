@@ -1,0 +1,221 @@
+package redis_test
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// The rights of users whose PUBLISH the server refuses. The first stands for a service on which a
+// script may publish only within its slot.
+var (
+	publishesPerLock = []string{"~*", "+@all", "&*", "-publish", "(+publish &*{*}*)"}
+	onlySubscribes   = []string{"~*", "+@all", "&*", "-publish"}
+	hasNoChannels    = []string{"~*", "+@all", "resetchannels"}
+)
+
+// queueKind is one of the protocols that have a queue, on one server.
+type queueKind struct {
+	queue func(key string) string
+	open  func(t *testing.T, c *goredis.Client) backend.Backend
+}
+
+var queueKinds = map[string]queueKind{
+	"handoff": {redis.HandoffKey, func(t *testing.T, c *goredis.Client) backend.Backend { return newBackend(t, c) }},
+	"hinted": {redis.WaitersKey, func(t *testing.T, c *goredis.Client) backend.Backend {
+		b := newBackend(t, struct{ *goredis.Client }{c})
+		b.SetTurnLife(time.Minute)
+		return b
+	}},
+	"quorum": {redis.TicketQueueKey, func(t *testing.T, c *goredis.Client) backend.Backend {
+		o := &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.DiscardHandler)}
+		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { closeWithin(t, q) })
+		q.SetTurnLife(time.Minute)
+		if c.DBSize(t.Context()).Val() == 0 {
+			declare(t, q)
+		}
+		return q
+	}},
+}
+
+// passesTo lets waiter wait behind holder, and checks that the release serves it and not the holder's next
+// attempt. So many gaps are allowed, in which the holder is faster. The channel gets the waiter's lease.
+func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, gaps int) <-chan backend.Lease {
+	t.Helper()
+	ctx, admin := t.Context(), s.Client()
+	held := mustAcquire(t, holder, lease(want.Key, 30*time.Second))
+	got := make(chan backend.Lease, 1)
+	go func() {
+		l, err := waitAndAcquire(ctx, waiter.(waitingBackend), want)
+		if err == nil {
+			got <- l
+		}
+	}()
+	eventually(t, "the waiter is in the queue", func() bool { return admin.ZCard(ctx, k.queue(want.Key)).Val() == 1 })
+	mustRelease(t, holder, held)
+	for range 1 + gaps {
+		again, err := holder.Acquire(ctx, lease(want.Key, 30*time.Second))
+		if err != nil {
+			return got
+		}
+		mustRelease(t, holder, again)
+	}
+	t.Fatal("the last holder has got the lock again before the waiter")
+	return nil
+}
+
+func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
+	users := map[string][]string{"per lock": publishesPerLock, "only subscribes": onlySubscribes, "no channels": hasNoChannels}
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, rights := range users {
+			as := user(t, []*redistest.Server{s}, rights...)
+			for protocol, kind := range queueKinds {
+				for _, reader := range []bool{false, true} {
+					t.Run(fmt.Sprint(name, "/", protocol, "/reader=", reader), func(t *testing.T) {
+						s.Wipe()
+						holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr, as))
+						want := lease("job", 30*time.Second)
+						want.Reader = reader
+						gaps := 0
+						if protocol == "handoff" && name == "no channels" {
+							gaps = 30 // each has a chance of a third: see the next test
+						}
+						if got := kind.passesTo(t, s, holder, waiter, want, gaps); !arrives(unpolled, got, s.Client()) {
+							t.Error("the waiter was neither notified, nor did it poll often")
+						}
+					})
+				}
+			}
+		}
+	})
+}
+
+// A waiter of an earlier release that can't subscribe stays outside the queue, and needs a free lock.
+func TestQueueWithoutChannelsLeavesGaps(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		ctx, admin := t.Context(), s.Client()
+		b := newBackend(t, defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, hasNoChannels...)))
+		nextOwners := make(map[string]bool)
+		for range 100 {
+			held := mustAcquire(t, b, lease("job", 30*time.Second))
+			admin.Set(ctx, "job", held.Owner, time.Minute) // without the mark, as a waiter leaves it
+			admin.ZAdd(ctx, redis.HandoffKey("job"), goredis.Z{Score: 1, Member: "1 inbox 1000 0 waiter"})
+			mustRelease(t, b, held)
+			nextOwners[admin.GetDel(ctx, "job").Val()] = true
+		}
+		if !nextOwners["waiter"] || !nextOwners[""] {
+			t.Errorf("the lock went to %v, want that it was sometimes passed on and sometimes free", nextOwners)
+		}
+	})
+}
+
+// The waiter relies on messages, as the waiters of earlier releases always do, and none comes.
+func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		as := user(t, []*redistest.Server{s}, onlySubscribes...)
+		for protocol, kind := range queueKinds {
+			t.Run(protocol, func(t *testing.T) {
+				s.Wipe()
+				holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr))
+				got := kind.passesTo(t, s, holder, waiter, lease("job", 30*time.Second), 0)
+				if protocol != "handoff" {
+					turn := map[string]string{"hinted": redis.NextKey("job"), "quorum": redis.TurnKey("job")}[protocol]
+					if left := s.Client().PTTL(t.Context(), turn).Val(); left >= 0 && left <= time.Minute {
+						t.Errorf("a turn that was not announced lasts for %v, no longer than others", left)
+					}
+				}
+				effort.Full(t, "the waiter's poll, which takes up to two seconds")
+				eventually(t, "the waiter has the lock", func() bool { return len(got) > 0 })
+			})
+		}
+	})
+}
+
+// Where a script may publish within its slot, waiters don't have to poll.
+func TestInboxOfALockGetsTheGrant(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		ctx, admin := t.Context(), s.Client()
+		as := user(t, []*redistest.Server{s}, publishesPerLock...)
+		for _, key := range []string{"job", "a job", "{a b}c", "app:{job}"} {
+			var log logs
+			holder := newBackend(t, defaultClient(t, s.Addr, as))
+			waiter := asUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+			held := mustAcquire(t, holder, lease(key, 30*time.Second))
+			woken := make(chan error, 1)
+			go func() {
+				_, err := waiter.Wait(ctx, lease(key, 30*time.Second))
+				woken <- err
+			}()
+			var entries []string
+			eventually(t, "the waiter is in the queue", func() bool {
+				entries = admin.ZRange(ctx, redis.HandoffKey(key), 0, -1).Val()
+				return len(entries) == 1
+			})
+			if inbox := strings.Fields(entries[0])[1]; redis.KeySlot(inbox) != redis.KeySlot(key) {
+				t.Errorf("the inbox %q is not in the slot of %q", inbox, key)
+			}
+			mustRelease(t, holder, held)
+			if !arrives(unpolled, woken, admin) || <-woken != nil || strings.Contains(log.String(), "poll") {
+				t.Errorf("%q: the waiter was not notified; it logs %q", key, log.String())
+			}
+		}
+	})
+}
+
+// Waiters of earlier releases poll outside the queue with such rights, and need the gaps.
+func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		var log logs
+		as := user(t, []*redistest.Server{s}, "~*", "+@all", "&distmutex:1:wake*{job*")
+		b := asUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+		if _, err := b.Wait(t.Context(), lease("job", time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(log.String(), "does not let scripts publish") {
+			t.Errorf("the waiter does not poll; it logs %q", log.String())
+		}
+	})
+}
+
+func TestUnorderedWaiterPollsWherePublishIsRefused(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		var log logs
+		as := user(t, []*redistest.Server{s}, onlySubscribes...)
+		b := asUser(t, s, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+		mustAcquire(t, b, lease("job", 30*time.Second))
+		for range 2 {
+			if !arrives(unpolled, waiting(t, b, t.Context(), "job"), s.Client()) {
+				t.Error("the waiter relies on a message")
+			}
+		}
+		if n := strings.Count(log.String(), "does not let scripts publish"); n != 1 {
+			t.Errorf("got %d warnings, want one: %s", n, log.String())
+		}
+	})
+}
+
+func TestInboxThatWorksIsTestedOnce(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b := newBackend(t, defaultClient(t, s.Addr))
+		for i := range 5 {
+			if _, err := b.Wait(t.Context(), lease(fmt.Sprint(i), time.Second)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		wantStats(t, s.Client(), map[string]int{"publish": 1})
+	})
+}
