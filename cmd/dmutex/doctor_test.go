@@ -48,6 +48,30 @@ func TestDoctorNeedsOnlyTheRightsOfLocks(t *testing.T) {
 	says(t, examine(t, 0, "--config", writeConfig(t, "backend = redis://app:pw@"+s.Addr, 0o600)), "locks +healthy +a lock was taken")
 }
 
+func TestDoctorNamesWhatRedisDenies(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
+	redistest.NeedsReal(t, redistest.Flavours()[0])
+	s := server(t)
+	config := writeConfig(t, "backend = redis://app:pw@"+s.Addr, 0o600)
+	for _, c := range []struct {
+		rights string
+		code   int
+		line   string
+	}{
+		{"~app/*", 69, `locks +BROKEN .*allow ~distmutex:1:\*.*layer Prefix.*option Plain.*--lock`},
+		{"~* -time", 69, `locks +BROKEN .*scripts call TIME: allow \+time, .*option Plain`},
+		{"~* -eval -evalsha", 69, `locks +BROKEN .*allow \+eval \+evalsha, .*option Plain`},
+		{"~* -publish", 0, s.Addr + ` +AT RISK +the server does not let scripts publish, so waiters poll: allow \+publish`},
+	} {
+		if err := s.Client().ACLSetUser(t.Context(), "app", strings.Fields("reset on >pw &* +@all "+c.rights)...).Err(); err != nil {
+			t.Fatal(err)
+		}
+		says(t, examine(t, c.code, "--config", config), c.line)
+	}
+}
+
 func TestDoctorLooksAtAServer(t *testing.T) {
 	if ranApart(t) {
 		return

@@ -174,6 +174,12 @@ const givePassword = "check the user, and give the password in the URL, DMUTEX_P
 
 // cure says what helps against an error of a server.
 func cure(err error) string {
+	switch text := err.Error(); { // the Redis backend names the remedies for these denials itself
+	case strings.Contains(text, "the user may not use the lock's key"):
+		return "; you can also name a lock that the user may take (--lock)"
+	case strings.Contains(text, "the server does not run scripts"):
+		return ""
+	}
 	for word, cure := range map[string]string{
 		"NOAUTH":     "give the password in the URL, DMUTEX_PASSWORD or --password-file",
 		"WRONGPASS":  "check the user and the password; in a URL, write special characters as %XX",

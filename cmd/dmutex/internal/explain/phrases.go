@@ -12,6 +12,8 @@ var phrases = []string{
 	" (see mutex.Options.MaxInFlight)", "",
 	"; give the client the bucket's region", "",
 
+	"(in Go, with backend.Prefix)", "(in a Go program, with the layer Prefix)",
+	"(in Go, with Options.Plain)", "(only a Go program can, with the option Plain)",
 	"call DeclareNew before", "run dmutex declare-new before",
 	"set the URL or Addr to", "set the URL to",
 	"connect Options.Listen directly", "connect directly",
