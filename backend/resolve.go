@@ -152,6 +152,7 @@ func (r *route[T]) refusal(s *Stack, op Op, key string) error {
 
 // check compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
 // layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
+// Without the check, a call that bypasses a layer which renames keys could lock the wrong key, and break exclusion.
 func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
 	granted := answer.err == nil && answer.lease.TTL > 0
 	needsCheck := r.doubtful && (granted || errors.Is(answer.err, ErrLost))

@@ -11,6 +11,8 @@ import (
 // A group or a semaphore can try many keys in one request. That batch runs first: it takes the local locks, and
 // sends the first Acquire for each key. Then an ordinary lockCall for each key gets the local lock with the
 // answer in it, and does all the rest. So a lost reply, an outage or a late grant needs no second implementation.
+//
+// With batches, All takes 100 free keys in one request, instead of 100 requests one after the other.
 
 // maxBatch is the most keys that are tried at once. Their calls wait for each other, so parallel.Each has to
 // run them all at the same time.

@@ -184,6 +184,7 @@ func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy
 
 // failWaiters fails the waiters whose patience is over too: those that have no deadline, and came before the
 // last call of the backend began. A call of their own would only take as long again.
+// So on a silent server, 20 waiters all fail after the 45 s of Patience, where the last would otherwise take 140 s.
 func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

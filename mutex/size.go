@@ -26,6 +26,7 @@ type semaphoreID struct {
 
 // sizeWatch finds out whether another process uses a semaphore with another n. It runs on a timer
 // while the session uses the semaphore, and delays no caller.
+// Without the watch, a process with a larger n could exceed the limit of the others unnoticed.
 //
 // Two locks, key#n1 and key#n2, serve as markers. A session's n belongs on the first marker that
 // has no other n. If that marker is free, a session in sustained use takes it, and describes it with

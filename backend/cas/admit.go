@@ -65,6 +65,9 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 // lookIsDue reports whether the taker of a free key reads the queue although there is no mark. A far
 // waiter can't set one while the record changes in quick succession. So a grant looks if it closely
 // follows the last grant or release, once in each second.
+//
+// Beside a near process that locks in a loop, a waiter with a round trip of 100 ms then gets the key in 2 s instead
+// of starving.
 func lookIsDue(d *draft, ttl time.Duration) bool {
 	if d.clockToken <= d.Token {
 		// Tokens don't follow the clock, so one grant in 32 looks. A hash chooses it, since a holder

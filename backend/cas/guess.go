@@ -20,7 +20,8 @@ const (
 
 // guesser predicts the read before a grant, for a store that is an EntrySwapper: the record is the
 // one that this client's Release has left, or there is none. The store checks the guess, so a wrong
-// one costs a request and nothing else. A nil guesser never guesses.
+// one costs a request and nothing else. A right guess saves the read, so that a free key is granted in
+// one round trip. A nil guesser never guesses.
 type guesser struct {
 	store EntrySwapper
 

@@ -132,7 +132,6 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 		if !j.hasRead {
 			j.queue, _ = c.readQueue(ctx, s)
 		}
-		// A refused try writes nothing, so it would never learn that a slow store has recovered.
 		if j.onlyTries && others >= c.capacity(s.took) && c.writes.outdated() {
 			c.measureWrite(ctx)
 		}

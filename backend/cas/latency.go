@@ -48,6 +48,8 @@ func (w *writeTimes) outdated() bool {
 
 // measureWrite brings the write times up to date. It writes an open barrier that belongs to no lock, and so
 // disturbs no other call.
+//
+// A refused try writes nothing, so without measureWrite it would never learn that a slow store has recovered.
 func (c *call) measureWrite(ctx context.Context) {
 	via := c.call(c.op, barrierPrefix+digest(controlKey))
 	s, err := via.readOptional(ctx)

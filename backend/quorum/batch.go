@@ -61,7 +61,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	return results, nil
 }
 
-// batch is one call of AcquireBatch.
+// batch is one call of AcquireBatch. For 100 free keys on three nodes, it sends 3 requests instead of 300 or more.
 type batch struct {
 	ballots []*ballot // by lease; nil once the lease has its result
 	parts   [][]part  // the first requests of the ballots, by node

@@ -19,7 +19,8 @@ const (
 )
 
 // pendingReleases are the releases that did not reach a node. They are sent when it answers
-// again, and forgotten when the node can no longer have the lease.
+// again, and forgotten when the node can no longer have the lease. Without those releases, the node would
+// refuse the key until the lease ends, and one more fault could leave a free lock without a majority.
 type pendingReleases struct {
 	node *node
 
