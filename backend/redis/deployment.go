@@ -35,7 +35,7 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 	}
 	for _, info := range infos {
 		d.Cluster = info.InCluster()
-		d.Online += info.OnlineReplicas()
+		d.Online += countReplicas(string(info)).connections
 	}
 	return d, nil
 }
@@ -68,7 +68,7 @@ func (s *server) declareNew(ctx context.Context) error {
 	}
 	var lines strings.Builder
 	for _, info := range infos {
-		if err := s.checkReplicas(info.OnlineReplicas(), info.InCluster()); err != nil {
+		if err := s.checkReplicas(countReplicas(string(info)).connections, info.InCluster()); err != nil {
 			return err
 		}
 		name := s.tenureName(info.Field("master_replid"))
@@ -85,7 +85,14 @@ func (s *server) declareNew(ctx context.Context) error {
 	if errors.Is(set.Err(), goredis.Nil) {
 		return fmt.Errorf("%w: another client has just declared or used it", ErrNotNew)
 	}
-	return set.Err()
+	if err := set.Err(); err != nil {
+		return err
+	}
+	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
+		// The declaration stands. A shard that misses this copy gets it with its first lock.
+		_ = s.Do(ctx, goredis.NewCmd(ctx, "set", own, lines.String(), "NX"))
+	}
+	return nil
 }
 
 func checkEmpty(ctx context.Context, primary goredis.Cmdable) error {

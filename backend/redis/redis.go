@@ -88,7 +88,8 @@ type Options struct {
 	// Replicas is the number of replicas that must confirm each grant, renewal and park within half a
 	// second. It implies Quarantine, and also stops a primary that is cut off or was replaced. With the
 	// primary they must be a majority: 1 of 2 replicas, 2 of 3 or 4. With a single replica, all holds end
-	// while either server is down. It is refused on a cluster. In a URL it is replicas=1.
+	// while either server is down. While the primary has too many replicas, Open and a client's first lock
+	// get backend.ErrUnavailable. It is refused on a cluster. In a URL it is replicas=1.
 	Replicas int
 
 	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours,

@@ -4,38 +4,94 @@ package redis
 // replica may be promoted. It shows that a majority still follows this primary.
 
 import (
+	"context"
 	"fmt"
+	"regexp"
+	"strconv"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// validateReplicas refuses a number that can't protect a primary with so many replicas online.
-func validateReplicas(confirming, online int, inCluster bool) error {
-	var reason string
-	switch needed := (online + 1) / 2; {
-	case confirming == 0:
-		return nil
-	case confirming < 0:
-		reason = "is negative"
-	case inCluster:
-		reason = "does not work on a cluster, where WAIT may go to another node than the lock: use the quarantine alone"
-	case confirming < needed:
-		reason = fmt.Sprintf("is %d, which with the primary is no majority of %d servers: set it to %d", confirming, online+1, needed)
-	default:
-		return nil
-	}
-	return &backend.InvalidError{Field: "Replicas", Reason: reason}
+// maxLag is the longest silence, in seconds, of a replica that counts. A replica reports once a second, but a
+// primary lists a dead connection as online until repl-timeout, which is a minute by default.
+const maxLag = 3
+
+// onlineEntry matches a replica in the text of INFO. Its groups are the address and the lag.
+var onlineEntry = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=online(?:\S*,lag=(\d+))?`)
+
+// replicaCount bounds the number of replicas that follow a primary. Connections with one address may be
+// replicas behind one gateway, or a single replica that has just connected again.
+type replicaCount struct {
+	addresses   int // at least so many
+	connections int // at most so many
 }
 
-// checkReplicas returns nil if the quarantine of a primary may begin. Until it has its replicas, the
-// former primary may have them and grant locks.
+// countReplicas reads the entries for replicas in a text of INFO, or in a part of it.
+func countReplicas(info string) (n replicaCount) {
+	addresses := map[string]bool{}
+	for _, entry := range onlineEntry.FindAllStringSubmatch(info, -1) {
+		if lag, _ := strconv.Atoi(entry[2]); lag <= maxLag {
+			addresses[entry[1]] = true
+			n.connections++
+		}
+	}
+	n.addresses = len(addresses)
+	return n
+}
+
+// validateReplicas refuses a value of Options.Replicas that can never work.
+func validateReplicas(confirming int, inCluster bool) error {
+	switch {
+	case confirming < 0:
+		return &backend.InvalidError{Field: "Replicas", Reason: "is negative"}
+	case confirming > 0 && inCluster:
+		const reason = "does not work on a cluster, where WAIT may go to another node than the lock: use the quarantine alone"
+		return &backend.InvalidError{Field: "Replicas", Reason: reason}
+	}
+	return nil
+}
+
+// tooManyReplicas says that the confirming replicas and their primary are no majority. That is temporary while
+// a replica is being replaced, so it has the form of a server's temporary refusal.
+type tooManyReplicas struct{ confirming, online int }
+
+func (e tooManyReplicas) Error() string {
+	return fmt.Sprintf("NOREPLICAS the primary has %d replicas, so replicas=%d is no majority of %d servers: set replicas=%d, unless one is about to leave",
+		e.online, e.confirming, e.online+1, (e.online+1)/2)
+}
+
+// RedisError implements goredis.Error.
+func (tooManyReplicas) RedisError() {}
+
+// checkMajority returns an error if Options.Replicas is too small for so many replicas.
+func (s *server) checkMajority(online int) error {
+	if s.replicas > 0 && online > 2*s.replicas {
+		return tooManyReplicas{confirming: s.replicas, online: online}
+	}
+	return nil
+}
+
+// checkReplicas returns an error if a primary with so many replicas does not fit Options.Replicas.
 func (s *server) checkReplicas(online int, inCluster bool) error {
-	if err := validateReplicas(s.replicas, online, inCluster); err != nil {
+	if err := validateReplicas(s.replicas, inCluster); err != nil {
 		return err
 	}
 	if online < s.replicas {
 		return client.TooFewReplicas{Got: online, Want: s.replicas}
 	}
-	return nil
+	return s.checkMajority(online)
+}
+
+// confirmReplicas returns nil if the quarantine of t may begin. Until its primary has enough replicas, the
+// former primary may have them and grant locks.
+func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
+	if err := s.checkReplicas(t.replicas.connections, t.inCluster); err != nil {
+		return err
+	}
+	if t.replicas.addresses >= s.replicas {
+		return nil
+	}
+	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secret{}) // a dead connection confirms nothing
+	return explainTenuresKey(err)
 }

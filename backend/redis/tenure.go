@@ -23,7 +23,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// tenuresKey records when each tenure was first met: see lua/tenure_age.lua.
+// tenuresKey records when each tenure was first met: see lua/tenure_age.lua. In a cluster it is the common
+// record, and also the prefix of each shard's own record.
 var tenuresKey = sidePrefix("tenures")
 
 // tenure is what lua/lib/tenure.lua says of a primary.
@@ -31,7 +32,7 @@ type tenure struct {
 	id        string
 	elections int
 	minAge    time.Duration // by its uptime
-	replicas  int
+	replicas  replicaCount
 	inCluster bool
 }
 
@@ -42,10 +43,11 @@ func isOtherTenure(err error) bool { return err != nil && goredis.HasErrorPrefix
 
 func parseTenure(refusal error) (t tenure, err error) {
 	var uptime uint32
-	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %d %t", &t.id, &t.elections, &uptime, &t.replicas, &t.inCluster); err != nil {
+	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &t.elections, &uptime, &t.inCluster); err != nil {
 		return t, fmt.Errorf("%w: a malformed description of the primary", errReply)
 	}
 	t.minAge = (time.Duration(uptime) - 1) * time.Second // the uptime is a difference of whole seconds
+	t.replicas = countReplicas(refusal.Error())
 	return t, nil
 }
 
@@ -70,7 +72,7 @@ func (s *server) runInTenure(ctx context.Context, script script, keys []string, 
 		if err != nil {
 			return reply{}, err
 		}
-		if err := s.checkAge(ctx, t); err != nil {
+		if err := s.checkAge(ctx, t, keys[0]); err != nil {
 			return reply{}, err
 		}
 		trusted = t.String()
@@ -92,26 +94,56 @@ func (s *server) trustedTenure(key string) string {
 	return ""
 }
 
-// checkAge returns nil if the quarantine of t is over. It reads the record even if the uptime is
-// enough, so that a missing right shows at the first lock and not at the first failover.
-func (s *server) checkAge(ctx context.Context, t tenure) error {
-	if err := s.checkReplicas(t.replicas, t.inCluster); err != nil {
+// checkAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads the record
+// even if the uptime is enough, so that a missing right shows at the first lock and not at the first failover.
+func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
+	if err := s.confirmReplicas(ctx, t); err != nil {
 		return err
 	}
 	if s.replicas > 0 {
 		t.minAge = 0 // the uptime does not say since when it has them
 	}
-	recorded, err := s.runScript(ctx, tenureAgeScript, []string{tenuresKey}, &secret{}, s.tenureName(t.id), t.elections)
+	recorded, err := s.recordedAge(ctx, t, key)
 	if err != nil {
 		return explainTenuresKey(err)
 	}
-	left := guard.Quarantine(s.maxTTL) - max(recorded.left, t.minAge)
+	left := guard.Quarantine(s.maxTTL) - max(recorded, t.minAge)
 	if left <= 0 {
 		return nil
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
 	s.quarantine.noteAside(t.String(), why)
 	return why
+}
+
+// recordedAge returns how long ago a client first met t, the tenure of key's primary.
+//
+// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its
+// name when slots move, and earlier releases don't write it. So until the shard's record shows that the quarantine
+// is over, the common record is kept too, and the larger age counts. No record can make a tenure too old.
+func (s *server) recordedAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
+	own, sharded := s.ShardKey(ctx, tenuresKey, key)
+	if !sharded {
+		return s.meetTenure(ctx, tenuresKey, t, 0)
+	}
+	age, err := s.meetTenure(ctx, own, t, 0)
+	if err != nil || max(age, t.minAge) >= guard.Quarantine(s.maxTTL) {
+		return age, err
+	}
+	common, err := s.meetTenure(ctx, tenuresKey, t, 0)
+	switch {
+	case err != nil && !s.isTemporary(err):
+		return 0, err
+	case err != nil, common <= age:
+		return age, nil
+	}
+	return s.meetTenure(ctx, own, t, common)
+}
+
+// meetTenure notes in a record that t is at least minAge old, and returns its age by that record.
+func (s *server) meetTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
+	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secret{}, s.tenureName(t.id), t.elections, minAge.Milliseconds())
+	return r.left, err
 }
 
 func explainTenuresKey(err error) error {
@@ -124,8 +156,8 @@ func explainTenuresKey(err error) error {
 	return err
 }
 
-// probeQuarantine returns an error if the server, or the user's rights, rule a quarantine out. It
-// writes nothing, and ignores an outage.
+// probeQuarantine returns an error if the server, or the user's rights, rule a quarantine out, or the
+// primary has too many replicas. It writes nothing, and ignores a server that is unavailable.
 func (s *server) probeQuarantine(ctx context.Context) error {
 	_, err := s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
 	if isOtherTenure(err) {
@@ -133,8 +165,11 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 		if err != nil || s.replicas == 0 {
 			return err
 		}
-		if err := validateReplicas(s.replicas, t.replicas, t.inCluster); err != nil {
+		if err := validateReplicas(s.replicas, t.inCluster); err != nil {
 			return err
+		}
+		if err := s.checkMajority(t.replicas.addresses); err != nil {
+			return backend.Unavailable(err)
 		}
 		return s.ProbeWait(ctx)
 	}
@@ -161,7 +196,7 @@ func (o *Options) validateQuarantine(topology client.Topology) error {
 	case topology == client.Opaque:
 		reason = "can't tell where a wrapped client sends a key: pass the *Client or *ClusterClient of go-redis"
 	default:
-		return validateReplicas(o.Replicas, 0, topology == client.Cluster)
+		return validateReplicas(o.Replicas, topology == client.Cluster)
 	}
 	return &backend.InvalidError{Field: "Quarantine", Reason: reason}
 }

@@ -6,6 +6,7 @@
 -- ARGV[1]  unused
 -- ARGV[2]  the tenure's name
 -- ARGV[3]  the primary's count of elections: see lib/tenure.lua
+-- ARGV[4]  milliseconds for which another record has known the tenure, or 0
 --
 -- Returns  {0, milliseconds}
 
@@ -27,7 +28,12 @@ local begins = not since or electedAgain or since + 0 > now -- or the clock was 
 if begins then
   since = now
 end
-if begins or elections ~= ARGV[3] then
+local knownSince = math.max(now - ARGV[4], 0)
+local isOlder = knownSince < since + 0
+if isOlder then
+  since = knownSince
+end
+if begins or isOlder or elections ~= ARGV[3] then
   local record = string.format('%s/elections %s\n%s %.0f\n', ARGV[2], ARGV[3], ARGV[2], since + 0)
   redis.call('SET', KEYS[1], string.sub(record .. lines, 1, maxLength))
 end

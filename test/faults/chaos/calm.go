@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -70,8 +69,10 @@ func (w *world) starving(before map[string]int) (waiting []string) {
 // queueLife is how long a queue outlasts the last request of a waiter.
 const queueLife = time.Minute
 
-// permanent lists the keys that need not expire: a server has one of each, of a bounded size.
-var permanent = []string{"distmutex:1:node\x00", "distmutex:1:tenures\x00"}
+// isPermanent reports whether a key need not expire. A server has only a few such keys, of a bounded size.
+func isPermanent(key string) bool {
+	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
+}
 
 // residue looks for keys that remain after all clients have ended: locks, once those that the
 // faults left have expired; queues that were used after the faults; and keys that never expire.
@@ -98,7 +99,7 @@ func (w *world) residue(calm int64) (problems []string) {
 			case life == -2: // it has gone
 			case !strings.Contains(key, "\x00"):
 				problems = append(problems, fmt.Sprintf("node %d still has the lock %q, for %v", i, key, life))
-			case life == -1 && !slices.Contains(permanent, key):
+			case life == -1 && !isPermanent(key):
 				problems = append(problems, fmt.Sprintf("node %d has %q for ever", i, key))
 			case strings.HasPrefix(key, "distmutex:1:line\x00") && life > queueLife+longer-since:
 				problems = append(problems, fmt.Sprintf("node %d still has %q, for %v: somebody stood in it %v ago", i, key, life, queueLife-life))

@@ -2,6 +2,7 @@ package failover_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -76,5 +77,60 @@ func TestReplicasAreRefusedWhereTheyCannotWork(t *testing.T) {
 		}
 		do(t, s[0], "acl", "setuser", "default", "+wait")
 		check(t, try(t, openNew(t, urlOf(s[0])+"?replicas=2&max_ttl=10m"), "k"))
+	})
+}
+
+// announce lets a replica appear in its primary's list with the port of another, as behind one gateway.
+func announce(t *testing.T, replica, as *redistest.Server) {
+	_, port, _ := strings.Cut(as.Addr, ":")
+	do(t, replica, "config", "set", "replica-announce-port", port)
+}
+
+func TestThirdReplicaIsAnOutage(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 4)
+		follow(t, s[0], s[1], s[2])
+		b := openNew(t, urlOf(s[0])+confirmed)
+		follow(t, s[0], s[1:]...)
+		_, atOpen := redis.Open(t.Context(), nil, urlOf(s[0])+confirmed+"&read_timeout=30s")
+		errs := attempts(t, b, backend.Lease{Key: "k", Owner: "parked", Token: 1, TTL: time.Minute, Start: time.Now()})
+		errs["Open"] = atOpen
+		for verb, err := range errs {
+			if _, invalid := errors.AsType[*backend.InvalidError](err); invalid || !errors.Is(err, backend.ErrUnavailable) {
+				t.Errorf("%s: got %v, want an outage", verb, err)
+			}
+			wantError(t, err, "set replicas=2")
+		}
+		s[3].Freeze() // its connection stays in the list
+		acquire(t, b, lease(b, "k"))
+		if info := s[0].Look().Info(t.Context(), "replication").Val(); strings.Count(info, "state=online") != 3 {
+			t.Errorf("the lock came only when the dead connection had gone: %s", info)
+		}
+	})
+}
+
+func TestOpenCountsAnAddressOnce(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 4)
+		announce(t, s[3], s[2])
+		follow(t, s[0], s[1:]...)
+		b := open(t, urlOf(s[0])+confirmed)
+		wantError(t, try(t, b, "k"), "no majority of 4") // both connections live, so they are two replicas
+	})
+}
+
+func TestDeadConnectionBeginsNoQuarantine(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 3)
+		announce(t, s[2], s[1])
+		follow(t, s[0], s[1], s[2])
+		b := open(t, urlOf(s[0])+short+"&replicas=2")
+		s[2].Freeze()
+		wantError(t, try(t, b, "k"), "of 2 replicas")
+		if record := s[0].Look().Get(t.Context(), tenuresKey).Val(); record != "" {
+			t.Errorf("a quarantine has begun with one replica: %s", record)
+		}
+		s[2].Thaw()
+		acquire(t, b, lease(b, "k"))
 	})
 }

@@ -37,9 +37,6 @@ func (i Info) Calls(command string) (n int) {
 // InCluster reports whether the server is a node of a cluster.
 func (i Info) InCluster() bool { return i.Field("cluster_enabled") == "1" }
 
-// OnlineReplicas counts the replicas that have their copy and follow the server.
-func (i Info) OnlineReplicas() int { return strings.Count(string(i), "state=online") }
-
 // Unfit returns an error that wraps ErrReplica or ErrEviction, or nil.
 func (i Info) Unfit() error {
 	limit := i.Field("maxmemory")

@@ -3,13 +3,13 @@
 -- The last of ARGV is a tenure whose quarantine is over, as "id elections", or empty. A primary in
 -- another tenure changes nothing, and returns the error
 --
---   TENURE id elections seconds replicas cluster
+--   TENURE id elections seconds cluster replica...
 --
 --   id         its replication ID
 --   elections  how often it has run REPLICAOF, or SLAVEOF as sentinels call it
 --   seconds    its uptime if it has been a primary all the time, else 0
---   replicas   how many are online
 --   cluster    1 on a node of a cluster, else 0
+--   replica    the entry of each replica in INFO
 do
   local function has(text, part)
     return string.find(text, part, 1, true)
@@ -41,8 +41,11 @@ do
       or cluster and has(info, 'repl_backlog_active:1')
     local seconds = not mayBePromoted and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)') or 0
 
-    local _, replicas = string.gsub(info, 'state=online', '')
-    return redis.error_reply(table.concat({'TENURE', tenure, seconds, replicas, cluster and 1 or 0}, ' '))
+    local words = {'TENURE', tenure, seconds, cluster and 1 or 0}
+    for replica in string.gmatch(info, '\nslave%d+:(%S+)') do
+      table.insert(words, replica)
+    end
+    return redis.error_reply(table.concat(words, ' '))
   end
 end
 

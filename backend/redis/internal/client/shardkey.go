@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"strconv"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+// A shard's key, for a prefix, is the first of prefix{0}, prefix{1} and so on whose slot the shard has.
+// Clients that know the same slots agree on it, and need no request to find it.
+
+// maxShardTags ends the search. Only a shard with very few slots may have none of so many tags.
+const maxShardTags = 1 << 16
+
+func taggedKey(prefix string, tag int) string { return prefix + "{" + strconv.Itoa(tag) + "}" }
+
+// ShardKey returns the key with that prefix of the shard that has key. It returns false if there is none,
+// or the client is not for a cluster.
+func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool) {
+	if c.Topology != Cluster {
+		return "", false
+	}
+	shard, err := c.cluster.MasterForKey(ctx, key)
+	for tag := 0; err == nil && tag < maxShardTags; tag++ {
+		var owner *goredis.Client
+		candidate := taggedKey(prefix, tag)
+		if owner, err = c.cluster.MasterForKey(ctx, candidate); err == nil && owner == shard {
+			return candidate, true
+		}
+	}
+	return "", false
+}
+
+// ShardKeys returns the keys with that prefix of up to n shards, or none if the client is not for a cluster.
+func (c *Client) ShardKeys(ctx context.Context, prefix string, n int) (keys []string) {
+	if c.Topology != Cluster {
+		return nil
+	}
+	found := map[*goredis.Client]bool{}
+	for tag := 0; len(keys) < n && tag < maxShardTags; tag++ {
+		candidate := taggedKey(prefix, tag)
+		owner, err := c.cluster.MasterForKey(ctx, candidate)
+		if err != nil {
+			break
+		}
+		if !found[owner] {
+			found[owner] = true
+			keys = append(keys, candidate)
+		}
+	}
+	return keys
+}

@@ -1,0 +1,108 @@
+package failover_test
+
+// These tests check what doc/limits.md says of the moment at which a quarantine begins.
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+func info(t *testing.T, s *redistest.Server, section, field string) string {
+	return s.Look().InfoMap(t.Context(), section).Item(section, field)
+}
+
+// outlastQuarantine returns when a server has run for longer than a short quarantine.
+func outlastQuarantine(t *testing.T, s *redistest.Server) {
+	eventually(t, "the server is old enough", func() bool {
+		seconds, _ := strconv.Atoi(info(t, s, "Server", "uptime_in_seconds"))
+		return seconds >= 5
+	})
+}
+
+func TestWhenAQuarantineBegins(t *testing.T) {
+	const atStart, atFirstAttempt = true, false
+	alone := func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+		s := start(t, f, 1)[0]
+		return s, urlOf(s) + short
+	}
+	withReplica := func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+		s := start(t, f, 2)
+		follow(t, s[0], s[1])
+		return s[0], urlOf(s[0]) + short
+	}
+	shard := func(replicas int) func(*testing.T, redistest.Flavour) (*redistest.Server, string) {
+		return func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+			c := redistest.StartCluster(t, f, 1, replicas)
+			return c.Masters[0], c.URL() + short
+		}
+	}
+	for name, c := range map[string]struct {
+		deploy func(*testing.T, redistest.Flavour) (primary *redistest.Server, url string)
+		early  bool
+	}{
+		"one server":               {alone, atStart},
+		"a primary with a replica": {withReplica, atStart},
+		"a shard without replicas": {shard(0), atStart},
+		"a shard with a replica":   {shard(1), atFirstAttempt},
+		"the option Replicas": {func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+			s, url := withReplica(t, f)
+			return s, url + "&replicas=1"
+		}, atFirstAttempt},
+		"a primary that has restarted from its file": {func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+			s, url := withReplica(t, f)
+			do(t, s, "save")
+			s.Restart()
+			return s, url
+		}, atFirstAttempt},
+		"a single server that has restarted from its file": {func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
+			s, url := alone(t, f)
+			do(t, s, "save")
+			s.Restart()
+			return s, url
+		}, atStart},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onServers(t, func(t *testing.T, f redistest.Flavour) {
+				primary, url := c.deploy(t, f)
+				outlastQuarantine(t, primary)
+				if err := try(t, open(t, url), "k"); c.early {
+					check(t, err)
+				} else {
+					wantQuarantine(t, "Acquire", err)
+				}
+			})
+		})
+	}
+}
+
+func TestReplicasThatComeAndGoQuarantineAPromotedServer(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 2)
+		promote(t, s[0])
+		b := openNew(t, urlOf(s[0])+long)
+		check(t, try(t, b, "alone"))
+		follow(t, s[0], s[1])
+		wantQuarantine(t, "Acquire after the first replica", try(t, b, "k"))
+
+		endQuarantine(t, s[0])
+		check(t, try(t, b, "with a replica"))
+		do(t, s[0], "config", "set", "repl-backlog-ttl", 1)
+		s[1].Kill()
+		eventually(t, "the backlog is freed", func() bool { return info(t, s[0], "Replication", "repl_backlog_active") == "0" })
+		wantQuarantine(t, "Acquire without a backlog", try(t, b, "k"))
+	})
+}
+
+func TestPromotedServerWithACopyKeepsItsTenureWhenAReplicaConnects(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		s := start(t, f, 2)
+		follow(t, s[0], s[1])
+		eventually(t, "the replica has its copy", func() bool { return info(t, s[1], "Replication", "master_link_status") == "up" })
+		promote(t, s[1])
+		b := openNew(t, urlOf(s[1])+long)
+		follow(t, s[1], s[0])
+		check(t, try(t, b, "k"))
+	})
+}
