@@ -56,6 +56,8 @@ var adviceOnOneServer = map[string]advice{
 		says: `(\S+) is \S+ instead of (\w+)`, remedy: "CONFIG SET $1 $2"},
 	"a quarantine": {wrong: `dmutex run --verbose --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
 		says: "wait for that", right: `dmutex run --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
+	"a quarantine beyond --patience": {prepare: "REPLICAOF NO ONE", wrong: `dmutex run -n --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
+		says: `has restarted .* use (--patience \S+) or more`, right: `dmutex run -n $1 --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
 
 	"doctor on eviction": {prepare: evicting, wrong: "dmutex doctor", says: `CONFIG SET maxmemory.*`, remedy: "$0"},
 	"doctor on fsync":    {prepare: "CONFIG SET appendonly yes appendfsync everysec", wrong: "dmutex doctor", says: `CONFIG SET .*`, remedy: "$0"},
@@ -77,7 +79,7 @@ var adviceOnDeployments = map[string]advice{
 		right: `dmutex run --backend "redis+cluster://$$NODE?$1=true&max_ttl=1s" a -- job`},
 	"a sentinel": {wrong: "dmutex run --backend redis://$SENTINEL b -- job", says: `begin its URL with (\S+://)`,
 		right: "dmutex run --backend $1$$SENTINEL/locks b -- job"},
-	"too few replicas": {wrong: `dmutex run --backend "redis://$PRIMARY?replicas=1&max_ttl=1s" c -- job`, says: `parameter (\w+) .* set it to (\d)`,
+	"too few replicas": {wrong: `dmutex run --patience 0 --backend "redis://$PRIMARY?replicas=1&max_ttl=1s" c -- job`, says: `set (\w+)=(\d)`,
 		right: `dmutex run --backend "redis://$$PRIMARY?$1=$2&max_ttl=1s" c -- job`},
 	"doctor on a failover": {wrong: `dmutex doctor --lock d --backend "redis://$PRIMARY?quarantine=true&max_ttl=1s"`, says: `add (\S+) to the URL`,
 		right: `export DMUTEX_BACKEND="redis://$$PRIMARY?$1&max_ttl=1s"; dmutex run d -- job; dmutex doctor --lock d`},

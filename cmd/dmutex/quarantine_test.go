@@ -20,6 +20,11 @@ func TestQuarantineOfOneServer(t *testing.T) {
 	says(t, examine(t, 0, "--backend", url), s.Addr+" +healthy +grants no lock for 1m43s after a restart", "locks +healthy +a lock was taken")
 	s.Restart()
 	says(t, examine(t, 69, "--backend", url), "locks +BROKEN +no lock can be taken: .*quarantined for another")
+
+	flags := []string{"--backend", url}
+	start(t, run(flags, "-n", "a", "--", "true")...).want(69, "to wait until it is over, use --patience 1m")
+	start(t, run(flags, "-w", "30", "a", "--", "true")...).want(69, "to wait until it is over, use -w 1m")
+	start(t, run(flags, "-n", "--slots", "2", "a", "--", "true")...).want(69, "to wait until it is over, use --patience 1m")
 }
 
 func TestDeclareNewRefusesAMisspeltParameter(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
 // shell is an interactive shell on a terminal of its own, at which a test types.
@@ -302,6 +304,21 @@ func TestTerminalIsToldWhoHasTheLock(t *testing.T) {
 	sh.shows(who)
 	sh.enter(ctrlC)
 	cron.want(75, "")
+}
+
+func TestTerminalIsToldOfAQuarantine(t *testing.T) {
+	long(t)
+	if ranApart(t) {
+		return
+	}
+	f := redistest.Flavours()[0]
+	redistest.NeedsControl(t, f)
+	s := redistest.Start(t, f, 1)[0]
+	sh := startShell(t)
+	sh.enter("dmutex run -w 1h --backend 'redis://" + s.Addr + "?quarantine=true&max_ttl=10m' a -- true\n")
+	sh.shows(`waiting for "a" until a quarantine ends in`)
+	sh.shows("has restarted")
+	sh.enter(ctrlC)
 }
 
 func TestRevokeSaysAtATerminalWhyItWaits(t *testing.T) {

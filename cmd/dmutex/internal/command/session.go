@@ -3,8 +3,10 @@ package command
 import (
 	"context"
 	"log/slog"
+	"os"
 	"time"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -20,6 +22,8 @@ type session struct {
 
 	// minHoldLost ends when the session has reported that a MinHold has ended early. Only request.open sets it.
 	minHoldLost context.Context
+
+	quarantine *quarantineWatch // sees attempts only if stderr is a terminal
 }
 
 func resolve(f backends.Flags) (backends.Config, error) {
@@ -33,12 +37,17 @@ func resolve(f backends.Flags) (backends.Config, error) {
 
 // newSession returns a session that owns b. The error is an *exit.
 func newSession(ctx context.Context, config backends.Config, b backends.Backend, o *mutex.Options) (*session, error) {
-	s, err := mutex.NewSession(b, o)
+	var store backend.Backend = b
+	quarantine := new(quarantineWatch)
+	if isTerminal(os.Stderr) {
+		store = backend.Wrap(b, quarantine.layer())
+	}
+	s, err := mutex.NewSession(store, o)
 	if err != nil {
 		_ = b.Close(ctx)
 		return nil, exitFor(err)
 	}
-	return &session{Session: s, backend: b, config: config}, nil
+	return &session{Session: s, backend: b, config: config, quarantine: quarantine}, nil
 }
 
 func (s *session) close() {

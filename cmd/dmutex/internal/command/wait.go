@@ -239,7 +239,7 @@ func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Si
 		r.saySkipped(s, time.Since(began))
 		return &exit{code: r.conflictCode}
 	}
-	return failed(codeUnreachable, "%s: %w", consequence, refusal)
+	return failed(codeUnreachable, "%s: %w", consequence, r.withQuarantineAdvice(refusal, time.Since(began)))
 }
 
 func (r *request) onlyTries() bool { return r.try || r.wait == 0 }
@@ -285,7 +285,10 @@ func (r *request) lockSlot(ctx context.Context, s *session, f func(grant)) error
 	}
 	giveUp := time.Now().Add(r.patience)
 	hs, err := acquire(ctx, 1)
-	for r.onlyTries() && errors.Is(err, backend.ErrUnavailable) && time.Now().Before(giveUp) && pause(ctx, 250*time.Millisecond) {
+	mayEndInTime := func(err error) bool {
+		return errors.Is(err, backend.ErrUnavailable) && backend.UnavailableFor(err) < time.Until(giveUp)
+	}
+	for r.onlyTries() && mayEndInTime(err) && pause(ctx, 250*time.Millisecond) {
 		hs, err = acquire(ctx, 1) // TryAcquire does not wait for a server
 	}
 	if err != nil {
@@ -347,9 +350,14 @@ func (r *request) watchHolders(ctx context.Context, s *session) error {
 		if err != nil {
 			now, who = "unknown", explain.Error(err)
 		}
+		howLong := r.timeLeft(ctx, err)
+		if left := s.quarantine.left(); left > 0 {
+			now, who = "quarantine", whyQuarantined
+			howLong = fmt.Sprintf("until a quarantine ends in %v", left.Round(time.Second))
+		}
 		if tell && now != told {
 			told = now
-			say(fmt.Sprintf("waiting for %q %s: %s", r.name, r.timeLeft(ctx, err), who))
+			say(fmt.Sprintf("waiting for %q %s: %s", r.name, howLong, who))
 		}
 	}
 	return nil

@@ -1,0 +1,71 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/quorum"
+)
+
+// whyQuarantined says what has happened to servers in quarantine.
+const whyQuarantined = "a server that is new, has restarted or has taken over grants no lock for a while, " +
+	"and that time may begin only with the first attempt to lock"
+
+// quarantineLeft returns the rest of the quarantine that has refused a lock with err, or zero if there is
+// none, or its end would not be enough.
+func quarantineLeft(err error) time.Duration {
+	_, quarantined := errors.AsType[*quorum.UncountedError](err)
+	if !quarantined || !errors.Is(err, backend.ErrUnavailable) {
+		return 0
+	}
+	return backend.UnavailableFor(err)
+}
+
+// withQuarantineAdvice adds to the refusal of a quarantine what has happened, and the flag that would have
+// waited long enough. It returns other errors as they are.
+func (r *request) withQuarantineAdvice(refusal error, waited time.Duration) error {
+	left := quarantineLeft(refusal)
+	if left <= 0 {
+		return refusal
+	}
+	flag := "--patience"
+	if r.wait > 0 {
+		flag = "-w"
+	}
+	const margin = 3 * time.Second // servers count their uptime in whole seconds
+	enough := (waited + left + margin).Truncate(time.Second)
+	return fmt.Errorf("%w; %s; to wait until it is over, use %s %v or more", refusal, whyQuarantined, flag, enough)
+}
+
+// quarantineWatch knows whether the last attempt to lock has met a quarantine, which Inspect does not show.
+type quarantineWatch struct {
+	end atomic.Pointer[time.Time] // nil if it has not
+}
+
+// layer returns the middleware through which w sees the attempts.
+func (w *quarantineWatch) layer() backend.Middleware {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		reply, err := c.Next(ctx)
+		if c.Op != backend.OpAcquire {
+			return reply, err
+		}
+		var end *time.Time
+		if left := quarantineLeft(err); left > 0 {
+			end = new(time.Now().Add(left))
+		}
+		w.end.Store(end)
+		return reply, err
+	}})
+}
+
+// left returns the rest of the quarantine, or zero.
+func (w *quarantineWatch) left() time.Duration {
+	if end := w.end.Load(); end != nil {
+		return max(time.Until(*end), 0)
+	}
+	return 0
+}
