@@ -106,3 +106,17 @@ func TestPromotedServerWithACopyKeepsItsTenureWhenAReplicaConnects(t *testing.T)
 		check(t, try(t, b, "k"))
 	})
 }
+
+// A primary without replicas frees its backlog, and forgets with it the replication ID of its predecessor.
+func TestPromotedShardWithoutABacklogIsQuarantined(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c := redistest.StartCluster(t, f, 1, 1)
+		outlastQuarantine(t, c.Replicas[0])
+		c.FailOver(0)
+		promoted := c.Masters[0]
+		do(t, promoted, "config", "set", "repl-backlog-ttl", 1)
+		c.Replicas[0].Kill()
+		eventually(t, "the backlog is freed", func() bool { return info(t, promoted, "Replication", "repl_backlog_active") == "0" })
+		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+short), "k"))
+	})
+}

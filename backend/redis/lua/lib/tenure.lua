@@ -37,8 +37,10 @@ do
 
     -- A promotion sets the second offset. But if the server had no copy yet, its first replica erases
     -- that. Only the count of elections shows the promotion then, and in a cluster nothing does.
+    -- The end of the backlog erases the offset too. The bytes that the server has replicated remain.
     local mayBePromoted = not has(info, 'second_repl_offset:-1') or elections > 0
       or cluster and has(info, 'repl_backlog_active:1')
+      or cluster and string.find(redis.call('INFO', 'stats'), 'total_net_repl_input_bytes:[1-9]')
     local seconds = not mayBePromoted and string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)') or 0
 
     local words = {'TENURE', tenure, seconds, cluster and 1 or 0}
