@@ -43,7 +43,8 @@ type Options struct {
 
 	// HandOver is the time for which goroutines of this session may pass one lease to each other
 	// before they release it. Each has a token of its own, and most need no call of the backend. So
-	// one session keeps other processes waiting for at most HandOver and one more hold. A lease whose
+	// one session keeps other processes waiting for at most HandOver and one more hold, if the backend
+	// wakes them. A process that polls can miss the moment of a release. A lease whose
 	// holder Session.Inspect names is not passed on, and none is passed to a lock with another TTL.
 	// Default 20 ms. Negative, or with MinHold: every Unlock releases the lease.
 	//
