@@ -87,7 +87,7 @@ func explainDeniedKeys(err error, plainHelps bool) error {
 
 // explainDeniedInScript adds the command and the remedies to the error of a script that may not call
 // one of its commands.
-func (s *server) explainDeniedInScript(err error, script string) error {
+func explainDeniedInScript(err error, script string, plainHelps bool) error {
 	if !isDeniedInScript(err) {
 		return err
 	}
@@ -103,7 +103,7 @@ func (s *server) explainDeniedInScript(err error, script string) error {
 		remedies = append(remedies, "allow "+rights)
 	}
 	plainNeedsIt := slices.ContainsFunc(commands, func(c string) bool { return slices.Contains(plainCommands, c) })
-	if s.plainHelps() && !plainNeedsIt {
+	if plainHelps && !plainNeedsIt {
 		remedies = append(remedies, usePlain)
 	}
 	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, anyOf(remedies), err)

@@ -68,6 +68,9 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 				_, err = tokens.Next(t.Context(), "app/job", 0)
 			}
 			wantAdvice(t, err, "allow ~distmutex:1:*", "not Plain")
+			user(t, []*redistest.Server{s}, "~*", "+evalsha", "+eval", "+get", "+set")
+			_, err = tokens.Next(t.Context(), "app/job", 0)
+			wantAdvice(t, err, "scripts call TIME", "allow +time", "not Plain")
 		})
 		t.Run("quorum", func(t *testing.T) {
 			s.Wipe()

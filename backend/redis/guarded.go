@@ -89,7 +89,7 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []s
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
 		text, _ := guardedTexts("") // it has the same lines for each process
-		return reply{}, s.explainDeniedInScript(err, text)
+		return reply{}, explainDeniedInScript(err, text, s.plainHelps())
 	}
 	return f.parse(values)
 }

@@ -73,7 +73,7 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
 	}
 	if err != nil {
-		return reply{}, s.explainDeniedInScript(err, script.text)
+		return reply{}, explainDeniedInScript(err, script.text, s.plainHelps())
 	}
 	return script.forms.parse(values)
 }

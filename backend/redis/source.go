@@ -72,11 +72,13 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), counterLife.Milliseconds()).Text()
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"), isDeniedInScript(err):
-		token, err := t.drawPlainly(ctx, key, floor)
-		if err == nil {
+		token, plainErr := t.drawPlainly(ctx, key, floor)
+		if plainErr == nil {
 			t.plain.Store(true)
+		} else if isDeniedInScript(err) && client.IsRefusal(plainErr) { // the script lacks less than the transaction
+			return 0, explainDeniedInScript(err, lua("source"), false)
 		}
-		return token, err
+		return token, plainErr
 	case err != nil:
 		return 0, err
 	}
