@@ -72,6 +72,7 @@ func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter ba
 		if err != nil {
 			return got
 		}
+		untilAwaited(t, admin, want.Key) // until the waiter's next poll, a release does not look at the queue
 		mustRelease(t, holder, again)
 	}
 	t.Fatal("the last holder has got the lock again before the waiter")
@@ -91,7 +92,7 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 						want := lease("job", 30*time.Second)
 						want.Reader = reader
 						gaps := 0
-						if protocol == "handoff" && name == "no channels" {
+						if protocol == "handoff" && name != "per lock" { // a waiter that polls may join before it is subscribed
 							gaps = 30 // each has a chance of a third: see the next test
 						}
 						if got := kind.passesTo(t, s, holder, waiter, want, gaps); !arrives(unpolled, got, s.Client()) {
