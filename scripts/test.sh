@@ -56,7 +56,7 @@ without() { go list $1 | grep -vxF "$(go list $2)"; }
 
 # The packages of make test. Those that take seconds come first, the quickest at the front, and show their
 # results while the Redis client is compiled. Of the three that take longer, the slowest starts first.
-framework='./mutex/internal/... ./retry ./backend/memory ./backend ./fencing ./telemetry'
+framework='./mutex/internal/... ./backend ./retry ./backend/memory ./fencing ./telemetry'
 framework+=' ./backend/redis ./mutex ./backend/quorum ./backend/redis/internal/...'
 
 redis='./backend/redis/...'
