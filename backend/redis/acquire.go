@@ -21,7 +21,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	b.warnIfUnfit(ctx)
-	p := b.protocolOf(want) // protocol.go says which one a server has, and what it sends
+	p := b.protocolOf(want) // protocol.go says which protocol a server has, and what it sends
 	value := p.value(want)
 	r, err := b.server.owners.doGrant(ctx, want, value, func() (reply, error) { return p.acquire(ctx, want, value) })
 	return b.acquireResult(ctx, want, value, r, err)
@@ -58,12 +58,11 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 	return s.runAcquire(ctx, want, value, "")
 }
 
-// runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the
-// attempt. The entry is the caller's in the queue, or empty if the caller is not queued.
+// runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the attempt. entry
+// is the caller's entry in the ticket queue, or empty if the caller is not queued.
 //
-// The client proposes the start of the attempt as the token. The script takes it if it is above
-// the key's last token and near the server's clock, so the nodes of a quorum usually grant the
-// same token at once.
+// The client proposes the start of the attempt as the token. The script takes the proposal if it is above the key's
+// last token and near the server's clock, so the nodes of a quorum usually grant the same token at once.
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
 	want = want.Started()
 	if s.mayShare(ctx) {
@@ -85,7 +84,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
 	switch {
 	case s.guard != nil:
-		copied := append(make([]any, 0, 8), args...) // so that args stays on the stack
+		copied := append(make([]any, 0, 8), args...) // copy args, so that it does not escape to the heap
 		r, err = s.acquireGuarded(ctx, want, value, keys, copied, entry)
 	case s.hinted:
 		queue, turn := s.ticketQueueKeys(want.Key)
@@ -108,7 +107,7 @@ func (s *server) isInReach(want backend.Lease, serverTime time.Time) bool {
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }
 
-// withProposal fills in the token of a grant that has the proposed one.
+// withProposal turns the outcome asProposed into an ordinary grant, with the token that the client proposed.
 func (r reply) withProposal(want backend.Lease) reply {
 	if r.outcome == asProposed {
 		r.outcome = succeeded
@@ -117,18 +116,21 @@ func (r reply) withProposal(want backend.Lease) reply {
 	return r
 }
 
-// refuse ends an attempt that the server has refused, and returns its error. A duplicate of the request may
-// still be granted, and callers do not release what was refused. So refuse releases it.
+// refuse ends an attempt that the server has refused, and returns its error. If another copy of the
+// request may still arrive, refuse releases the attempt, since that copy may be granted and callers do
+// not release what was refused.
 //
-// A quorum may win the lease on its other nodes, and the tombstone of that release would keep the lease from
-// this one. So its node only says that the request was sent again, and the quorum releases it when it is time.
+// A node of a quorum does not release the attempt. The quorum may win the lease on its other nodes, and the
+// tombstone of the release would keep the lease from this node. The node only reports that the request was sent
+// again, and the quorum releases it when the attempt fails or the hold ends.
 func (b *Backend) refuse(want backend.Lease, refusal error) error {
 	owners := &b.server.owners
 	if !owners.state(want).strayAcquire {
 		owners.drop(want)
 		return refusal
 	}
-	owners.update(want, func(s *ownerState) { s.ticket = "" }) // without a ticket, its entry in the queue stays
+	// Forget the ticket, so that the release leaves the caller's entry in the queue.
+	owners.update(want, func(s *ownerState) { s.ticket = "" })
 	if b.inQuorum {
 		return errmask.Repeated(refusal)
 	}
@@ -138,7 +140,7 @@ func (b *Backend) refuse(want backend.Lease, refusal error) error {
 	return refusal
 }
 
-// errNoExpiry is for a key that another program wrote, since locks expire.
+// errNoExpiry is the error for a key that never expires. All locks expire, so another program wrote that key.
 var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it, or use another name")
 
 // heldError returns the error for a key that another owner holds. If the key never expires, it also

@@ -24,9 +24,8 @@ func (b *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(b) && b.server.hasScripts && b.server.Routing() != client.OneKey
 }
 
-// AcquireBatch makes one attempt for each lease, in one round trip. Each is a script of its own,
-// unless Options.Unsharded is set. An owner whose earlier request is still in progress takes a
-// round trip of its own.
+// AcquireBatch makes one attempt for each lease, in one round trip. Each attempt is a script of its own, unless
+// Options.Unsharded is set. An owner whose earlier request is still in progress takes a round trip of its own.
 func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
@@ -42,7 +41,8 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		if b.server.owners.state(want).abandoned == nil {
 			ready = append(ready, i)
 		} else {
-			delayed.Go(func() { acquire(ctx, i) }) // the others must not wait for that request
+			// Acquire this lease by itself, so that the other leases don't wait for its owner's abandoned request.
+			delayed.Go(func() { acquire(ctx, i) })
 		}
 	}
 	b.server.Together(ctx, len(ready), func(ctx context.Context, i int) { acquire(ctx, ready[i]) })
@@ -95,8 +95,8 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	values, err := cmd.Result()
 	switch {
-	case isMissing(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the command, and not a key
-		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"): // one address for several slots
+	case isMissing(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the server refuses MGET itself, not a key
+		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"): // the client's one address leads to a cluster
 		s.mgetRefused.Store(new(time.Now()))
 		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	case err != nil:
@@ -113,7 +113,7 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	return stamps, nil
 }
 
-// stampSeed keeps stamps from revealing owners.
+// stampSeed is the random seed of the stamps' hash. It keeps stamps from revealing owners.
 var stampSeed = maphash.MakeSeed()
 
 // stampOf returns the stamp of a lock's value. It ignores the mark, and the node's number that a
@@ -121,7 +121,7 @@ var stampSeed = maphash.MakeSeed()
 func stampOf(value string) backend.Stamp {
 	owner := strings.TrimPrefix(value, unawaited)
 	if strings.HasPrefix(owner, placeholder) {
-		owner, _, _ = strings.Cut(owner, " ") // what follows the token of the readers changes
+		owner, _, _ = strings.Cut(owner, " ") // keep only the readers' token, since the rest changes during a hold
 	}
 	if shared, ok := strings.CutSuffix(strings.TrimRight(owner, "0123456789"), "/"); ok {
 		owner = shared

@@ -13,9 +13,9 @@ const (
 	maxContended = 256
 )
 
-// contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to queue. That
-// saves two requests: a waiter takes its ticket from the clock in the attempt's reply, and a release leaves
-// out the native command, which fails if somebody waits. Exclusion depends on neither.
+// contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to queue. That saves two
+// requests: a waiter takes its ticket from the clock in the attempt's reply, and a release leaves out the native
+// command, which fails if somebody waits. Exclusion does not depend on either shortcut.
 type contendedKeys struct {
 	life time.Duration // contendedFor; tests lengthen it
 

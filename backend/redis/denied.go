@@ -24,7 +24,8 @@ var (
 	calledCommand = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
 )
 
-// The remedies that are not rights. The command dmutex prints them too, and has neither.
+// These are the remedies other than granting a right. They say "in Go" because the command dmutex prints them too,
+// and has neither backend.Prefix nor Options.Plain.
 const (
 	usePrefix = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
 	usePlain  = "do without scripts and side keys (in Go, with Options.Plain)"
@@ -72,10 +73,11 @@ func (s *server) explainDenied(err error) error {
 	return err
 }
 
-// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side key.
-// The server does not say which.
+// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side key. The server
+// does not say which key it denies.
 func explainDeniedKeys(err error, plainHelps bool) error {
-	if !deniedKey.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") { // which names the pattern already
+	// Leave other errors alone, and also an error that names the key pattern already.
+	if !deniedKey.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
 		return err
 	}
 	remedies := []string{"allow ~distmutex:1:* (doc/security.md has a narrower pattern)", usePrefix}

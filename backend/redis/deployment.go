@@ -19,7 +19,7 @@ type Deployment struct {
 	Cluster bool // the servers form a cluster
 	Online  int  // the number of replicas that are online, of all primaries together
 
-	Quarantine time.Duration // its length; zero without Options.Quarantine
+	Quarantine time.Duration // the length of a quarantine; zero without Options.Quarantine
 	Replicas   int           // as in Options
 }
 
@@ -56,13 +56,15 @@ func (b *Backend) DeclareNew(ctx context.Context) error {
 	return nil
 }
 
-// declareNew records the tenure of each primary as one that was first met at time zero.
+// declareNew records the tenure of each primary as first seen at time zero, so that its quarantine is long over.
 func (s *server) declareNew(ctx context.Context) error {
 	if err := s.Begin(); err != nil {
 		return err
 	}
 	defer s.Done()
-	infos, err := s.primaryInfos(ctx, "all") // first, so that a restart from here on is not declared new
+	// Read the tenures before checking that the servers are empty, so that a server that restarts after this point
+	// is not declared new.
+	infos, err := s.primaryInfos(ctx, "all")
 	if err != nil {
 		return err
 	}
@@ -120,7 +122,7 @@ func (s *server) primaryInfos(ctx context.Context, sections ...string) ([]guard.
 	return infos, nil
 }
 
-// awaitPrimaries is EachPrimary, but returns when ctx ends.
+// awaitPrimaries is like EachPrimary, but returns when ctx ends.
 func (s *server) awaitPrimaries(ctx context.Context, f func(context.Context, goredis.Cmdable) error) error {
 	if err := s.Begin(); err != nil {
 		return err

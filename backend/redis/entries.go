@@ -15,12 +15,12 @@ const keptFor = time.Hour
 type entries struct {
 	mu     sync.Mutex
 	m      map[ownerID]entry
-	failed map[string]backend.Lease // by id: those whose Release failed
+	failed map[string]backend.Lease // the leases whose Release failed, by their waiter's ID
 }
 
 // entry is a waiter's entry in the queue of a lock.
 type entry struct {
-	id   string // of its waiter
+	id   string // the waiter's ID
 	text string
 }
 
@@ -59,7 +59,7 @@ func (e *entries) keep(l backend.Lease) {
 	l.Token = 0
 	e.failed[one.id] = l
 	id := one.id
-	all := weak.Make(e) // the timer must not keep a closed Backend in memory
+	all := weak.Make(e) // a weak pointer, so that the timer does not keep a closed Backend in memory
 	time.AfterFunc(keptFor, func() {
 		if e := all.Value(); e != nil {
 			l, _ := e.kept(id)

@@ -60,8 +60,9 @@ func (s *server) isTemporary(err error) bool {
 	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
 }
 
-// mark is the function mark, and also takes lapsed credentials and a slot that moves for an outage. It tells
-// a closed client from a node that go-redis has retired, which is an outage too. It adds the remedies to a denial.
+// mark classifies an error as the function mark does, and adds the remedies if the server denies a key or all
+// scripts. It also reports lapsed credentials, a slot that moves, and a node that go-redis has retired as
+// backend.ErrUnavailable. The error of a closed client is marked with backend.ClientClosed instead.
 func (b *Backend) mark(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {

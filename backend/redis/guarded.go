@@ -18,11 +18,11 @@ func guardedTexts(runID string) (one, many string) {
 
 // guardedCall is a request for the script of a guarded node.
 type guardedCall struct {
-	forms     forms    // of the replies
-	unguarded script   // for a server that can't be guarded
-	keys      []string // of that script
+	forms     forms    // the forms of the replies
+	unguarded script   // the script for a server that can't be guarded
+	keys      []string // the keys of that script
 	args      []any
-	moreKeys  []string // follow the keys on a guarded node
+	moreKeys  []string // the keys that are added on a guarded node
 }
 
 func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, keys []string, args []any, entry string) (reply, error) {
@@ -36,7 +36,7 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 // and after any other loss of data the script does not find its marker. The guard then identifies
 // the server again.
 func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *secret, c guardedCall) (reply, error) {
-	for range 4 { // again after each change of the server, but not for ever
+	for range 4 { // try again after each change of the server, but not for ever
 		p, err := s.process(ctx)
 		switch {
 		case err != nil:
@@ -44,8 +44,8 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 		case p.Unguarded():
 			return s.runScript(ctx, c.unguarded, c.keys, value, c.args...)
 		}
-		// A quarantined server grants only repairs. Otherwise a retry after the quarantine
-		// could win with a token that was issued during it.
+		// On a quarantined server, have the script only compare the marker, unless this is a repair. Otherwise a
+		// retry after the quarantine could win with a token that was issued during it.
 		checkOnly := s.guard.Quarantined(p, time.Now()) != nil && !quorum.IsRepair(ctx)
 		flag := any("0")
 		if checkOnly {
@@ -88,7 +88,7 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []s
 		s.ServerChanged()
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
-		text, _ := guardedTexts("") // it has the same lines for each process
+		text, _ := guardedTexts("") // the script has the same line numbers for each process
 		return reply{}, explainDeniedInScript(err, text, s.plainHelps())
 	}
 	return f.parse(values)

@@ -11,15 +11,16 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring
-// and through a wrapper. It uses a ticketQueue, with tickets from that primary's clock. A message only tells
-// the first waiter to ask, so a message that is lost, stale or miscounted costs order and not exclusion.
+// hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring and through
+// a wrapper. It uses a ticketQueue, with tickets from that primary's clock. A message only tells the first waiter
+// to try for the lock, so a message that is lost, stale or miscounted can change the order of the waiters, but
+// can't break exclusion.
 //
-// A waiter that misses the messages, or lacks the rights for the queue, would never have its turn. It stays
-// outside, and competes with the first waiter as Unordered clients do.
+// A waiter that misses the messages, or lacks the rights for the queue, would never have its turn. It stays outside
+// the queue, and competes with the first waiter as Unordered clients do.
 type hinted struct {
-	poller         // in the queue
-	outside poller // without it
+	poller         // the protocol of waiters in the queue
+	outside poller // the protocol of waiters outside the queue
 	server  *server
 }
 
@@ -31,7 +32,7 @@ type poller interface {
 	poll(ctx context.Context, want backend.Lease) (reply, error)
 }
 
-// unqueued ends the ticket of a caller whose last wait was outside the queue.
+// unqueued is the suffix of the ticket of a caller whose last wait was outside the queue.
 const unqueued = "!"
 
 func newHinted(s *server) *hinted {
@@ -61,29 +62,32 @@ func (h *hinted) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	got, err := h.waitWithTicket(ctx, want)
 	h.server.owners.update(want, func(s *ownerState) { s.ticket = got.Ticket })
 	if err == nil || ctx.Err() == nil && h.server.isTemporary(err) {
-		// The Acquire reports an outage. After an error the caller would draw another ticket, and
-		// this one would stay in the queue.
+		// Return a hint even after a temporary error, and let the next Acquire report the outage. After an error
+		// the caller would get another ticket, and this ticket would stay in the queue.
 		return got, nil
 	}
 	got.Ticket = backend.RankTicket(cameAt(ticket))
 	return got, err
 }
 
-// ticketOf returns the ticket with which a lease may be in the queue, and whether it has waited outside.
+// ticketOf returns the ticket with which a lease may be in the queue, and whether its last wait was
+// outside the queue.
 func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
 	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueued)
 }
 
-// ticketFor returns the caller's ticket, or makes one. Usually a recent attempt has shown the primary's clock.
-// Otherwise reading the clock takes a request of its own: if the script that joins made the ticket, nobody
-// could remove the entry after a lost reply.
+// ticketFor returns the caller's ticket, or makes a ticket from the primary's clock. Usually a recent attempt has
+// shown that clock. Otherwise reading the clock takes a request of its own: if the script that joins made the
+// ticket, nobody could remove the entry after a lost reply.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
 	if ticket, _ := h.ticketOf(want); cameAt(ticket) > 0 {
 		return ticket, nil
 	}
 	now := h.server.contended.now(want.Key)
 	rank := cmp.Or(backend.RankOf(want.Ticket), now)
-	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil // after a first reply, the client knows where to subscribe
+	// Send the request also if the key's primary is unknown, since the client knows where to subscribe only
+	// after a first reply.
+	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil
 	if rank == 0 || !knowsPrimary {
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
 			return h.server.runScript(ctx, clockScript, []string{want.Key}, &secret{})
@@ -142,7 +146,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 }
 
-// pollOnce polls in the queue if the waiter may join it and the server allows it, and else outside.
+// pollOnce polls in the queue if the waiter may join it and the server allows it, and otherwise outside the queue.
 func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, mayJoin bool) (r reply, queued bool, err error) {
 	if mayJoin {
 		r, err = h.poller.poll(ctx, want)
@@ -154,8 +158,9 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, mayJoin bool)
 	return r, false, err
 }
 
-// awaitOutside is awaitTurn for a waiter outside the queue. It returns false if the waiter's
-// subscription has just begun, so that it can join.
+// awaitOutside waits for a message or the next poll, for a waiter outside the queue, and reports whether the
+// waiter should try for the lock. It returns false if the waiter's subscription has just begun, so that the
+// waiter can join the queue.
 func awaitOutside(ctx context.Context, w listener, r reply, couldJoin bool) (bool, error) {
 	_, err := w.Wait(ctx, w.delayOutside(r))
 	return couldJoin || !w.mayJoin(), err

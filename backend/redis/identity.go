@@ -19,7 +19,7 @@ import (
 // It returns an error if the server is unfit for a quorum: if it is a replica, or evicts keys at a
 // memory limit (any maxmemory-policy but noeviction).
 func (b *Backend) Identity(ctx context.Context) (string, error) {
-	b.checked.Store(true) // the caller gets the result
+	b.checked.Store(true) // warnIfUnfit need not check, since the caller gets the result
 	err := b.server.Begin()
 	if err == nil {
 		defer b.server.Done()
@@ -48,8 +48,8 @@ func (b *Backend) identity(ctx context.Context) (string, error) {
 	return b.guard.Name(p), nil
 }
 
-// info returns the server's reply to INFO, and an error if the server is unfit. It is empty
-// for clients of several servers.
+// info returns the server's reply to INFO, and an error if the server is unfit. The reply is empty for clients
+// of several servers.
 func (b *Backend) info(ctx context.Context) (guard.Info, error) {
 	if b.server.Sharded() {
 		return "", nil

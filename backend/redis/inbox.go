@@ -55,7 +55,8 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	if !perLock && reached != nil && time.Since(*reached) < reachedFor {
 		return true
 	}
-	// The kind in use goes first and stays if it works, since a change leaves old entries in the queues.
+	// Test the kind of inbox that is in use first, and keep it if it works, since a change leaves old
+	// entries in the queues.
 	channels := []any{s.subscribers.all.Inbox, s.lockInbox(key)}
 	if perLock {
 		slices.Reverse(channels)
@@ -113,7 +114,7 @@ func (l listener) mayJoin() bool { return l.mute || l.Live() }
 // delayOutside returns the pause of a waiter that is in no queue, after the reply r.
 func (l listener) delayOutside(r reply) time.Duration {
 	if l.mute || !l.Live() {
-		r.position = -1 // without notifications, it polls often
+		r.position = -1 // poll often, since no notifications arrive
 	}
 	return r.pollDelay()
 }

@@ -34,8 +34,8 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, nil
 }
 
-// Describe stores a description of a lease's holder in a key beside the lock. Of several readers, it
-// keeps that of the last. With Options.Plain it returns errors.ErrUnsupported.
+// Describe stores a description of a lease's holder in a key beside the lock. If several readers hold the key, it
+// keeps the description that was stored last. With Options.Plain it returns errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := b.validate(held); err != nil {
 		return err
@@ -113,7 +113,8 @@ func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string
 		Left: max(r.left, 0), Endless: r.left < 0, Waiting: int(r.position), Readers: int(r.readers),
 	}
 	var by backend.Holder
-	if r.text != "" && json.Unmarshal([]byte(r.text), &by) == nil { // a later release may store another format
+	// Ignore a description that can't be parsed, since a later release may store another format.
+	if r.text != "" && json.Unmarshal([]byte(r.text), &by) == nil {
 		seen.Holder = &by
 	}
 	return seen, nil

@@ -8,11 +8,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// sideKey returns the name of a key beside a lock. It has a version, so that different releases
-// of this package can run at the same time, and a NUL, which no lock's key has. It has the
-// hash tag of the lock's key, or the whole key as its tag, so that a cluster stores both in
-// one slot. A key with '}' but without a tag can't be a tag; a number of the same slot is
-// used in its place.
+// sideKey returns the name of a key that stores something about a lock, such as its token counter. The name has a
+// version, so that different releases of this package can run at the same time, and a NUL, which no lock's key has.
+// The name also has the hash tag of the lock's key, or the whole key as its tag, so that a cluster stores both in
+// one slot. A key with '}' but without a tag can't be a tag; a number of the same slot is used in its place.
 func sideKey(kind, key string) string {
 	tag := key
 	rest := ""

@@ -3,8 +3,8 @@ package redis
 // This file sends the scripts for many locks (lua/*_many.lua), and reads their replies. They
 // serve AcquireBatch, and the acquires, renewals and releases of goroutines that share a pipeline.
 //
-// They need Options.Unsharded. A sharding proxy sends a script to the server of its first key, so
-// the other locks would be stored where nobody else looks, and no request can rule such a proxy out.
+// These scripts need Options.Unsharded. A sharding proxy sends a script to the server of its first key, so the
+// other locks would be stored where nobody else looks, and no request can rule such a proxy out.
 
 import (
 	"context"
@@ -22,9 +22,9 @@ import (
 type batch struct {
 	server  *server
 	script  *script        // acquireManyScript, renewManyScript or releaseManyScript
-	ttl     time.Duration  // of an acquire or a renewal
-	process *guard.Process // of an acquire on a guarded node
-	slot    int            // in a cluster
+	ttl     time.Duration  // the term of an acquire or a renewal
+	process *guard.Process // the expected server process, for an acquire on a guarded node
+	slot    int            // the slot of the locks, in a cluster
 	byText  bool           // the server does not know the script's hash
 }
 
@@ -67,7 +67,7 @@ type part struct {
 	client.Part
 	value *secret
 
-	// The result. If neither is set, the lock is left to the script for one lock.
+	// reply and err are the result. If neither is set, the script for one lock has to decide.
 	reply reply
 	err   error
 }
@@ -85,7 +85,8 @@ func (p *part) decided() bool { return p.err != nil || p.reply.outcome != 0 }
 // mayShare reports whether a call should share a script with those of other goroutines.
 func (s *server) mayShare(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
 
-// share sends a part with those of other goroutines, if mayShare allows it.
+// share sends a part together with the parts of other goroutines, and sets its result. Call it only if
+// mayShare allows it.
 func (s *server) share(ctx context.Context, p *part) {
 	for again := true; again; {
 		again = p.read(s.Share(ctx, &p.Part))
@@ -107,7 +108,7 @@ func (p *part) read(err error) (again bool) {
 	switch {
 	case err == nil:
 		p.reply, p.err = b.script.forms.parseAnswer(answers, p.Index, p.Size)
-	case p.value.unsent(err) && !client.IsTemporary(err): // a hook has refused it
+	case p.value.unsent(err) && !client.IsTemporary(err): // a hook of the client has refused the script
 	case !client.IsReply(err):
 		p.err = err
 	case isNoScript(err) && b.process == nil && !b.byText:

@@ -33,8 +33,8 @@ func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cm
 		return s.Do(ctx, cmds...)
 	}
 	defer node.Detecting.Store(false)
-	// The owner does not exist, so the trials change nothing. A real owner would appear in the
-	// error of a server that lacks the command.
+	// Try both commands with an owner that does not exist, so that the trials change nothing. A real owner would
+	// appear in the error of a server that lacks the command.
 	nobody := crand.Text()
 	found := client.NativeDelete{ClosedConns: node.ClosedConns()}
 	trials := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
@@ -71,8 +71,8 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 	if known == nil {
 		return false, nil
 	}
-	// After a connection was closed, the next script detects it again. It is safe to try the old
-	// command meanwhile: a server that lacks it changes nothing.
+	// If a connection was closed since the detection, another server may answer, so have the next script detect the
+	// command again. It is safe to try the old command meanwhile: a server that lacks it changes nothing.
 	if known.ClosedConns != node.ClosedConns() {
 		node.Native.CompareAndSwap(known, nil)
 	}

@@ -43,7 +43,8 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 		return nil, &backend.InvalidError{Field: "Quarantine", Reason: "is not for a quorum, which has a quarantine of its own"}
 	}
 	queues := !opts.Unordered
-	opts.Unordered = true // each server's hand-off queue would have its own order
+	// Turn off the hand-off queues, since each server's queue would have its own order.
+	opts.Unordered = true
 	nodes, err := nodesOf(clients, &opts)
 	if err != nil {
 		return nil, err
@@ -95,14 +96,14 @@ func nodesOf(clients []goredis.UniversalClient, o *Options) ([]*Backend, error) 
 	return nodes, nil
 }
 
-// guardAll quarantines servers that may have lost locks. With queues, each single server
-// keeps a queue of the waiters.
+// guardAll gives each node a guard, which quarantines its server if that may have lost locks. If queues is set,
+// each single server also keeps a ticket queue.
 func guardAll(nodes []*Backend, durable, queues bool) {
 	var servers []guard.Config
 	for _, b := range nodes {
 		servers = append(servers, guard.Config{
 			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedTexts,
-			Optional: b.server.Wrapped, // programs rely on such clients to work without the guard's rights
+			Optional: b.server.Wrapped, // programs rely on wrapped clients to work without the guard's rights
 		})
 	}
 	for i, g := range guard.New(servers) {
@@ -110,10 +111,13 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		base := scripted{server: b.server, guard: g}
 		b.guard = g
 		b.protocol = base
-		if queues && b.server.Single() { // not if it is wrapped: turns would starve the wrapped clients of earlier releases
+		// A wrapped client gets no queue, since reserved turns would starve the wrapped clients
+		// of earlier releases.
+		if queues && b.server.Single() {
 			b.protocol = ticketQueue{base}
 		}
-		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox // so that a ticket has the same text in all queues
+		// Use the same inbox on all nodes, so that a waiter's entry has the same text in all queues.
+		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox
 	}
 }
 
@@ -181,7 +185,7 @@ func (q *Quorum) Batches(self backend.Backend) bool {
 	return self == backend.Backend(q) && q.Backend.Batches(q.Backend)
 }
 
-// AcquireBatch is an Acquire of each lease, with one request to each server.
+// AcquireBatch acquires each lease as Acquire does, with one request to each server.
 func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results, err := q.Backend.AcquireBatch(ctx, wants)
 	for i := range results {
@@ -196,8 +200,9 @@ type QuarantineError struct {
 	Err error // what the nodes have answered
 }
 
-// quarantineAdvice does not offer DeclareNew for the servers at hand. The attempt that was refused has recorded
-// their quarantine, and DeclareNew must not end a recorded one: the servers may have restarted empty.
+// quarantineAdvice tells the user what to do about the quarantine of servers that may be new. It does not suggest
+// DeclareNew for these servers. The refused attempt has recorded their quarantine, and DeclareNew must not end a
+// recorded quarantine: the servers may have restarted empty.
 const quarantineAdvice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
 
 func (e *QuarantineError) Error() string { return e.Err.Error() + " (" + quarantineAdvice + ")" }

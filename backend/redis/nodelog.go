@@ -9,12 +9,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// nodeLog logs when a server of a quorum is set aside and when it is in use again. A server
-// that changes often, as under load, gets one warning a minute, and is in use again only after a
-// minute without a change: an operator who reads that restarts the next server.
+// nodeLog logs when a server of a quorum is set aside and when it is in use again. A server that changes often, as
+// under load, gets one warning a minute. It is logged as in use again only after a minute without a change, since
+// an operator who reads that line may restart the next server.
 type nodeLog struct {
 	log  *slog.Logger
-	next func(backend.NodeState) // gets each change; nil: nobody does
+	next func(backend.NodeState) // is called for each change; may be nil
 
 	mu     sync.Mutex
 	nodes  map[string]*nodeLines
@@ -24,22 +24,24 @@ type nodeLog struct {
 // nodeLines counts the lines and changes of one server.
 type nodeLines struct {
 	minute  *time.Timer // ends the minute after the last line
-	lines   int         // since the last minute without one
-	changes int         // since the last line
+	lines   int         // lines logged since the last minute without a line
+	changes int         // changes since the last line
 	last    backend.NodeState
-	inUse   bool // the last line says so
+	inUse   bool // the last line says that the server is in use
 }
 
-// linesAtOnce allows the lines of a restart: set aside, quarantined, and in use again.
+// linesAtOnce is how many lines a server gets before the limit of one a minute applies. It allows the lines of a
+// restart: set aside, quarantined, and in use again.
 const linesAtOnce = 3
 
 func newNodeLog(log *slog.Logger, next func(backend.NodeState)) *nodeLog {
 	return &nodeLog{log: log, next: next, nodes: make(map[string]*nodeLines)}
 }
 
-// note is for quorum.Options.OnNode.
+// note logs a change of a node, and passes it to next. It serves as quorum.Options.OnNode.
 func (l *nodeLog) note(s backend.NodeState) {
-	if s.Aside || s.Err == nil { // else its quarantine is reported next
+	// Skip a state that has an error but is not set aside. It only precedes the report of a quarantine.
+	if s.Aside || s.Err == nil {
 		l.record(s)
 	}
 	if l.next != nil {
@@ -62,8 +64,8 @@ func (l *nodeLog) record(s backend.NodeState) {
 	}
 }
 
-// write logs the last state of a server. Unless that is settled, a server that is in use gets a
-// warning too. The caller holds l.mu.
+// write logs the last state of a server. If settled is false, the server keeps changing, and gets a warning even if
+// it is in use. The caller holds l.mu.
 func (l *nodeLog) write(n *nodeLines, settled bool) {
 	text := "distmutex: a lock server is in use again"
 	level := slog.LevelInfo

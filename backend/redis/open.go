@@ -94,7 +94,7 @@ func OpenQuorum(ctx context.Context, o *Options, urls ...string) (*Quorum, error
 	return q, nil
 }
 
-// tlsSource returns nil if the program has no TLS settings.
+// tlsSource returns the source of the program's TLS settings, or nil if the program has none.
 func (o *Options) tlsSource() client.TLSSource {
 	switch {
 	case o == nil || o.TLS == nil && o.GetTLS == nil:
@@ -127,9 +127,9 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 	return b, err
 }
 
-// own makes b the owner of its client, which was made of url. A single server gets a
-// connection for uncontended calls; not in plain mode, which has no tombstones against
-// requests that arrive late.
+// own makes b the owner of its client, which was made of url. For a single server it adds a dedicated connection
+// for uncontended calls. Plain mode gets none, since a request on that connection may arrive late, and plain mode
+// has no tombstones to refuse it.
 func (b *Backend) own(url string, o *Options) {
 	b.server.Own()
 	if b.server.hasScripts {
@@ -169,19 +169,19 @@ func (b *Backend) checkServer(ctx context.Context) error {
 	case err == nil && mode == "cluster":
 		text, err := b.server.Redis.ClusterInfo(ctx).Result()
 		if err == nil && guard.Info(text).Field("cluster_size") != "1" {
-			b.warn(ctx, client.ErrClusterNode) // not an error: all of a program's locks may be on this server
+			b.warn(ctx, client.ErrClusterNode) // only warn, since all of a program's locks may be on this server
 		}
 	}
 	return err
 }
 
-// checkAtOpen returns an error if the server can't be used. One that can't be reached is
-// only logged.
+// checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only logs a warning.
 func (b *Backend) checkAtOpen(ctx context.Context) error {
 	b.checked.Store(true)
 	warmed := b.server.WarmPool(ctx)
 	defer func() { _ = client.WaitFor(ctx, warmed) }()
-	err := b.checkServers(ctx) // not by the guard, which writes a marker: DeclareNew comes first
+	// Check without the guard. The guard would write a marker, and a later DeclareNew would then fail.
+	err := b.checkServers(ctx)
 	if err == nil {
 		return nil
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// owners keeps the calls of each owner in order if one was abandoned, or if one of its
-// requests may still arrive. Most owners have no entry.
+// owners keeps the calls of each owner in order if a call was abandoned, or if one of the owner's requests may
+// still arrive. Most owners have no entry.
 type owners struct {
 	client *client.Client
 	maxTTL time.Duration
@@ -26,14 +26,14 @@ func idOf(l backend.Lease) ownerID { return ownerID{l.Key, l.Owner} }
 // ownerState says which requests of an owner may still reach the server.
 type ownerState struct {
 	abandoned    <-chan struct{} // closed when the last abandoned request has ended
-	strayAcquire bool            // an acquire
-	strayRelease bool            // a release without a reply
-	ticket       string          // of its last hinted Wait, for a caller that got an error or doesn't pass tickets on
+	strayAcquire bool            // an acquire may still arrive
+	strayRelease bool            // a release got no reply, and may still arrive
+	ticket       string          // from the last hinted.wait, in case the caller got an error or drops tickets
 	expiry       *time.Timer
 }
 
-// lateWindow is the time in which a lease may still appear on the server: by a request that was delayed,
-// and for the term that it would start.
+// lateWindow returns for how long a lease may still appear on the server: the time for which a request may be
+// delayed, plus the term that the request would start.
 func (o *owners) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do runs an owner's call after its abandoned requests have ended. It sends nothing if ctx has
@@ -48,7 +48,8 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 	defer o.client.Done()
 	state := o.state(l)
 	if state.strayAcquire {
-		o.update(l, func(*ownerState) {}) // the Release needs it, however long the hold lasts
+		// Keep the state from expiring. The Release needs strayAcquire, however long the hold lasts.
+		o.update(l, func(*ownerState) {})
 	}
 	if err := client.WaitFor(ctx, state.abandoned); err != nil {
 		return reply{}, err
@@ -61,15 +62,15 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 	return r, err
 }
 
-// noteAbandoned makes an owner's next call wait if the one that returned err left a request in progress.
+// noteAbandoned makes an owner's next call wait if the call that returned err left a request in progress.
 func (o *owners) noteAbandoned(l backend.Lease, err error) {
 	if ended := client.Abandoned(err); ended != nil {
 		o.update(l, func(s *ownerState) { s.abandoned = ended })
 	}
 }
 
-// doGrant is do for a call that may grant the lock to owner. It notes if its request may
-// still arrive.
+// doGrant is like do, for a call that may grant the lock to owner. It also notes whether the call's
+// request may still arrive.
 func (o *owners) doGrant(ctx context.Context, want backend.Lease, owner *secret, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
@@ -95,8 +96,7 @@ func (o *owners) state(l backend.Lease) ownerState {
 	return ownerState{}
 }
 
-// update changes the state of an owner. It is kept until drop, or until no
-// request can arrive any more.
+// update changes the state of an owner. The state is kept until drop, or until no request can arrive any more.
 func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

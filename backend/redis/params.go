@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// misjoinedParam finds a parameter of setParam after anything but &, such as &amp; or a second question
-// mark. go-redis would take it for a part of another value, and the locks would be unguarded.
+// misjoinedParam matches one of setParam's parameters that follows a wrong separator, such as &amp; or a second
+// question mark. go-redis would take the parameter for a part of another value, and the locks would be unguarded.
 var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|replicas|max[_-]?ttl)=`)
 
 // withParams returns a copy of o with the options that urls set, and urls without those parameters.
@@ -29,7 +29,8 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
 			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))
 		}
-		if _, err := url.ParseQuery(query); err != nil { // go-redis would drop the parameter in silence
+		// Refuse a malformed query, since go-redis would silently drop the parameter.
+		if _, err := url.ParseQuery(query); err != nil {
 			reason := "has a parameter that can't be read: separate parameters by &, and write a ; as %3B and a % as %25"
 			return nil, nil, invalidURL(i, reason)
 		}
@@ -62,7 +63,7 @@ func invalidURL(i int, reason string) error {
 	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: reason}
 }
 
-// setParam sets the option of a parameter, and reports whether there is one. Its error does not repeat
+// setParam sets the option of a parameter, and reports whether name is such a parameter. Its error does not repeat
 // the value, which may be a piece of a password.
 func (o *Options) setParam(name, value string) (known bool, err error) {
 	switch name {
@@ -88,7 +89,8 @@ func (o *Options) setParam(name, value string) (known bool, err error) {
 	return false, nil
 }
 
-// setOnce refuses to change an option that is set, since either value may be the one that keeps locks safe.
+// setOnce sets an option. It refuses to change an option that is set already, since either value may be the one
+// that keeps locks safe.
 func setOnce[T comparable](option *T, value T) error {
 	var unset T
 	if *option != unset && *option != value {

@@ -18,11 +18,11 @@ import (
 // plain is the protocol of Options.Plain.
 type plain struct{ *server }
 
-// value has no mark, since only scripts can remove it.
+// value returns the owner without the mark, since only scripts can remove a mark.
 func (p plain) value(l backend.Lease) *secret { return &secret{owner: l.Owner} }
 
-// acquire takes one round trip; two if the key is this owner's already, as after a lost
-// reply.
+// acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key is this owner's
+// already, as after a lost reply.
 func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
 	if want.Token > 0 {
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
@@ -48,8 +48,8 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	case holder != want.Owner:
 		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, placeholder)}, nil
 	}
-	// The rest of the term may be too short, or over by now. A renewal finds out, and must
-	// not shorten the term.
+	// The key is this owner's already, so renew it: the rest of its term may be too short, or over by now. Ask for
+	// at least that rest, so that the renewal does not shorten the term.
 	want.TTL = max(want.TTL, min(left, p.maxTTL))
 	return p.renew(ctx, want)
 }
@@ -62,14 +62,15 @@ func wasSet(set *goredis.Cmd) error {
 	return set.Err()
 }
 
-// renew uses a transaction, which the server refuses if it arrives after a later renewal. A late
-// SET … IFEQ would shorten the term of that renewal.
+// renew sets the term in a transaction, which the server refuses if it arrives after a later renewal. A late SET …
+// IFEQ would shorten the term of that renewal.
 func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return p.ifOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
 }
 
-// release leaves no tombstone, and wakes all waiters. It can't tell whether there are any, so on a
-// cluster, where each message goes to all nodes, it leaves them to their polls.
+// release deletes the lock and wakes all waiters. It leaves no tombstone. It can't tell whether there are
+// waiters, so on a cluster, where each message goes to all nodes, it sends no message, and the waiters find
+// out when they poll.
 func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _ time.Duration) (reply, error) {
 	var wake []goredis.Cmder // only a hint, which the user may not be allowed to send
 	if !p.InCluster() {
@@ -94,12 +95,14 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		holder, left, err := query.result()
 		if err != nil || holder != "" && holder != want.Owner {
-			// Without a counter, nothing says whether the holder will announce its release.
+			// Assume that the holder uses another library. Without a token counter, nothing shows whether the
+			// holder will announce its release.
 			return reply{outcome: lockTaken, left: left, foreign: true}, err
 		}
 		return reply{outcome: succeeded}, nil
 	})
-	hint.Shared = err == nil // it leaves the mark, so new readers pass it
+	// Tell the caller that new readers can pass it, since a plain waiter can't remove the lock's mark.
+	hint.Shared = err == nil
 	return hint, err
 }
 
@@ -138,7 +141,9 @@ func (p plain) ifOwned(ctx context.Context, held backend.Lease, command ...any) 
 		transaction := func(tx *goredis.Tx) (err error) {
 			r, err = inTransaction(ctx, tx, held, command)
 			lost := err == nil && r.outcome != succeeded
-			if lost || client.IsReadOnly(err) { // go-redis keeps the connection of a refused transaction
+			// Send a write that a replica refuses. That shows whether a loss was read on a replica, and makes
+			// go-redis close the connection, which it keeps after a refused transaction.
+			if lost || client.IsReadOnly(err) {
 				write := emptyWrite(ctx, held.Key)
 				_ = tx.Process(ctx, write)
 				return cmp.Or(err, replicaError(write))
@@ -169,14 +174,15 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 	}
 	var did *goredis.Cmd
 	_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
-		did = p.Do(ctx, slices.Clone(command)...) // a hook may change it in place, and the caller repeats it
+		// Send a copy, since a hook may change the arguments in place, and the caller may repeat the command.
+		did = p.Do(ctx, slices.Clone(command)...)
 		return nil
 	})
 	if err == nil && did.Val() == int64(1) {
 		return reply{outcome: succeeded}, nil
 	}
 	if goredis.HasErrorPrefix(err, "EXECABORT") && did.Err() != nil {
-		err = did.Err() // which says why
+		err = did.Err() // the command's own error says why
 	}
 	return reply{outcome: lockFree}, err
 }

@@ -1,8 +1,9 @@
 package redis
 
-// After a failover the former primary is a replica that may lag. It keeps its connections, while its
-// address leads to the new primary. So no answer counts unless its request has written, if need be
-// without changing anything: a replica refuses that. lua/lib/primary.lua does it for scripts.
+// This file makes sure that an answer comes from a primary. After a failover the former primary is a replica that
+// may lag. It keeps its connections, while its address leads to the new primary. So an answer counts only if its
+// request included a write, which a replica refuses. If necessary, the client adds a write that changes nothing.
+// lua/lib/primary.lua does that for scripts.
 
 import (
 	"context"
@@ -12,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// onPrimary repeats a request while a replica refuses it. go-redis closes the connection each time,
-// so the last attempt has a new one.
+// onPrimary repeats a request while a replica refuses it. go-redis closes the connection each time, so the last
+// attempt has a new connection.
 func (s *server) onPrimary(request func() error) error {
 	err := request()
 	if !client.IsReadOnly(err) {
@@ -25,20 +26,22 @@ func (s *server) onPrimary(request func() error) error {
 	return err
 }
 
-// emptyWrite returns a write that changes nothing, and that the user of a key may send. Nothing has
-// the name that it touches.
+// emptyWrite returns a write that changes nothing, and that the user of a key may send. It sets the expiry of a
+// name that never exists.
 func emptyWrite(ctx context.Context, key string) goredis.Cmder {
 	return goredis.NewIntCmd(ctx, "pexpire", key+"\x00none", 1)
 }
 
-// read is Do for commands that only read key. Among several primaries, the write would go to another
-// one. A cluster needs none, since its replicas redirect.
+// read sends commands that only read key, after an emptyWrite that a replica would refuse. A client of several
+// primaries sends no write, since the write would go to another primary. A cluster needs none, since its
+// replicas redirect.
 func (s *server) read(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	if s.Sharded() {
 		return s.Do(ctx, cmds...)
 	}
 	return s.onPrimary(func() error {
-		write := emptyWrite(ctx, key) // first, or go-redis would keep the connection
+		// Send the write first, or go-redis would keep the connection to a replica.
+		write := emptyWrite(ctx, key)
 		if err := s.Do(ctx, append([]goredis.Cmder{write}, cmds...)...); err != nil {
 			return err
 		}
@@ -46,7 +49,8 @@ func (s *server) read(ctx context.Context, key string, cmds ...goredis.Cmder) er
 	})
 }
 
-// replicaError returns the error of an emptyWrite if it is a replica's. A user may lack the right to write.
+// replicaError returns the error of an emptyWrite if a replica has refused it. It ignores other errors, since a
+// user may lack the right to write.
 func replicaError(write goredis.Cmder) error {
 	if err := write.Err(); client.IsReadOnly(err) {
 		return err

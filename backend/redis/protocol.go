@@ -17,9 +17,9 @@ import (
 //	scripted     all others: a release wakes all waiters, and the fastest gets the lock
 //	plain        Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
 //
-// Beside each of the first four, the protocol readers serves the leases with Reader (readers.go).
+// With each of the first four protocols, a further protocol, readers, serves the leases with Reader (readers.go).
 //
-// They send these scripts of the folder lua, each in one request:
+// The protocols send these scripts of the folder lua, each in one request:
 //
 //	             acquire  renew         wait     release
 //	handoff      acquire  renew         join     pass
@@ -49,12 +49,12 @@ type protocol interface {
 	// renew restarts the term.
 	renew(ctx context.Context, held backend.Lease) (reply, error)
 
-	// release gives up a lease, or an attempt that may still be granted. A late acquire of the same
-	// owner is refused for the duration tombstone.
+	// release gives up a lease, or an attempt that may still be granted. A late acquire of the same owner is
+	// refused for the duration tombstone; zero leaves no tombstone.
 	release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error)
 
-	// wait returns a hint or a grant. With an error, it returns the key if another owner was seen
-	// holding it.
+	// wait returns a hint or a grant. With an error, the returned lease has a Key if another owner
+	// was seen holding it.
 	wait(ctx context.Context, want backend.Lease) (backend.Lease, error)
 
 	// inspect reports who holds a lock.
@@ -67,11 +67,12 @@ type protocol interface {
 type scripted struct {
 	*server
 	guard  *guard.Guard // nil if the server is never quarantined
-	hinted bool         // it serves the queue of the protocol hinted
+	hinted bool         // it is a part of the protocol hinted, and uses that protocol's queue
 }
 
-// ticketQueueKeys returns the keys of a lock's queue and turn. The protocol hinted has its own, since
-// the readers of earlier versions, which don't queue there, would yield to a quorum's for ever.
+// ticketQueueKeys returns the keys of a lock's queue and turn. The protocol hinted uses other keys than a
+// quorum does. Readers of earlier versions don't queue where hinted is used, and would yield for ever to
+// waiters under a quorum's keys.
 func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	if s.hinted {
 		return waitersKey(key), nextKey(key)

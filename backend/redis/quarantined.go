@@ -31,8 +31,9 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 	return b.mark(client.Cause(ctx, err))
 }
 
-// quarantined asks the script of the known process only to compare the marker, which costs the server
-// little. It takes a full look if that leaves a doubt.
+// quarantined returns an error if the server is quarantined. It first has the script of the known process
+// compare the marker, which costs the server little. Unless that shows that the server counts, it makes the
+// full check of Guard.Peek.
 func (s scripted) quarantined(ctx context.Context) error {
 	if p := s.guard.Known(); p != nil {
 		if p.Unguarded() {

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// quarantineLog reports the quarantines of Options.Quarantine as a quorum reports those of a node. A
-// cluster is one node, which is set aside until the last quarantine of its primaries is over.
+// quarantineLog reports the quarantines of Options.Quarantine in the same way as a quorum reports a quarantined
+// node. A cluster is one node, which is set aside until the last quarantine of its primaries is over.
 type quarantineLog struct {
 	server  string
 	changes *nodeLog
@@ -18,7 +18,7 @@ type quarantineLog struct {
 
 	mu    sync.Mutex
 	last  string    // the tenure whose quarantine ends last
-	until time.Time // when it does
+	until time.Time // when that quarantine ends
 }
 
 // noteAside notes that a tenure is quarantined.

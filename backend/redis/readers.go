@@ -13,19 +13,19 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// The values that a lock has for the sake of readers begin with these: see lua/lib/readers.lua and
-// lua/lib/admission.lua.
+// A lock's value begins with placeholder while readers hold the lock (lua/lib/readers.lua). It begins with
+// invitation after a release has passed the lock to a waiting reader (lua/lib/admission.lua).
 const (
 	placeholder = "\x00readers\x00"
 	invitation  = "\x00reader\x00"
 )
 
-// readers is the protocol of leases with Reader, on any server that runs scripts. Readers have
-// scripts of their own, and wait where the writers of their Backend do.
+// readers is the protocol of leases with Reader, on any server that runs scripts. Readers have scripts of their
+// own, and wait in the same queue as the writers of their Backend.
 type readers struct {
 	scripted
 	handoff *handoff     // nil unless the writers wait in a hand-off queue
-	tickets *ticketQueue // nil unless they wait in a ticket queue
+	tickets *ticketQueue // nil unless the writers wait in a ticket queue
 }
 
 // protocolOf returns the protocol that serves a lease.
@@ -55,8 +55,8 @@ func (b *Backend) readers() readers {
 	return p
 }
 
-// readerID stands for a reader's owner on the server. It is a hash, since a description outlives
-// the lease that it names, and SHA-1, since scripts have no other.
+// readerID returns the hash that stands for a reader's owner on the server. The owner is hashed because a
+// description outlives the lease that it names. The hash is SHA-1 because scripts have no other hash function.
 func readerID(owner string) string {
 	sum := sha1.Sum([]byte(owner))
 	return hex.EncodeToString(sum[:])
@@ -70,14 +70,15 @@ func (p readers) admissionKeys(key string) []string {
 	return append(handoffKeys(key), readersKey(key), gapKey(key), queue, turn)
 }
 
-// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, and then those of one script.
+// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, followed by more, the arguments of the
+// particular script.
 func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any) []any {
 	var ticketEntry, unordered string
 	if p.tickets != nil {
 		ticketEntry = p.tickets.entry(l)
 	}
 	switch {
-	case p.handoff != nil, p.tickets != nil && !p.hinted: // no writer is expected outside
+	case p.handoff != nil, p.tickets != nil && !p.hinted: // all writers are expected to wait in the queue
 	case p.gaps:
 		unordered = "gaps"
 	default:
@@ -95,7 +96,9 @@ func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, 
 	inQuorum := p.guard != nil || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
 	if verb == "acquire" && inQuorum && holdsElsewhere {
-		verb = "repair" // only a quorum may pass the waiters with a floor
+		// The reader has a majority on other nodes, so let it pass the waiters. Outside a quorum, a floor
+		// gives no such right.
+		verb = "repair"
 	}
 	ids := make([]string, len(twins))
 	for i, twin := range twins {
@@ -141,7 +144,7 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 		return p.handoff.waitInQueue(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
 			r, err := p.ask(ctx, "acquire", want, entry, joinedAt)
 			if entry == "" {
-				r.position = -1 // it is not in the queue, and polls often
+				r.position = -1 // poll often, since the reader is not in the queue
 			}
 			return r, err
 		})
@@ -150,7 +153,7 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	look := func() (reply, error) {
 		r, err := p.ask(ctx, "wait", want, "", came)
 		if r.outcome == ownerReleased {
-			r.outcome = succeeded // its Acquire is refused at once
+			r.outcome = succeeded // end the wait; the Acquire that follows is refused at once
 		}
 		came = max(came, r.joinedAt)
 		return r, err
@@ -160,7 +163,9 @@ func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	}
 	hint, err := p.waitForHint(ctx, want, look)
 	if err == nil && came > 0 && want.Ticket == "" && p.tickets == nil {
-		hint.Ticket = strconv.FormatInt(came, 10) // so that it enters with the first readers after a writer
+		// Return the time of arrival as the ticket, so that the caller enters with the first
+		// readers after a writer.
+		hint.Ticket = strconv.FormatInt(came, 10)
 	}
 	return hint, err
 }
@@ -174,7 +179,9 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return r, err
 }
 
-// renewApart renews one key at a time. That can't prove a loss, so it returns the cluster's refusal then.
+// renewApart renews a reader with one script for each key, while a cluster moves the lock's slot. Separate
+// scripts can't prove that the lease is lost, so if a script does not find the reader, renewApart returns the
+// cluster's refusal.
 func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
 	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {
@@ -202,8 +209,8 @@ func (p readers) release(ctx context.Context, held backend.Lease, value *secret,
 	return r, err
 }
 
-// reopen tells the readers of a key that a writer has stopped waiting. If that fails, they notice
-// after some seconds that its polls have ended.
+// reopen tells the readers of a key that a writer has stopped waiting. If that fails, the readers notice after some
+// seconds that the writer's polls have ended.
 func (p readers) reopen(ctx context.Context, key string) {
 	_, _ = p.runScript(ctx, reopenScript, p.admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
 }

@@ -44,9 +44,17 @@
 // tools that examine servers.
 package redis
 
-// To read the code, begin with protocol.go, which says what is sent, and go on with the file of a
-// verb: acquire.go, wait.go, renew.go, release.go. Below them, internal/client carries requests,
-// internal/guard quarantines a node of a quorum, and the module's internal/wake receives notifications.
+// To read the code, begin with protocol.go, which says what is sent, and go on with the file of a verb: acquire.go,
+// wait.go, renew.go, release.go. Below them, internal/client carries requests, internal/guard quarantines a node of
+// a quorum, and the module's internal/wake receives notifications. The comments use these words:
+//
+//	mark       a prefix of a lock's value, which the first waiter removes (protocol.go)
+//	tombstone  the record of a released owner, by which the server refuses its late acquire (release.go)
+//	abandoned  a request is still in progress although its call has returned (internal/client/calls.go)
+//	inbox      the channel on which a release notifies a waiter in a queue (inbox.go)
+//	turn       the time for which a free lock is reserved for one waiter (ticketqueue.go)
+//	marker     a value by which clients notice that a node of a quorum has lost data (internal/guard)
+//	tenure     one server's unbroken time as a primary (tenure.go)
 
 import (
 	"cmp"
@@ -75,32 +83,32 @@ type Options struct {
 	// is quarantined for a little longer than MaxTTL. In a URL it is max_ttl=10s.
 	MaxTTL time.Duration
 
-	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a little
-	// more than 2 s, until the locks that it may have forgotten have ended (quorum.UncountedError). A
-	// holder whose lock has survived goes on renewing. New servers begin in quarantine too, unless
-	// Backend.DeclareNew is called. Quorum.OnNode is told of each. In a URL it is quarantine=true.
+	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a little more than
+	// 2 s, until the locks that it may have forgotten have ended (quorum.UncountedError). A holder whose lock has
+	// survived goes on renewing. New servers begin in quarantine too, unless Backend.DeclareNew is called.
+	// Quorum.OnNode is told of each quarantine. In a URL it is quarantine=true.
 	//
-	// All clients need it, with the same MaxTTL. It does not stop a replaced primary that still takes
-	// writes; doc/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a
-	// wrapped client, and on a quorum, which has a quarantine of its own.
+	// All clients must set Quarantine, with the same MaxTTL. It does not stop a replaced primary that still takes
+	// writes; doc/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a wrapped client,
+	// and on a quorum, which has a quarantine of its own.
 	Quarantine bool
 
-	// Replicas is the number of replicas that must confirm each grant, renewal and park within half a
-	// second. It implies Quarantine, and also stops a primary that is cut off or was replaced. With the
-	// primary they must be a majority: 1 of 2 replicas, 2 of 3 or 4. With a single replica, all holds end
-	// while either server is down. While the primary has too many replicas, Open and a client's first lock
-	// get backend.ErrUnavailable. It is refused on a cluster. In a URL it is replicas=1.
+	// Replicas is the number of replicas that must confirm each grant, renewal and park within half a second. It
+	// implies Quarantine, and also stops a primary that is cut off or was replaced. The confirming replicas and the
+	// primary must together be a majority of the servers: 1 of 2 replicas, 2 of 3 or 4. With a single replica, all
+	// holds end while either server is down. While the primary has too many replicas, Open and a client's first
+	// lock get backend.ErrUnavailable. It is refused on a cluster. In a URL it is replicas=1.
 	Replicas int
 
-	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours,
-	// which zero means. A counter takes about 120 bytes on each server, so shorten it if a program
-	// locks many names, such as order IDs. A quarter of MaxTTL is added, and a counter whose token
-	// is ahead of the server's clock is kept that much longer. If a lock ends without a release,
-	// because its term or its park is over, the counter stays for 24 hours.
+	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours. Zero
+	// means 24 hours. A counter takes about 120 bytes on each server, so shorten it if a program locks many names,
+	// such as order IDs. A quarter of MaxTTL is added, and a counter whose token is ahead of the server's clock is
+	// kept that much longer. If a lock ends without a release, because its term or its park is over, the counter
+	// stays for 24 hours.
 	//
-	// Once a counter is gone, the server's clock takes its place. So a token may be smaller than an
-	// earlier one if that clock is set back by more than CounterLife, or if another client's MaxTTL
-	// is larger by four times CounterLife. Exclusion does not depend on it.
+	// Once a counter is gone, the server's clock takes its place. So a token may be smaller than an earlier token
+	// if that clock is set back by more than CounterLife, or if another client's MaxTTL is larger by four times
+	// CounterLife. Exclusion does not depend on CounterLife.
 	//
 	// Below 24 hours each release is a script, also on servers with a faster native command.
 	// Clients of the same names may have different values. Plain keeps no counters.
@@ -124,8 +132,8 @@ type Options struct {
 	// single servers.
 	Unordered bool
 
-	// Gaps lets in writers that only poll, such as other Redlock clients, with Unordered and on
-	// sentinels, clusters and Rings. A key that is read without a break then refuses new readers
+	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. It applies with
+	// Unordered, and on sentinels, clusters and Rings. A key that is read without a break then refuses new readers
 	// for up to 2.5 s in every 20 s, whether or not there is a writer.
 	Gaps bool
 
@@ -133,8 +141,8 @@ type Options struct {
 	// that spreads keys over several. Goroutines that call at the same time, and the keys of a
 	// batch, then share one script, which saves a busy server a third of its work.
 	//
-	// Behind a sharding proxy it breaks exclusion: all locks of a script would be stored on the
-	// server of the first one. The client can't detect that.
+	// Behind a sharding proxy, Unsharded breaks exclusion: all locks of a script would be stored on the server of
+	// the first lock. The client can't detect that.
 	Unsharded bool
 
 	// Logger gets the few problems that no call returns: a server that may evict
@@ -179,9 +187,9 @@ const (
 	minCounterLife = time.Minute
 )
 
-// keepCounter returns how long a release keeps a counter after the server's clock has reached its
-// token, or zero if a release leaves the counter alone. Without a counter, the next token may be a
-// quarter of MaxTTL behind that clock.
+// keepCounter returns how long a release keeps a counter after the server's clock has reached its token, or zero if
+// a release leaves the counter alone. It adds a quarter of MaxTTL to CounterLife, since without a counter the next
+// token may be that far behind the clock.
 func (o *Options) keepCounter() time.Duration {
 	if o.CounterLife == 0 || o.CounterLife == counterLife {
 		return 0
@@ -199,9 +207,9 @@ type Backend struct {
 	server   *server
 	protocol protocol
 	guard    *guard.Guard // nil if the server is never quarantined
-	inQuorum bool         // it is a node of NewQuorum, and gets no other calls
+	inQuorum bool         // the Backend is a node of NewQuorum, and only that quorum calls it
 	log      *slog.Logger
-	checked  atomic.Bool // whether the server may lose locks; the result is logged
+	checked  atomic.Bool // the check whether the server may lose locks has begun
 	warned   atomic.Bool // a key without an expiry has been logged
 	closing  atomic.Bool
 	closed   chan struct{} // closed by Close
@@ -249,9 +257,12 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	switch {
 	case opts.Plain:
 		b.protocol = plain{b.server}
-	case opts.Unordered || b.server.Below == client.Opaque: // it can't subscribe at a key's primary
+	case opts.Unordered || b.server.Below == client.Opaque:
+		// Keep no queue. A client of unknown topology can't subscribe at a key's primary.
 		b.protocol = base
-	case !b.server.Single(): // also if it is wrapped: hand-offs would starve the wrapped clients of earlier releases
+	case !b.server.Single():
+		// Use a ticket queue, also for a wrapped client of one server. Hand-offs would starve the wrapped clients
+		// of earlier releases, which don't queue.
 		b.protocol = newHinted(b.server)
 	default:
 		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
@@ -275,10 +286,10 @@ func (b *Backend) Close(ctx context.Context) (err error) {
 		return nil
 	}
 	close(b.closed)
-	b.server.subscribers.close() // first, since a running subscriber counts as a call
+	b.server.subscribers.close() // close these before Drain, which would wait for a running subscriber
 	err = b.server.Drain(ctx)
 	if err == nil {
-		b.server.owners.dropAll() // not before: releases in progress need them
+		b.server.owners.dropAll() // only after Drain, since releases in progress need the owners' state
 	}
 	if b.server.quarantine != nil {
 		b.server.quarantine.changes.close()

@@ -35,8 +35,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return b.wrap(ctx, "release", held.Key, lostError(r.outcome))
 }
 
-// release gives a lease up. If ctx ends, it repeats that in the background, which
-// changes nothing if the first request was carried out.
+// release gives a lease up. If ctx ends, it repeats the release in the background, which changes nothing if the
+// first request was carried out.
 func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error) {
 	owners := &b.server.owners
 	if err := b.server.Begin(); err != nil {
@@ -62,13 +62,15 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 	return reply{}, ctx.Err()
 }
 
-// releaseAfter releases when an abandoned request has ended.
+// releaseAfter waits until the owner's last abandoned request has ended, and then releases the lease. last is nil
+// if there is no such request.
 func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-chan struct{}) (reply, error) {
 	owners := &b.server.owners
 	if err := client.WaitFor(ctx, last); err != nil {
 		return reply{}, err
 	}
-	// An acquire may still arrive if the caller knows of no grant, or a request got no reply.
+	// Leave a tombstone if an acquire may still arrive, which is so if the caller knows of no grant, or if a
+	// request got no reply.
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).strayAcquire {
 		tombstone = owners.lateWindow(held)
@@ -87,7 +89,9 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	}
 	owners.drop(held)
 	r.sentAgain = value.written.Load() > 1
-	if r.shared && held.Token == 0 { // a writer that may have waited for these readers
+	// A writer has given up while readers hold the key. Tell the readers, since its wait may have
+	// stopped new readers.
+	if r.shared && held.Token == 0 {
 		b.readers().reopen(ctx, held.Key)
 	}
 	return r, nil
@@ -102,10 +106,10 @@ func (s scripted) release(ctx context.Context, held backend.Lease, value *secret
 	return s.releaseByScript(ctx, held, value, tombstone)
 }
 
-// releaseUnawaited releases a lock without waiters in a cheaper way than by a script of its own, if
-// there is one: by a native command, or in one script with the locks of other goroutines. Neither
-// leaves a tombstone, and a native command can't shorten the counter. It reports whether it
-// released the lock; otherwise it has changed nothing.
+// releaseUnawaited tries to release a lock without waiters more cheaply than by a script of its own: by a
+// native command, or in one script with the locks of other goroutines. Neither way can leave a tombstone, and a
+// native command can't shorten the life of the token counter. It reports whether it released the lock;
+// otherwise it has changed nothing.
 func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (bool, error) {
 	switch {
 	case tombstone > 0:
@@ -119,7 +123,7 @@ func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, valu
 	}
 	done, err := s.deleteNatively(ctx, held, value)
 	if !done && err == nil && value.written.Load() > 0 {
-		value.answered() // a script follows
+		value.answered() // the script that follows is no repetition of this command
 	}
 	return done, err
 }

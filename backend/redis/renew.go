@@ -25,11 +25,11 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return nil
 }
 
-// renew always runs a script. Valkey's SET … IFEQ is cheaper, but it shortens a longer term, so
+// renew restarts the term, always with a script. Valkey's SET … IFEQ is cheaper, but it shortens a longer term, so
 // a request that arrives late could undo a later renewal.
 //
-// The record of a park is named only if the script asks for it. Most locks have none, and while a
-// cluster moves a slot, it refuses a script that names a missing key.
+// renew passes the key of the park's record only if the script asks for it. Most locks have no such record, and
+// while a cluster moves a slot, it refuses a script that names a missing key.
 func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	run := func(keys ...string) (reply, error) {
 		return s.runScript(ctx, renewScript, keys, s.value(held), held.TTL.Milliseconds(), int64(held.Token), (held.TTL + counterLife).Milliseconds())
@@ -66,7 +66,8 @@ func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, e
 	return p.reply, p.err
 }
 
-// assertToken completes a renewal that could not name the token counter.
+// assertToken raises the token counter to the lease's token, and extends the counter's life. It completes a renewal
+// that could not name the counter because its slot is moving.
 func (s scripted) assertToken(ctx context.Context, held backend.Lease) (reply, error) {
 	return s.runScript(ctx, assertTokenScript, []string{counterKey(held.Key)}, &secret{}, int64(held.Token), (held.TTL + counterLife).Milliseconds())
 }

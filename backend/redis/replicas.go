@@ -1,7 +1,7 @@
 package redis
 
-// This file has the conditions of Options.Replicas. A confirmation does not save a lock, since another
-// replica may be promoted. It shows that a majority still follows this primary.
+// This file has the conditions of Options.Replicas. A confirmation does not save a lock, since another replica may
+// be promoted. The confirmation only shows that a majority still follows this primary.
 
 import (
 	"context"
@@ -23,8 +23,8 @@ var onlineEntry = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=online(?:\S*,l
 // replicaCount bounds the number of replicas that follow a primary. Connections with one address may be
 // replicas behind one gateway, or a single replica that has just connected again.
 type replicaCount struct {
-	addresses   int // at least so many
-	connections int // at most so many
+	addresses   int // the number of different addresses: a lower bound
+	connections int // the number of connections: an upper bound
 }
 
 // countReplicas reads the entries for replicas in a text of INFO, or in a part of it.
@@ -64,7 +64,7 @@ func (e tooManyReplicas) Error() string {
 // RedisError implements goredis.Error.
 func (tooManyReplicas) RedisError() {}
 
-// checkMajority returns an error if Options.Replicas is too small for so many replicas.
+// checkMajority returns an error if Options.Replicas is too small for the number of replicas that are online.
 func (s *server) checkMajority(online int) error {
 	if s.replicas > 0 && online > 2*s.replicas {
 		return tooManyReplicas{confirming: s.replicas, online: online}
@@ -72,7 +72,7 @@ func (s *server) checkMajority(online int) error {
 	return nil
 }
 
-// checkReplicas returns an error if a primary with so many replicas does not fit Options.Replicas.
+// checkReplicas returns an error if the number of replicas that are online does not fit Options.Replicas.
 func (s *server) checkReplicas(online int, inCluster bool) error {
 	if err := validateReplicas(s.replicas, inCluster); err != nil {
 		return err
@@ -83,8 +83,8 @@ func (s *server) checkReplicas(online int, inCluster bool) error {
 	return s.checkMajority(online)
 }
 
-// confirmReplicas returns nil if the quarantine of t may begin. Until its primary has enough replicas, the
-// former primary may have them and grant locks.
+// confirmReplicas returns nil if the quarantine of t may begin. The quarantine begins only when enough replicas
+// follow t's primary, since until then they may follow the former primary, which could still grant locks.
 func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if err := s.checkReplicas(t.replicas.connections, t.inCluster); err != nil {
 		return err
@@ -92,6 +92,8 @@ func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if t.replicas.addresses >= s.replicas {
 		return nil
 	}
-	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secret{}) // a dead connection confirms nothing
+	// Some connections share an address, and may be dead. Have the replicas confirm a write, which a dead
+	// connection can't do.
+	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secret{})
 	return explainTenuresKey(err)
 }

@@ -18,10 +18,10 @@ const (
 	succeeded     outcome = iota + 1 // granted, renewed, released; for a waiter, an attempt has a chance now
 	asProposed                       // granted, with the token that the client proposed
 	lockFree                         // nobody holds the lock
-	lockTaken                        // another owner holds it, or it is reserved for another waiter
-	lockRevoked                      // an operator took it from its holder, whose term is not over yet
-	lockParked                       // its holder has parked it; after a renewal: it may have
-	notOwned                         // it is free or taken, and the reply does not say which
+	lockTaken                        // another owner holds the lock, or it is reserved for another waiter
+	lockRevoked                      // an operator took the lock from its holder, whose term is not over yet
+	lockParked                       // the holder has parked the lock; in reply to a renewal: the lock may be parked
+	notOwned                         // the lock is free or taken, and the reply does not say which
 	ownerReleased                    // refused, since this owner was released before
 	serverChanged                    // a guarded server has another process or other data than expected
 )
@@ -29,7 +29,7 @@ const (
 // reply is a server's answer. Its form says which fields are set.
 type reply struct {
 	outcome  outcome
-	token    backend.Token // of the grant or the holder; else the last one of the key
+	token    backend.Token // the token of the grant or the holder; otherwise the key's last token
 	first    backend.Token // the first of the tokens that the grant comprises
 	left     time.Duration // the rest of the holder's term; negative: it never ends
 	time     time.Time     // the server's clock
@@ -37,7 +37,7 @@ type reply struct {
 	joinedAt int64         // when the caller joined the queue, in microseconds of the server's clock
 	text     string        // the holder's description
 
-	readers int64 // how many hold the lock
+	readers int64 // how many readers hold the lock
 	shared  bool  // readers hold the lock; after a grant, the caller is one of them
 	foreign bool  // the holder may use another library, whose release notifies nobody
 
@@ -59,8 +59,8 @@ const (
 	readersField
 )
 
-// forms maps each status that a script can return to the form of its reply. Any other reply says
-// nothing about the lock, so it yields errReply: a refusal or a loss would be a definite answer.
+// forms maps each status that a script can return to the form of its reply. Any other reply says nothing about the
+// lock, so it yields errReply, and never a definite answer such as a refusal or a loss.
 type forms map[int64]form
 
 // form is the meaning of a status, and the values that follow it.
@@ -92,7 +92,8 @@ func (f forms) with(status int64, more form) forms {
 	return all
 }
 
-// errReply never contains the reply, which might be an owner.
+// errReply is the error for a reply that the client does not understand. It never contains the reply, which
+// might be an owner.
 var errReply = errors.New("unexpected reply from the server")
 
 // forever is longer than any lock lasts.

@@ -8,13 +8,13 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// unawaited precedes the owner in the value of a lock that has no waiters: see lib/holder.lua. It
-// begins with NUL, since servers print each argument of an unknown command only up to a NUL.
+// unawaited is the mark, which precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
+// It begins with NUL, since servers print each argument of an unknown command only up to a NUL.
 const unawaited = "\x00unawaited\x00"
 
-// secret is an owner as the argument of a command. Hooks that write commands into logs or
-// spans see a placeholder. It counts how often it was written: more than once means that
-// the client repeated the command.
+// secret is an owner as the argument of a command. Hooks that write commands into logs or spans see a
+// placeholder. A secret counts how often it was written to a connection: more than once means that the client
+// repeated the command.
 type secret struct {
 	mark, owner string
 	written     atomic.Int32
@@ -29,7 +29,8 @@ func (s *secret) MarshalBinary() ([]byte, error) {
 func (s *secret) String() string   { return "<owner>" }
 func (s *secret) GoString() string { return "<owner>" }
 
-// answered notes that a command with the owner got its reply, and another one follows.
+// answered notes that a command with the owner got its reply, so that the next command with the same secret does
+// not count as a repetition.
 func (s *secret) answered() { s.written.Add(-1) }
 
 // mayArrive reports whether the command may still reach the server after it returned err:
@@ -49,8 +50,8 @@ func (s *secret) unsent(err error) bool {
 	return s.written.Load() == 0 && client.Abandoned(err) == nil
 }
 
-// redactedCmd is a command with an owner. A server that does not know the command repeats its
-// arguments in the error, which hooks would see.
+// redactedCmd is a command with an owner among its arguments, and keeps the owner out of its error. A server that
+// does not know the command repeats its arguments in the error, which hooks would see.
 type redactedCmd struct{ *goredis.Cmd }
 
 func (c redactedCmd) SetErr(err error) {
@@ -76,7 +77,7 @@ func (h redactedGet) String() string {
 	return "get <key>: <owner>"
 }
 
-// redactedMGet is the same for an MGET.
+// redactedMGet is an MGET of locks. Hooks that log replies do not see the owners.
 type redactedMGet struct{ *goredis.SliceCmd }
 
 func (h redactedMGet) String() string {

@@ -18,7 +18,7 @@ type server struct {
 	*client.Client
 	maxTTL      time.Duration
 	keepCounter time.Duration // see Options.keepCounter
-	turnLife    time.Duration // tests lengthen it
+	turnLife    time.Duration // the constant turnLife, unless a test lengthens it
 	owners      owners
 	contended   contendedKeys
 	subscribers subscribers
@@ -27,7 +27,7 @@ type server struct {
 	replicas    int                       // see Options.Replicas
 	unsharded   bool                      // see Options.Unsharded
 	gaps        bool                      // see Options.Gaps
-	hasScripts  bool                      // scripts run there, so it has token counters
+	hasScripts  bool                      // the server runs scripts, and so has token counters
 	sentScripts sync.Map                  // the hashes of scripts whose text was sent
 	mgetRefused atomic.Pointer[time.Time] // when the server last refused MGET; nil: never
 }
@@ -67,7 +67,7 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	}
 	values, err := s.sendScript(ctx, command, body, keys, owner, args, replicas)
 	if isNoScript(err) {
-		s.sentScripts.Clear() // the others are gone too
+		s.sentScripts.Clear() // the server has lost the other scripts too
 		s.sentScripts.Store(script.hash, true)
 		owner.answered()
 		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
@@ -80,7 +80,8 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
-// sendScript sends a script: by EVALSHA its hash, by EVAL its text. So many replicas must confirm it.
+// sendScript sends a script. by is the command: "evalsha" if script is a hash, and "eval" if it is the text. If
+// replicas is not zero, that many replicas must confirm the script.
 func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any, replicas int) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, by, script, len(keys))

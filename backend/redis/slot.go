@@ -9,7 +9,8 @@ import (
 // slots is the number of slots of a cluster.
 const slots = 16384
 
-// hashTag is the part of a key that a cluster hashes instead of the whole.
+// hashTag returns the part of a key that a cluster hashes instead of the whole key, and whether the
+// key has such a tag.
 func hashTag(key string) (string, bool) {
 	_, after, _ := strings.Cut(key, "{")
 	tag, _, ok := strings.Cut(after, "}")

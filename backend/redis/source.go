@@ -75,7 +75,8 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 		token, plainErr := t.drawPlainly(ctx, key, floor)
 		if plainErr == nil {
 			t.plain.Store(true)
-		} else if isDeniedInScript(err) && client.IsRefusal(plainErr) { // the script lacks less than the transaction
+		} else if isDeniedInScript(err) && client.IsRefusal(plainErr) {
+			// The transaction was refused too. Report the script's error, since the script lacks fewer rights.
 			return 0, explainDeniedInScript(err, lua("source"), false)
 		}
 		return token, plainErr

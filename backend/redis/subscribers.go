@@ -5,10 +5,11 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// subscribers receive the notifications for a client: one at each primary for whose keys somebody waits.
+// subscribers receive the notifications for a client. There is a subscriber at each primary for whose
+// keys somebody waits.
 type subscribers struct {
 	client *client.Client
-	all    *wake.Subscriber // serves a client with one primary; those of shards copy its settings
+	all    *wake.Subscriber // serves a client with one primary; the subscribers of shards copy its settings
 }
 
 // of returns the subscriber for a key.

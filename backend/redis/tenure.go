@@ -1,9 +1,10 @@
 package redis
 
-// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. Its
-// replication ID identifies it, since each restart and promotion changes that, together with its count
-// of elections. A primary that was replaced while it was frozen, and is then elected again, keeps its ID
-// although it has missed another's tenure. But it counts the REPLICAOF NO ONE by which it is elected.
+// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. A tenure is
+// identified by the server's replication ID, which each restart and promotion changes, together with the server's
+// count of elections. The ID alone is not enough: a primary that was replaced while it was frozen, and is then
+// elected again, keeps its ID although it has missed another server's tenure. But its count includes the REPLICAOF
+// NO ONE that elects it.
 //
 // A script that can begin a hold runs only in a tenure that the client knows to be older than the
 // quarantine. The script itself compares the tenure, so no retry or redirection can come between the
@@ -31,7 +32,7 @@ var tenuresKey = sidePrefix("tenures")
 type tenure struct {
 	id        string
 	elections int
-	minAge    time.Duration // by its uptime
+	minAge    time.Duration // the least age of the tenure, judged by the server's uptime
 	replicas  replicaCount
 	inCluster bool
 }
@@ -51,15 +52,15 @@ func parseTenure(refusal error) (t tenure, err error) {
 	return t, nil
 }
 
-// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas has its own,
-// since the quarantine begins when the primary has that many.
+// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas gives another name, since
+// the quarantine begins only when the primary has that many replicas.
 func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, s.replicas) }
 
 // runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
 // *quorum.UncountedError.
 func (s *server) runInTenure(ctx context.Context, script script, keys []string, owner *secret, args []any) (reply, error) {
 	trusted := s.trustedTenure(keys[0])
-	for range 4 { // again after each change of the primary, but not for ever
+	for range 4 { // try again after each change of the primary, but not for ever
 		r, err := s.runScript(ctx, script, keys, owner, append(slices.Clip(args), trusted)...)
 		if err == nil {
 			s.quarantine.noteInUse(trusted)
@@ -101,7 +102,7 @@ func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
 		return err
 	}
 	if s.replicas > 0 {
-		t.minAge = 0 // the uptime does not say since when it has them
+		t.minAge = 0 // ignore the uptime, which does not say how long the primary has had its replicas
 	}
 	recorded, err := s.recordedAge(ctx, t, key)
 	if err != nil {
@@ -118,9 +119,10 @@ func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
 
 // recordedAge returns how long ago a client first met t, the tenure of key's primary.
 //
-// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its
-// name when slots move, and earlier releases don't write it. So until the shard's record shows that the quarantine
-// is over, the common record is kept too, and the larger age counts. No record can make a tenure too old.
+// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its name
+// when slots move, and earlier releases don't write it. So until the shard's record shows that the quarantine is
+// over, the common record is kept too, and the larger age counts. That is safe, since neither record can show a
+// tenure as older than it is.
 func (s *server) recordedAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
 	own, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {

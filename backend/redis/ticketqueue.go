@@ -14,18 +14,18 @@ import (
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
-// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the second
-// waiter asks whose turn it is, since the first may have died or stopped.
+// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the second waiter asks
+// whose turn it is, since the first waiter may have died or stopped.
 const firstWaiterLead = 50 * time.Millisecond
 
-// ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the
-// quorum makes. A release notifies the first waiter, and the lock is reserved for it for a
-// moment. Clients without queues notify all waiters instead, and the first one tries. A
-// caller without a ticket is not in the queue.
+// ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the quorum makes. A
+// release notifies the first waiter, and the lock is reserved for it for a moment. Clients without queues
+// notify all waiters instead, and the first waiter of the queue then tries for the lock. A caller without a
+// ticket is not in the queue.
 type ticketQueue struct{ scripted }
 
-// entry is the text of a lease in the queue: its ticket, and the channel on which this
-// process is notified when its turn has come. Empty: the lease is not in the queue.
+// entry returns the text that stands for a lease in the queue: its ticket, and the channel on which this process is
+// notified of the lease's turn. The text is empty if the lease has no ticket.
 func (q ticketQueue) entry(l backend.Lease) string {
 	switch {
 	case l.Ticket == "":
@@ -66,15 +66,17 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 // reservedText is the message by which lua/reserve.lua announces a turn to the waiters outside the queue.
 const reservedText = "reserved"
 
-// announcedPerRound is how many turns are announced while each waiter of the queue has one.
+// announcedPerRound is the average number of turns that are announced in the time in which each waiter of the
+// queue gets one turn.
 const announcedPerRound = 4
 
-// announceUpTo draws the greatest length of the queue at which a release announces the turn, or returns
-// -1 for none. Waiters outside the queue need that message, but all in the queue get it too. So with
-// n of them its chance is announcedPerRound/n, and the cost of a release does not grow with n.
+// announceUpTo returns a random limit for a release, which announces the turn only if the queue is no longer than
+// the limit. -1 means never. Waiters outside the queue need the announcement, but all waiters in the queue get it
+// too. So with n waiters in the queue the chance of an announcement is announcedPerRound/n, and the cost of a
+// release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
 	if !q.hinted {
-		return -1 // all clients of a quorum respect the turn
+		return -1 // announce nothing, since all clients of a quorum respect the turn
 	}
 	const steps = 1 << 20
 	return announcedPerRound * steps / (1 + rand.Int64N(steps))
@@ -120,7 +122,9 @@ func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueu
 // poll asks whether it is the caller's turn, and joins the queue if not.
 func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
-	return q.owners.doGrant(ctx, want, value, func() (reply, error) { // it may join the queue after its Release
+	// Use doGrant, so that a Release leaves a tombstone if this request may still arrive. The request would
+	// otherwise join the queue after the Release.
+	return q.owners.doGrant(ctx, want, value, func() (reply, error) {
 		waiters, turn := q.ticketQueueKeys(want.Key)
 		keys := []string{want.Key, waiters, turn, tombstonesKey(want.Key), counterKey(want.Key)}
 		return q.runScript(ctx, enqueueScript, keys, value,
@@ -140,10 +144,10 @@ func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 		ask := len(told) == 0
 		for _, m := range told {
 			switch {
-			case m.Text == reservedText: // for the waiters outside the queue
+			case m.Text == reservedText: // ignore the announcement for the waiters outside the queue
 			case m.Channel != w.inbox:
 				free = true // the lock was released, and no waiter was named
-			case strings.HasPrefix(m.Text, "?"): // it has only become the first
+			case strings.HasPrefix(m.Text, "?"): // the waiter is now first in the queue, but has no turn yet
 				ask = true
 			default:
 				turn = true

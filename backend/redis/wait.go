@@ -26,7 +26,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	got, err := b.protocolOf(want).wait(ctx, want)
 	if err != nil {
 		failed := b.wrap(ctx, "wait", want.Key, err)
-		if errors.Is(err, errNoExpiry) { // wrap keeps only the end of ctx
+		if errors.Is(err, errNoExpiry) { // add errNoExpiry again, since wrap keeps only the context's error
 			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
 		}
 		return got, failed
@@ -42,7 +42,8 @@ func (s scripted) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.owners.do(ctx, want, func() (reply, error) { return s.look(ctx, want) })
 }
 
-// look tells the holder that there is a waiter, and asks how long its term lasts.
+// look asks how long the holder's term lasts. It also removes the lock's mark, so that the holder's release
+// notifies the waiters.
 func (s scripted) look(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), counterLife.Milliseconds())
 }
@@ -51,10 +52,10 @@ func (s scripted) look(ctx context.Context, want backend.Lease) (reply, error) {
 // lock. A pause lasts up to twice its interval.
 const (
 	pollInterval = time.Second            // while notifications arrive; longer further back in the queue
-	fallbackPoll = 200 * time.Millisecond // while they don't
-	frontPoll    = 20 * time.Millisecond  // of the first waiter at first, if scripts may not publish
+	fallbackPoll = 200 * time.Millisecond // while no notifications arrive
+	frontPoll    = 20 * time.Millisecond  // the first waiter's initial interval, if scripts may not publish
 	foreignPoll  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
-	expirySpread = 10 * time.Millisecond  // after the end of a term, so that not all ask at once
+	expirySpread = 10 * time.Millisecond  // the random delay after a term, so that waiters don't all ask at once
 )
 
 func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
@@ -88,7 +89,8 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 			return seen, r.explainEndless(ctx, err)
 		}
 
-		// The frequent polls behind another library only look, which costs less than an attempt.
+		// While another library holds the lock, look again instead of returning a hint. Those polls are frequent,
+		// and a look costs less than an attempt.
 		lookAgain := r.foreign && len(told) == 0 && time.Since(began) < pollInterval
 		if !lookAgain {
 			return hint, nil
@@ -117,7 +119,7 @@ func (r *reply) pollDelay() time.Duration {
 	ahead := time.Duration(max(r.position, 0))
 	interval := pollInterval
 	switch {
-	case r.foreign && ahead < 2: // the second waiter stands in for a first one that leaves
+	case r.foreign && ahead < 2: // the second waiter polls often too, in case the first leaves
 		interval = foreignPoll
 	case r.position < 0:
 		interval = fallbackPoll

@@ -21,19 +21,19 @@ type Client struct {
 	Topology Topology
 	Wrapped  bool // New got another type around the client of go-redis
 
-	// Below is the topology of the client of go-redis that Redis is or wraps. It says only how waiters
-	// queue and where they subscribe. Requests go through the wrapper, which may change or redirect them.
+	// Below is the topology of the client of go-redis that Redis is or wraps. Below decides only how waiters queue
+	// and where they subscribe. Requests go through the wrapper, which may change or redirect them.
 	Below Topology
 
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
-	// At most one of these is set.
-	one     *goredis.Client        // is Redis
+	// At most one of these is set, to the go-redis client with its concrete type.
+	one     *goredis.Client        // Redis itself
 	cluster *goredis.ClusterClient // is Redis, or below it
 	ring    *goredis.Ring          // is Redis, or below it
 
 	only      *Node      // nil unless there is one primary
-	pipelines *pipeliner // of that node
+	pipelines *pipeliner // the pipeliner of that node
 	shards    shards
 	inCluster atomic.Bool
 
@@ -69,14 +69,14 @@ func (c *Client) Own() {
 func (c *Client) DedicateConn(url string, base TLSSource) {
 	if c.Single() {
 		c.pipelines.dedicated = &dedicatedConn{options: func() *goredis.Options {
-			o, _ := serverOptions(strings.TrimSpace(url), base) // valid, since FromURL made the client of it
+			o, _ := serverOptions(strings.TrimSpace(url), base) // the URL is valid, since FromURL has accepted it
 			return o
 		}}
 	}
 }
 
-// WarmPool opens a connection of the pool in the background, and closes the channel when that is
-// done or has failed. A client with a dedicated connection would otherwise open it when two calls
+// WarmPool opens a connection of the pool in the background, and closes the channel when that is done or has
+// failed. A client with a dedicated connection would otherwise open the pool's first connection when two calls
 // first overlap, which costs a renewal several round trips.
 func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
@@ -113,13 +113,13 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	return err
 }
 
-// CredentialsLapsed reports whether err says that credentials which have worked have expired, or
-// that new ones could not be fetched. A fixed password does neither.
+// CredentialsLapsed reports whether err says that credentials which have worked have expired, or that new ones
+// could not be fetched. Neither can happen with a fixed password.
 func (c *Client) CredentialsLapsed(err error) bool {
 	if !c.accepted.Load() {
 		return false
 	}
-	// go-redis has no types for the failures of a provider.
+	// Match the error's text, since go-redis has no types for the failures of a credentials provider.
 	unfetched := strings.Contains(err.Error(), "failed to resolve credentials") || strings.Contains(err.Error(), "streaming credentials")
 	expired := goredis.IsAuthError(err) && hasProvider(c.Redis)
 	return unfetched || expired
@@ -140,7 +140,7 @@ func hasProvider(client goredis.UniversalClient) bool {
 	return false
 }
 
-// doAlone is Do without a shared pipeline.
+// doAlone is like Do, but shares no pipeline with other calls.
 func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	_, err := Await(ctx, c, func(ctx context.Context) (none struct{}, err error) {
 		defer c.flushIfSlow(cmds).Stop()
@@ -185,8 +185,8 @@ func (c *Client) Close() (err error) {
 	return err
 }
 
-// ClosedConns counts the connections that were closed so far. After each, another server
-// may answer at the address.
+// ClosedConns counts the connections that were closed so far. After a connection was closed, another server may
+// answer at the address.
 func (c *Client) ClosedConns() uint32 {
 	if c.only != nil {
 		return c.only.ClosedConns()
@@ -197,14 +197,14 @@ func (c *Client) ClosedConns() uint32 {
 // OpenConns counts the open connections.
 func (c *Client) OpenConns() int {
 	stats := c.Redis.PoolStats()
-	open := stats.TotalConns + 1 // the dedicated one, perhaps
+	open := stats.TotalConns + 1 // add one for the dedicated connection, if there is one
 	if stats.PipelineStats != nil {
 		open += stats.PipelineStats.TotalConns
 	}
 	return int(open)
 }
 
-// closedConns counts the closed connections of both pools: go-redis has one for pipelines.
+// closedConns counts the closed connections of both pools: go-redis has a separate pool for pipelines.
 func closedConns(c goredis.UniversalClient) uint32 {
 	stats := c.PoolStats()
 	if stats.PipelineStats != nil {
@@ -213,8 +213,9 @@ func closedConns(c goredis.UniversalClient) uint32 {
 	return stats.StaleConns
 }
 
-// ServerChanged notes that another server answered than was expected. An address may lead
-// there while old connections stay open, so for a minute all calls use the same pool.
+// ServerChanged notes that another server answered than was expected. For a minute all calls then use the
+// pool, and not the dedicated connection. An address may lead to the new server while old connections to the
+// former server stay open.
 func (c *Client) ServerChanged() {
 	if c.pipelines != nil && c.pipelines.dedicated != nil {
 		c.pipelines.dedicated.pause(changedPause)

@@ -12,13 +12,13 @@ import (
 // slot moves. go-redis pauses before it follows a redirection in a pipeline, which delays all other keys.
 const aloneAfterRedirect = time.Second
 
-// SlotMoves reports whether a call has failed because its slot is between two nodes. Both refuse a
-// command unless they have all of its keys, but one serves a command with a single key. A client with
+// SlotMoves reports whether a call has failed because its slot is between two nodes. Each node refuses a command
+// unless it has all of the command's keys, so only a command with a single key is sure to be served. A client with
 // one address follows no redirection, so for it the key is simply elsewhere.
 func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(err) }
 
-// doInCluster is Do for a node of a cluster. What fails in the shared pipeline is sent again alone,
-// with the retries of go-redis.
+// doInCluster implements Do for a node of a cluster. A command that is redirected or fails temporarily in the
+// shared pipeline is sent again alone, with the retries of go-redis.
 func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
 	if at := n.redirected.Load(); at != nil && time.Since(*at) < aloneAfterRedirect {
 		return c.doAlone(ctx, cmds...)
@@ -55,8 +55,8 @@ func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipeli
 	c.reloadSlots(cmds)
 }
 
-// unrepeated is a command that go-redis redirects, but does not retry. If the first command of a
-// cluster's pipeline fails, it would send all again, and a redirected one to two nodes at once.
+// unrepeated is a command that go-redis redirects, but does not retry. If the first command of a cluster's pipeline
+// fails, go-redis would otherwise send all commands again, and a redirected command to two nodes at once.
 type unrepeated struct{ goredis.Cmder }
 
 func (unrepeated) NoRetry() bool { return true }

@@ -21,8 +21,8 @@ import (
 // unread data are part of the handshake.
 type conn struct {
 	net.Conn
-	used              time.Time // when it was read last; zero: never
-	certificateWanted bool      // by the server, which may refuse a client without one
+	used              time.Time // when the connection was last read; zero: never
+	certificateWanted bool      // the server asked for a client certificate, and the client has none
 }
 
 // uncheckedFor is for how long after the last read a connection is not checked. It covers
@@ -30,9 +30,8 @@ type conn struct {
 // at any time, and a call after that must not fail.
 const uncheckedFor = time.Millisecond
 
-// Dialer returns a function that connects as go-redis does by default. A time-out that is
-// not positive means none. With TLS, a certificate for any of hosts is accepted beside one
-// for the address.
+// Dialer returns a function that connects as go-redis does by default. A time-out that is not positive means none.
+// With TLS, a certificate for any of hosts is accepted, as well as a certificate for the address.
 func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	timeout = max(timeout, 0)
 	dial := goredis.NewDialer(&goredis.Options{DialTimeout: timeout})
@@ -69,8 +68,8 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write returns the server's reason if that refused the connection after the handshake, and
-// closed it before anything was written.
+// Write writes to the connection. If the server refused the connection after the handshake, and closed it before
+// anything was written, Write returns the server's reason as its error.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err != nil && c.certificateWanted && c.used.IsZero() {
@@ -82,7 +81,8 @@ func (c *conn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// SyscallConn is what go-redis checks.
+// SyscallConn returns the raw connection on which go-redis checks whether the server has closed the connection. To
+// skip that check, it returns a stand-in that always passes.
 func (c *conn) SyscallConn() (syscall.RawConn, error) {
 	if time.Since(c.used) < uncheckedFor {
 		return open{}, nil
@@ -98,7 +98,7 @@ func (c *conn) SyscallConn() (syscall.RawConn, error) {
 
 var errClosing = errors.New("unexpected data from the server, which is closing the connection")
 
-// open passes the check of go-redis: it has nothing to read.
+// open is a raw connection that passes the check of go-redis, since it has nothing to read.
 type open struct{ syscall.RawConn }
 
 func (open) Read(func(fd uintptr) bool) error { return nil }

@@ -4,5 +4,5 @@ package client
 
 import "net"
 
-// hasUnread can't detect unread data on this platform.
+// hasUnread always returns false, since it can't detect unread data on this platform.
 func hasUnread(net.Conn) bool { return false }

@@ -78,8 +78,8 @@ func IsRefusal(err error) bool {
 	return unverified || plain || isAlert(err)
 }
 
-// IsReadOnly reports whether a replica refused a write. Redis 6 has other words before that
-// if the write is a script's.
+// IsReadOnly reports whether a replica refused a write. Redis 6 puts other words before READONLY if the
+// write is a script's.
 func IsReadOnly(err error) bool {
 	return IsReply(err) && goredis.IsReadOnlyError(err)
 }
@@ -99,7 +99,7 @@ func IsDial(err error) bool {
 	return ok && failed.Op == "dial"
 }
 
-// isNetwork reports whether err is one of the network, or of the client's own connections.
+// isNetwork reports whether err comes from the network, or from the client's own pool of connections.
 func isNetwork(err error) bool {
 	for _, known := range []error{
 		io.EOF, io.ErrUnexpectedEOF, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, goredis.ErrPoolTimeout, goredis.ErrPoolExhausted,

@@ -11,17 +11,19 @@ import (
 	"github.com/distmutex/distmutex/internal/inflight"
 )
 
-// suspectAfter is less than the second that a renewal's attempt gets.
+// suspectAfter is how long a request may lack a reply before the idle connections are flushed. It is less than the
+// second that one attempt of a renewal gets.
 const suspectAfter = 750 * time.Millisecond
 
-// flusher sends a command on each idle connection, after a request has had no reply for long. If its
-// connection has gone silent, those probably have too. go-redis can't be told to drop them, but while
-// they are busy, the next request gets a new one instead of meeting them one by one.
+// flusher sends a command on each idle connection, after a request has had no reply for long. If that request's
+// connection has gone silent, the idle connections probably have too. go-redis can't be told to drop them. But
+// while they are busy, the next request gets a new connection, instead of trying the silent connections one by one.
 type flusher struct {
 	active sync.Map // has the *goredis.Client of each flush in progress
 }
 
-// flush uses up to most connections of the pool that serves pipelines, or else of the main one.
+// flush sends TIME on idle connections, in the background. most limits their number. If pipelined is set, it
+// flushes the pool that serves pipelines, and otherwise the main pool.
 func (f *flusher) flush(calls *inflight.Counter, server *goredis.Client, pipelined bool, most uint32) {
 	stats := server.PoolStats()
 	if pipelined && stats.PipelineStats != nil {

@@ -10,7 +10,8 @@ import (
 	"syscall"
 )
 
-// ErrNoHello is for a proxy such as twemproxy. No option of go-redis leaves HELLO out.
+// ErrNoHello is the error for a proxy, such as twemproxy, that closes the connection at HELLO. No option of
+// go-redis leaves HELLO out.
 var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client's first command: " +
 	"set the URL or Addr to the server itself, or to a proxy that answers HELLO")
 
@@ -22,7 +23,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 		return false
 	}
 	o := c.one.Options()
-	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // a Dialer may ignore ctx
+	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // use Await, since a Dialer may ignore ctx
 		ctx, cancel := context.WithTimeout(ctx, max(o.DialTimeout, dialTimeout))
 		defer cancel()
 		var conns [2]net.Conn
@@ -37,14 +38,15 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			}
 			conns[i] = nc
 		}
-		older, newer := conns[0], conns[1] // a restart that ends the newer ends the older too
+		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
 		return isHangUp(err) && serves(older), nil
 	})
 	return refuses
 }
 
-// serves reports whether a read is answered, or needs a password. A proxy may answer PING without a server.
+// serves reports whether a read command is answered, or refused for lack of a password. It does not send PING,
+// since a proxy may answer PING without a server.
 func serves(nc net.Conn) bool {
 	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
 	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")

@@ -17,10 +17,11 @@ var (
 	errNoCluster  = errors.New("the server is not part of a cluster: begin its URL with redis:// or rediss://")
 	errNoSentinel = errors.New("the server is not a sentinel: begin its URL with redis:// or rediss://, without the name of a primary")
 
-	// ErrSentinel is for a sentinel in place of a server.
+	// ErrSentinel is the error for a URL that leads to a sentinel instead of a server.
 	ErrSentinel = errors.New("the server is a sentinel: begin its URL with redis+sentinel://, and end it with the name of the primary")
 
-	// ErrClusterNode is for a server that has a part of the keys.
+	// ErrClusterNode is the error for a single server that is a node of a cluster, and so has only
+	// a part of the keys.
 	ErrClusterNode = errors.New("the server is a node of a cluster: begin its URL with redis+cluster://, or use a goredis.ClusterClient")
 )
 
@@ -58,12 +59,12 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 	return nil
 }
 
-// otherTransport finds out whether a server that gave no reply speaks TLS while the client
-// does not, or the other way round. It gives the server as long as the client does to connect, and
-// at least the default, which also bounds it for a client without a time-out.
+// otherTransport finds out whether a server that gave no reply speaks TLS while the client does not, or the other
+// way round. It waits for the client's dial time-out, and at least for dialTimeout, which also limits the wait for
+// a client without a time-out.
 func otherTransport(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
-		return nil // it answered as expected, or can't be reached
+		return nil // the server answered as expected, or can't be reached
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(timeout, dialTimeout))
 	defer cancel()

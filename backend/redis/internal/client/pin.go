@@ -13,12 +13,12 @@ import (
 // is for one call of Process or Exec, and the reply goes to cmd.
 //
 // A cluster and a Ring run the hooks of their nodes again for each redirection and retry. If such a hook
-// leaves its prefix in the arguments, the key would get a second one, and the request would take another
+// leaves its prefix in the arguments, the key would get a second prefix, and the request would take another
 // lock than everybody else's.
 //
-// Neither the first attempt's arguments nor the original ones are right for all hooks. One may remove its
-// prefix afterwards, or be skipped in an attempt, and those of the whole client run only once. Nothing
-// tells a command which hook has changed it. So every change stands, except a repeated prefix.
+// Neither the first attempt's arguments nor the original ones are right for all hooks. A hook may remove its prefix
+// afterwards, or be skipped in an attempt, and the hooks of the whole client run only once. Nothing tells a command
+// which hook has changed it. So every change stands, except a repeated prefix.
 func pin(cmd goredis.Cmder) goredis.Cmder {
 	p := &pinned{Cmder: cmd, last: slices.Clone(cmd.Args())}
 	if v, ok := cmd.(valueSetter); ok {
@@ -50,7 +50,8 @@ type edit struct {
 	prefix, result string
 }
 
-// SetErr is how go-redis ends an attempt, also a successful one in a pipeline that it then repeats.
+// SetErr records the end of an attempt. go-redis calls it after each attempt, even after a successful attempt in a
+// pipeline that it then repeats.
 func (p *pinned) SetErr(err error) {
 	p.mu.Lock()
 	p.review()
@@ -59,7 +60,8 @@ func (p *pinned) SetErr(err error) {
 	p.Cmder.SetErr(err)
 }
 
-// Args is called by each hook that changes the arguments, and then for the writing of the request.
+// Args undoes any repeated prefix, and returns the arguments. Each hook that changes the arguments calls Args, and
+// then go-redis calls it to write the request.
 func (p *pinned) Args() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,7 +104,7 @@ func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	return client
 }
 
-// pinning has its commands made by a pipeline that is never sent.
+// pinning is a client that pins its scripts. It builds each command with a pipeline that is never sent.
 type pinning struct{ goredis.UniversalClient }
 
 func (p pinning) Eval(ctx context.Context, script string, keys []string, args ...any) *goredis.Cmd {

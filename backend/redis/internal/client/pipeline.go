@@ -13,7 +13,7 @@ import (
 type pipeline struct {
 	requests   []request
 	done       chan struct{} // closed when each command has its reply
-	doneOrSlow chan struct{} // closed then too, or after watchAfter
+	doneOrSlow chan struct{} // closed with done, or after watchAfter if that is earlier
 	slow       *time.Timer
 	left       chan struct{} // closed when a caller has stopped waiting
 	leave      sync.Once
@@ -22,8 +22,9 @@ type pipeline struct {
 // watchAfter is how long a reply may take before its callers watch their contexts.
 const watchAfter = 10 * time.Millisecond
 
-// wait returns when the pipeline has ended, or ctx has. It watches ctx only once the reply is late,
-// so most lazy contexts never get a channel. That saves a sixth of a busy client's processor time.
+// wait returns when the pipeline has ended, or ctx has. It watches ctx only once the reply is late, so
+// most contexts of package lazy never have to make their Done channel. That saves a sixth of a busy
+// client's processor time.
 func (p *pipeline) wait(ctx context.Context) {
 	<-p.doneOrSlow
 	select {
@@ -64,14 +65,15 @@ func (p *pipeline) end() {
 	}
 }
 
-// request is some commands that are sent in order, or a part of one. It is not sent if ctx ends first.
+// request is either some commands that are sent in order, or a Part of a shared command. It is not sent
+// if ctx ends first.
 type request struct {
 	ctx  context.Context
 	cmds []goredis.Cmder
 	part *Part
 }
 
-// executor is the function execute for one client.
+// executor sends commands as the function execute does, through one particular client.
 type executor func(ctx context.Context, cmds []goredis.Cmder, pipelined bool)
 
 func (p *pipeline) send(execute executor, pipelined bool) {
@@ -87,7 +89,8 @@ func (p *pipeline) send(execute executor, pipelined bool) {
 		}
 	}
 	var ctx context.Context = loneContext{p}
-	if len(p.requests) > 1 { // no caller's context may end the requests of the others
+	// Detach the context, since no caller's context may end the requests of the other callers.
+	if len(p.requests) > 1 {
 		ctx = context.WithoutCancel(ctx)
 		pipelined = true
 	}
@@ -112,8 +115,8 @@ func setAll(cmds []goredis.Cmder, err error) {
 	}
 }
 
-// execute returns when each command has its reply or its error. A single one is sent as a
-// pipeline if that is wanted: go-redis has a pool of connections for those.
+// execute returns when each command has its reply or its error. If pipelined is set, even a single command is sent
+// as a pipeline, so that it uses go-redis's separate pool for pipelines.
 func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis.Cmder, pipelined bool) {
 	cmds, wait := withWait(ctx, cmds)
 	if wait != nil {
@@ -121,13 +124,13 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	}
 	if len(cmds) == 1 && !pipelined {
 		_ = client.Process(ctx, cmds[0])
-		_ = cmds[0].Err() // waits for the reply, which an AsyncAutoPipeline does not
+		_ = cmds[0].Err() // wait for the reply, since the Process of an AsyncAutoPipeline does not
 		return
 	}
 	pipe := client.Pipeline()
 	_ = pipe.BatchProcess(ctx, cmds...)
 	sent, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(sent, func(c goredis.Cmder) bool { return c.Err() != nil }) {
-		setAll(sent, err) // go-redis sets none if the server refuses the connection
+		setAll(sent, err) // go-redis gives the commands no error if the server refuses the connection
 	}
 }

@@ -11,41 +11,41 @@ import (
 	"github.com/distmutex/distmutex/internal/inflight"
 )
 
-// pipeliner sends the requests of many goroutines to one server in shared pipelines: while
-// one is in progress, new requests are collected for the next.
+// pipeliner sends the requests of many goroutines to one server in shared pipelines: while one pipeline is in
+// progress, new requests are collected for the next.
 //
-// A pipeline has a goroutine of its own, so that callers can return when their contexts
-// end, which go-redis does not allow. Uncontended calls use the dedicated connection, which
-// needs none.
+// A pipeline has a goroutine of its own, so that callers can return when their contexts end, which go-redis does
+// not allow. Uncontended calls use the dedicated connection, which needs no further goroutine.
 type pipeliner struct {
 	redis     *goredis.Client
 	execute   executor
-	foreign   bool           // the program may block the main pool, so all requests use that of pipelines
+	foreign   bool           // the program may block the main pool, so all requests use the pool for pipelines
 	dedicated *dedicatedConn // nil: there is none
 	calls     *inflight.Counter
 	flusher   flusher
 
 	mu       sync.Mutex
 	inFlight int         // pipelines, and calls on the dedicated connection
-	overdue  int         // of these, the ones that others do not wait for any more
+	overdue  int         // how many of those are so slow that new requests no longer wait for them
 	lastSize int         // the number of requests in the last pipeline
-	requests int         // in all pipelines that wait or are in flight
-	waiting  []*pipeline // in the order in which they are sent
-	late     *time.Timer // set when one of them becomes the first
+	requests int         // the number of requests in all pipelines that wait or are in flight
+	waiting  []*pipeline // the pipelines that are not sent yet, oldest first
+	late     *time.Timer // runs sendAnother when the first waiting pipeline has waited for maxWait
 }
 
 const (
-	maxInFlight  = 3   // pipelines;
-	worthAnother = 8   // one more is sent if so many requests wait
-	maxRequests  = 256 // in one pipeline
+	maxInFlight  = 3   // the usual limit of pipelines in flight
+	worthAnother = 8   // below that limit, another pipeline is sent when this many requests wait
+	maxRequests  = 256 // the most requests in one pipeline
 
-	// Another pipeline is sent when those in flight take longer than maxWait, up to
-	// maxOverdue of them: the connection of one may be dead.
+	// Another pipeline is sent when those in flight take longer than maxWait, up to maxOverdue of them: the
+	// connection of a slow pipeline may be dead.
 	maxWait    = 100 * time.Millisecond
 	maxOverdue = maxInFlight + 2
 )
 
-// do is Client.Do.
+// do implements Client.Do for one server. It uses the dedicated connection if takeDedicated allows that, and
+// otherwise a shared pipeline.
 func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 	if client := p.takeDedicated(); client != nil {
 		defer p.releaseDedicated()
@@ -94,7 +94,7 @@ func (p *pipeliner) releaseDedicated() {
 	}
 }
 
-// ended is called with p.mu held.
+// ended counts one pipeline, or one call on the dedicated connection, as no longer in flight. p.mu must be held.
 func (p *pipeliner) ended() {
 	p.inFlight--
 	p.overdue = min(p.overdue, p.inFlight)
@@ -153,13 +153,14 @@ func (p *pipeliner) resetLate() {
 	}
 }
 
-// startSending is called with p.mu held.
+// startSending starts a goroutine that sends the waiting pipelines. p.mu must be held.
 func (p *pipeliner) startSending() {
 	p.inFlight++
 	spawn(p.calls, p.send)
 }
 
-// sendAnother does not wait any longer for the pipelines in flight.
+// sendAnother starts sending the waiting pipelines without waiting any longer for those in flight, unless
+// maxOverdue are in flight.
 func (p *pipeliner) sendAnother() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,11 +175,13 @@ func (p *pipeliner) send() {
 	for next := p.next(0); next != nil; next = p.next(len(next.requests)) {
 		next.send(p.execute, p.foreign)
 		next.end()
-		runtime.Gosched() // callers with a reply may have another request, for the same pipeline
+		// Yield, so that the callers that got a reply can add their next requests to the next pipeline.
+		runtime.Gosched()
 	}
 }
 
-// next returns the pipeline to send after one with so many requests; nil if none waits.
+// next returns the next pipeline to send, or nil if none waits. answered is the number of requests in the pipeline
+// that has just ended.
 func (p *pipeliner) next(answered int) *pipeline {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -190,7 +193,7 @@ func (p *pipeliner) next(answered int) *pipeline {
 	}
 	next := p.waiting[0]
 	p.lastSize = len(next.requests)
-	p.waiting[0] = nil // free its memory before that of the others
+	p.waiting[0] = nil // don't let the slice keep this pipeline in memory
 	p.waiting = p.waiting[1:]
 	if len(p.waiting) > 0 {
 		p.resetLate()
@@ -198,8 +201,8 @@ func (p *pipeliner) next(answered int) *pipeline {
 	return next
 }
 
-// maxFlushed is more connections than pipelines need. Without a limit, each flush would make the pool
-// of a slow server grow.
+// maxFlushed limits the connections that one flush uses, and is more than pipelines need. Without a limit, each
+// flush would make the pool of a slow server grow.
 const maxFlushed = 16
 
 func (p *pipeliner) flushIdle() { p.flusher.flush(p.calls, p.redis, p.foreign, maxFlushed) }

@@ -12,14 +12,15 @@ import (
 // confirmTimeout bounds a WAIT, which blocks its connection.
 const confirmTimeout = readTimeout / 2
 
-// Replicated is a command that fails unless so many replicas confirm it. It has to write whenever its
+// Replicated is a command that fails unless the given number of replicas confirm it. It has to write whenever its
 // reply matters, since WAIT covers only the writes of its own connection. It is not for a cluster.
 type Replicated struct {
 	goredis.Cmder
 	Replicas int
 }
 
-// TooFewReplicas is a temporary error. It counts as a reply, since its request is over.
+// TooFewReplicas is the temporary error of a primary that too few replicas follow. It counts as a reply, since
+// its request is over.
 type TooFewReplicas struct{ Got, Want int }
 
 func (e TooFewReplicas) Error() string {
@@ -29,8 +30,8 @@ func (e TooFewReplicas) Error() string {
 // RedisError implements goredis.Error.
 func (TooFewReplicas) RedisError() {}
 
-// withWait ends cmds with a WAIT if one of them is Replicated, and returns that too. go-redis repeats
-// only whole pipelines, so they never part.
+// withWait appends a WAIT to cmds if one of them is Replicated, and also returns the WAIT. go-redis repeats only
+// whole pipelines, so a command is never separated from its WAIT.
 func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *goredis.IntCmd) {
 	for _, cmd := range cmds {
 		if r, ok := cmd.(Replicated); ok {
@@ -64,7 +65,7 @@ func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
 
 const errNoWait = refusal("the server refuses WAIT, by which replicas confirm a lock: allow +wait, or use a server that has it")
 
-// refusal is a server's error in other words.
+// refusal is a server's error, reworded by this package.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }

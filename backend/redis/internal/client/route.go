@@ -11,22 +11,23 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// Node is the way to one primary. Each has its own pipelines, so a slow shard delays no other.
+// Node is the client's state for one primary. Each Node has its own pipelines, so a slow shard
+// delays no other shard.
 type Node struct {
 	Native    atomic.Pointer[NativeDelete] // nil: not known
-	Detecting atomic.Bool                  // a request that finds out is in progress
+	Detecting atomic.Bool                  // a request that detects Native is in progress
 
-	Tenure atomic.Pointer[string] // the last tenure here whose quarantine was over
+	Tenure atomic.Pointer[string] // the primary's last tenure whose quarantine was over: see tenure.go of package redis
 
 	pipelines  *pipeliner
-	subscriber *wake.Subscriber          // of a shard; nil until it is needed; under shards.mu
-	redirected atomic.Pointer[time.Time] // when it last refused a key whose slot moves; nil: never
+	subscriber *wake.Subscriber          // only for a shard; nil until it is needed; guarded by shards.mu
+	redirected atomic.Pointer[time.Time] // when the primary last refused a key whose slot moves; nil: never
 }
 
 // NativeDelete is a server's command that compares a value and deletes it in one step.
 type NativeDelete struct {
 	Name        string // delex or delifeq; empty if the server has neither
-	ClosedConns uint32 // at the time of the detection; after one more, another server may answer
+	ClosedConns uint32 // Node.ClosedConns at the detection; once that grows, another server may answer
 }
 
 // ClosedConns counts the connections to the node that were closed so far.
@@ -45,8 +46,8 @@ type shards struct {
 	closed bool // no subscriber may start
 }
 
-// maxShards is more than the primaries of any cluster. go-redis does not say when a server has left,
-// so all nodes are made anew when that many have accumulated.
+// maxShards limits the nodes that the client keeps, and is more than the primaries of any cluster. go-redis does
+// not say when a server has left, so all nodes are made anew when that many have accumulated.
 const maxShards = 2048
 
 // Route returns the node that has a key, as far as the client knows, and never blocks. It returns
@@ -58,11 +59,11 @@ func (c *Client) Route(key string) *Node {
 	return c.routeBelow(key)
 }
 
-// routeBelow is Route, but also finds the shards of a wrapped cluster or Ring.
+// routeBelow is like Route, but also finds the shards of a wrapped cluster or Ring.
 func (c *Client) routeBelow(key string) *Node {
 	var server *goredis.Client
 	switch {
-	case c.Below == Cluster && c.accepted.Load(): // until then, go-redis may have to fetch the slots
+	case c.Below == Cluster && c.accepted.Load(): // before the first reply, go-redis may block to fetch the slots
 		server, _ = c.cluster.MasterForKey(context.Background(), key)
 	case c.Below == Ring:
 		server, _ = c.ring.GetShardClientForKey(key)
@@ -112,7 +113,7 @@ func (c *Client) routeAll(cmds []goredis.Cmder) (n *Node) {
 	return n
 }
 
-// firstKey returns the key by which a command is routed, or nothing.
+// firstKey returns the key by which a command is routed, or "" if it has none.
 func firstKey(args []any) (key string) {
 	at := 1
 	if args[0] == "eval" || args[0] == "evalsha" {
@@ -124,13 +125,14 @@ func firstKey(args []any) (key string) {
 	return key
 }
 
-// Subscriber returns the subscriber at a key's primary, where PUBLISH counts it. That is all, the
-// subscriber of the whole client, or for a shard one with the same settings.
+// Subscriber returns the subscriber at a key's primary, since only there PUBLISH counts the subscription. For a
+// client with one primary it returns all, the subscriber of the whole client. A shard gets a subscriber of its own,
+// with the same settings.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
 	n := c.routeBelow(key)
 	switch {
 	case n == nil && c.Below == Ring:
-		return nil, errRingDown // its Subscribe would panic
+		return nil, errRingDown // the Ring's Subscribe would panic
 	case n == c.only:
 		return all, nil
 	}
@@ -158,7 +160,7 @@ func (c *Client) CloseSubscribers() {
 	c.shards.closeSubscribers()
 }
 
-// closeSubscribers is called with s.mu held.
+// closeSubscribers closes the subscribers of all shards. s.mu must be held.
 func (s *shards) closeSubscribers() {
 	for _, n := range s.nodes {
 		if n.subscriber != nil {

@@ -10,13 +10,14 @@ import (
 // A shard's key, for a prefix, is the first of prefix{0}, prefix{1} and so on whose slot the shard has.
 // Clients that know the same slots agree on it, and need no request to find it.
 
-// maxShardTags ends the search. Only a shard with very few slots may have none of so many tags.
+// maxShardTags limits the search for a shard's key. Only a shard with very few slots may have the slot of
+// none of these tags.
 const maxShardTags = 1 << 16
 
 func taggedKey(prefix string, tag int) string { return prefix + "{" + strconv.Itoa(tag) + "}" }
 
-// ShardKey returns the key with that prefix of the shard that has key. It returns false if there is none,
-// or the client is not for a cluster.
+// ShardKey finds the shard that has key, and returns that shard's key for prefix. It returns false if the shard has
+// no such key, or the client is not for a cluster.
 func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool) {
 	if c.Topology != Cluster {
 		return "", false

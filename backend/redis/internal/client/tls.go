@@ -37,7 +37,7 @@ func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts
 	}
 	if len(hosts) > 0 && !c.InsecureSkipVerify && !named {
 		callers := c.VerifyConnection
-		c.InsecureSkipVerify = true // VerifyConnection does it
+		c.InsecureSkipVerify = true // VerifyConnection verifies the certificate instead
 		c.VerifyConnection = func(s tls.ConnectionState) (err error) {
 			s.VerifiedChains, err = verify(s, c.RootCAs, append([]string{host}, hosts...))
 			if err != nil || callers == nil {
@@ -46,7 +46,9 @@ func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts
 			return callers(s)
 		}
 	}
-	if deadline, ok := ctx.Deadline(); ok { // as a time-out of the network, which is not the caller's
+	// Apply the deadline to the connection instead of the context, so that it shows as a time-out of the network,
+	// and not as the caller's deadline.
+	if deadline, ok := ctx.Deadline(); ok {
 		_ = raw.SetDeadline(deadline)
 		ctx = context.WithoutCancel(ctx)
 	}

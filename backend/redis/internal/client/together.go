@@ -7,11 +7,11 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Together runs n calls concurrently, and sends their requests in one pipeline: the first request
-// of each, then the second of those that need one, and so on. It returns when all calls have.
+// Together runs n calls concurrently, and sends their requests in one pipeline: the first request of each, then the
+// second of those that need one, and so on. It returns when all calls have returned.
 //
-// A call has to pass its context to Do or Share as it is; with another one, its request travels by
-// itself. A call that blocks on anything else delays the others.
+// A call has to pass its context to Do or Share as it is; with any other context, its request is sent by itself. A
+// call that blocks on anything else delays the others.
 func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Context, i int)) {
 	arrivals := make(chan *member, n) // nil: a call has returned
 	members := make([]member, n)
@@ -47,12 +47,12 @@ type member struct {
 	arrivals chan<- *member
 	answer   chan error
 
-	// Its request for the next round.
+	// cmds or part is the call's request for the next round.
 	cmds []goredis.Cmder
 	part *Part
 }
 
-// memberOf returns nil unless ctx is that of a call of c.Together.
+// memberOf returns ctx as a member if it is the context of a call of c.Together, and otherwise nil.
 func (c *Client) memberOf(ctx context.Context) *member {
 	if m, ok := ctx.(*member); ok && m.client == c {
 		return m
@@ -60,7 +60,8 @@ func (c *Client) memberOf(ctx context.Context) *member {
 	return nil
 }
 
-// send is Do or Share for a member.
+// send passes a member's request to Together, and waits until its round has been answered. It implements Do and
+// Share for a member.
 func (m *member) send(cmds []goredis.Cmder, part *Part) error {
 	m.cmds = cmds
 	m.part = part
@@ -68,7 +69,8 @@ func (m *member) send(cmds []goredis.Cmder, part *Part) error {
 	return <-m.answer
 }
 
-// commandsOf puts a request with a script's text first, since the others may have only its hash.
+// commandsOf returns the commands of one round. It puts a request with a script's text first, since the other
+// requests may have only that script's hash.
 func commandsOf(ctx context.Context, round []*member) (cmds []goredis.Cmder) {
 	var parts []*Part
 	for _, m := range round {

@@ -16,22 +16,22 @@ type Topology int
 
 const (
 	Opaque    Topology = iota // not known: an AutoPipeliner, or a type of the program
-	Direct                    // it has one address
-	Sentinels                 // it asks sentinels for the primary
-	Cluster                   // by the key's slot
-	Ring                      // by a hash, among independent servers
+	Direct                    // the client has one address
+	Sentinels                 // the client asks sentinels for the primary
+	Cluster                   // the key's slot decides
+	Ring                      // a hash of the key chooses among independent servers
 )
 
 // failoverAddr is the address that go-redis gives to a client behind sentinels.
 const failoverAddr = "FailoverClient"
 
-// named carries a useful name for such a client from FromURL to New.
+// named carries a useful name for a client behind sentinels from FromURL to New.
 type named struct {
 	*goredis.Client
 	name string
 }
 
-// classify sets what the type of a go-redis client tells.
+// classify sets the fields of c that follow from the type of a go-redis client, such as Name and Topology.
 func (c *Client) classify(client goredis.UniversalClient) {
 	c.Redis = client
 	switch r := client.(type) {
@@ -57,7 +57,7 @@ func (c *Client) classify(client goredis.UniversalClient) {
 	}
 }
 
-// classifyBelow sets what the client of go-redis tells that c.Redis is or wraps.
+// classifyBelow sets Below and the related fields, from the go-redis client that c.Redis is or wraps.
 func (c *Client) classifyBelow(client goredis.UniversalClient) {
 	switch r := client.(type) {
 	case *goredis.Client:
@@ -73,7 +73,7 @@ func (c *Client) classifyBelow(client goredis.UniversalClient) {
 		if addr, single := redisclient.Address(r); single {
 			c.Below = topologyAt(addr)
 		} else {
-			c.NoteCluster() // whose nodes it does not show
+			c.NoteCluster() // the AutoPipeliner wraps a cluster, but does not show its nodes
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (c *Client) Single() bool { return c.Topology == Direct }
 // Sharded reports whether the client is known to spread keys over several primaries.
 func (c *Client) Sharded() bool { return c.Topology == Cluster || c.Topology == Ring }
 
-// NoteCluster records a server's word that it is a node of a cluster.
+// NoteCluster records that a server has said that it is a node of a cluster.
 func (c *Client) NoteCluster() { c.inCluster.Store(true) }
 
 // InCluster reports whether the servers are known to form a cluster, whatever the Topology. A cluster
@@ -103,12 +103,12 @@ func (c *Client) InCluster() bool { return c.inCluster.Load() }
 type Routing int
 
 const (
-	OneKey  Routing = iota // those of one lock: a Ring sends a command to the server of its first key
-	OneSlot                // those of one slot of a cluster
-	AnyKeys                // all: there is one primary
+	OneKey  Routing = iota // the keys of one lock: a Ring sends a command to the server of its first key
+	OneSlot                // the keys of one slot of a cluster
+	AnyKeys                // any keys, since there is one primary
 )
 
-// Routing returns OneKey for an Opaque client.
+// Routing returns which keys one command of this client may name. It is OneKey for an Opaque client.
 func (c *Client) Routing() Routing {
 	switch c.Topology {
 	case Direct, Sentinels:

@@ -39,7 +39,7 @@ func (s *spare) instead(own *goredis.Client) *goredis.Client {
 		o.MinIdleConns = 0
 		o.ClientSideCache = nil
 		o.ClientSideCacheConfig = nil
-		o.MaintNotificationsConfig = noNotices() // the other client changes its own
+		o.MaintNotificationsConfig = noNotices() // don't share this config, since the program's client changes it
 		s.client = goredis.NewClient(&o)
 	}
 	return s.client

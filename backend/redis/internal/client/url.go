@@ -25,8 +25,8 @@ const (
 	// somewhat less than a second.
 	redirects = 5
 
-	// sentinelSteps is how many time-outs a dial behind sentinels may take. Within it go-redis waits
-	// three times for a silent sentinel, asks another, and connects to the primary.
+	// sentinelSteps is how many time-outs a dial behind sentinels may take. Within that dial go-redis waits three
+	// times for a silent sentinel, asks another, and connects to the primary.
 	sentinelSteps = 5
 )
 
@@ -42,14 +42,14 @@ var (
 	errMisplaced = errors.New("has an option that selects replicas, or one that repeats another part of the URL")
 )
 
-// noNotices saves each connection a request that only managed services answer.
+// noNotices returns a config that turns maintenance notifications off. That saves each connection a request that
+// only managed services answer.
 func noNotices() *maintnotifications.Config {
 	return &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 }
 
-// FromURL makes a client with settings that suit locks, unless the URL has others. If base is not
-// nil, the URL has to ask for TLS, and each connection uses a copy of its result. No error contains any part of
-// the URL.
+// FromURL makes a client with settings that suit locks, unless the URL has others. If base is not nil, the URL has
+// to ask for TLS, and each connection uses a copy of base's result. No error contains any part of the URL.
 func FromURL(rawURL string, base TLSSource) (c goredis.UniversalClient, err error) {
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
@@ -102,7 +102,7 @@ func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
-	// One pool serves single commands and pipelines, so that either finds the other's connection.
+	// Use one pool for single commands and pipelines, so that they can reuse each other's connections.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
 	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
 	o.MaintNotificationsConfig = noNotices()
@@ -148,8 +148,8 @@ func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
 	o.MaintNotificationsConfig = noNotices()
-	// All commands name their keys. With policies, go-redis would send COMMAND before each of them
-	// for as long as the user may not.
+	// Turn routing policies off, since all commands name their keys. With policies, go-redis would send COMMAND
+	// before each command if the user lacks the right to COMMAND.
 	o.DisableRoutingPolicies = true
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
 	return goredis.NewClusterClient(o), nil
@@ -191,7 +191,8 @@ func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
-	if o.DialTimeout > 0 {                              // the Dialer keeps the time-out of each connection
+	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each connection.
+	if o.DialTimeout > 0 {
 		o.DialTimeout = sentinelSteps * max(o.DialTimeout, o.ReadTimeout)
 	}
 	return named{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
@@ -232,7 +233,7 @@ func several(scheme, rest, port string) (*url.URL, error) {
 	}
 	for _, k := range []string{"pool_size", "pipeline_pool_size", "min_idle_conns", "max_idle_conns", "max_active_conns"} {
 		if n, err := strconv.ParseInt(cmp.Or(q.Get(k), "0"), 10, 32); err != nil || n < -1 {
-			return nil, errOption // go-redis would panic, with some only when it connects
+			return nil, errOption // go-redis would panic, for some of these options only when it connects
 		}
 	}
 	q["addr"] = addrs[1:]
@@ -261,7 +262,7 @@ func (base TLSSource) apply(fromURL *tls.Config, timeout time.Duration, hosts ..
 	}
 }
 
-// merge returns a copy of base with the settings of a URL, or those alone if base is nil.
+// merge returns a copy of base with the settings of a URL, or the URL's settings alone if base is nil.
 func merge(fromURL, base *tls.Config) *tls.Config {
 	if base == nil {
 		return fromURL
@@ -273,8 +274,8 @@ func merge(fromURL, base *tls.Config) *tls.Config {
 	return c
 }
 
-// anyHost verifies each server by the name at which it is dialed, in place of the name of
-// the first server.
+// anyHost changes c so that it verifies each server by the name at which it is dialed, in place of the name
+// of the first server.
 func anyHost(c *tls.Config) *tls.Config {
 	if c != nil {
 		c.ServerName = ""

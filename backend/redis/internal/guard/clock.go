@@ -52,9 +52,9 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 	return by
 }
 
-// watchClock adds a reading of the server's clock. If that ran ahead, the server is
-// quarantined. The function returned ends the quarantine again if it was our clock that had
-// stopped; it is called when the reply has been judged.
+// watchClock adds a reading of the server's clock. If that clock ran ahead, the server is quarantined. The
+// returned function ends the quarantine again if it was our clock that had stopped. Call that function after the
+// reply has been judged.
 func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	low, high := g.clocks.bounds(server, sent, got)
 	length := g.clocks.longest()
@@ -76,9 +76,9 @@ func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 
 // quorumClocks is shared by the guards of one quorum.
 type quorumClocks struct {
-	epoch  time.Time    // from which clocks are counted
+	epoch  time.Time    // the instant from which all clocks are counted
 	need   int          // a majority
-	maxTTL atomic.Int64 // the largest seen anywhere
+	maxTTL atomic.Int64 // the largest MaxTTL of this client and of any marker
 
 	mu    sync.Mutex
 	ahead map[*Guard]step // clocks that ran ahead lately
@@ -97,7 +97,7 @@ func newQuorumClocks(servers int, maxTTL time.Duration) *quorumClocks {
 
 func (c *quorumClocks) longest() time.Duration { return time.Duration(c.maxTTL.Load()) }
 
-// raise takes the MaxTTL of another client into account.
+// raise records the MaxTTL of another client, if it is the largest so far.
 func (c *quorumClocks) raise(maxTTL time.Duration) {
 	for {
 		old := c.maxTTL.Load()
@@ -107,15 +107,15 @@ func (c *quorumClocks) raise(maxTTL time.Duration) {
 	}
 }
 
-// bounds returns by how much a server is ahead, counted from the epoch.
+// bounds returns the least and the most by which a server's clock may be ahead of ours, counted from the epoch.
 func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Duration) {
 	at := server.Sub(c.epoch.Round(0)) // by the wall clock
 	return at - got.Sub(c.epoch), at - sent.Sub(c.epoch)
 }
 
-// ranAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by
-// the same amount, it was ours that had stopped, as when a machine is suspended. Then it
-// returns the guards of those servers, whose clocks are right.
+// ranAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the same amount, it
+// was our clock that had stopped, as when a machine is suspended. Then it returns the guards of those servers,
+// whose clocks are right.
 func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

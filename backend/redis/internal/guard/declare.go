@@ -41,7 +41,8 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		if err != nil || s.unguardable != "" {
 			return err
 		}
-		if err := conn.DBSize(ctx).Err(); err != nil { // within the script, a missing right has no error code
+		// Try DBSIZE before the script does, since a missing right has no error code within a script.
+		if err := conn.DBSize(ctx).Err(); err != nil {
 			return err
 		}
 		m := s.newGeneration(time.Time{}, time.Time{})

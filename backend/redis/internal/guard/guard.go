@@ -2,10 +2,10 @@
 // valid, because it restarted, was emptied or replaced, or its clock ran ahead. It knows
 // nothing of leases.
 //
-// This costs no extra request. The script that a guarded server runs contains the run_id of its
-// process. It is loaded only after the process has reported its run_id on the same connection, and
-// is then called by its hash, which no other process knows. A marker tells the script whether the
-// process has lost its data.
+// The guard costs no extra request. The script that a guarded server runs contains the run_id of its process. It is
+// loaded only after the process has reported its run_id on the same connection, and is then called by its hash,
+// which no other process knows. A marker, which is a value that clients store in the database, tells the script
+// whether the process has lost its data.
 package guard
 
 import (
@@ -23,10 +23,10 @@ import (
 
 // Config describes a server to its Guard.
 type Config struct {
-	Watch   func(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error // of client.Client
-	Server  string                                                                     // its name, for the log
+	Watch   func(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error // client.Client.Watch
+	Server  string                                                                     // the server's name, for the log
 	Log     *slog.Logger
-	MaxTTL  time.Duration // of this client's locks
+	MaxTTL  time.Duration // the longest term of this client's locks
 	Durable bool          // the operator vouches that a restart loses nothing
 
 	// Optional lets a server that refuses the guard, or is too old for it, count unguarded with a warning.
@@ -51,18 +51,18 @@ type Guard struct {
 	known       lastSeen
 	intactSince time.Time // since when the server has kept all locks, by our clock
 	clock       clockWatch
-	skewedUntil time.Time // its clock ran ahead: it is quarantined until then
-	warned      bool      // the log says that it is not guarded
+	skewedUntil time.Time // the end of the quarantine for a clock that ran ahead
+	warned      bool      // the warning that the server is not guarded was logged
 }
 
 // Process is a server process with its data.
 type Process struct {
-	Marker     string // of the data
+	Marker     string // the marker that the process should have in its data
 	Script     string // the hash of the script for this process; empty: it can't be guarded
-	ManyScript string // the same for many locks
+	ManyScript string // the hash of its script for many locks
 
 	runID      string // empty: the server has none
-	generation string // of the marker
+	generation string // the generation of the marker
 }
 
 // Unguarded reports whether all replies of the process count, since it can't be guarded.
@@ -78,7 +78,8 @@ func New(servers []Config) []*Guard {
 	return all
 }
 
-// Known returns the process that answers; nil if that is not known.
+// Known returns the process that was last identified at the server's address, or nil if the server
+// has to be identified.
 func (g *Guard) Known() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -135,13 +136,13 @@ func (g *Guard) Quarantined(p *Process, now time.Time) error {
 	case err != nil:
 		return err
 	case g.current == nil || g.current.generation != p.generation || g.current.runID != p.runID,
-		g.reportedID != "" && g.reportedID != p.runID: // it may be the server of another node too
+		g.reportedID != "" && g.reportedID != p.runID: // p may be the server of another node too, until the quorum has compared it
 		return &quorum.UncountedError{Reason: quorum.Recovering}
 	}
 	return nil
 }
 
-// quarantineLocked returns the quarantine of a server that has kept all locks since then, or nil.
+// quarantineLocked returns the quarantine of a server that has kept all locks since intactSince, or nil.
 func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
 	recovering := intactSince.Add(Quarantine(g.clocks.longest())).Sub(now)
 	ahead := g.skewedUntil.Sub(now)
@@ -182,8 +183,8 @@ func (g *Guard) Fresh() *Process {
 	return g.current
 }
 
-// Name returns the run_id of p, which the quorum compares with those of the other nodes.
-// From now on no other process counts until it is named too.
+// Name returns the run_id of p, which the quorum compares with those of the other nodes. From now on the replies of
+// another process count only after Name was called for that process.
 func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -50,10 +50,10 @@ func (i Info) Unfit() error {
 	return nil
 }
 
-// keepsScripts returns the error of a server that keeps scripts with its data. It would
-// still know the script of a process that has ended, on which the guard relies.
+// keepsScripts returns the error of a server that keeps scripts with its data. Such a server would still know the
+// script of a process that has ended, and the guard relies on a restart to remove that script.
 func (i Info) keepsScripts() error {
-	version := i.Field("redis_version") // Valkey has it too
+	version := i.Field("redis_version") // Valkey has this field too
 	if major, _, ok := strings.Cut(version, "."); ok && len(major) == 1 && major < "7" {
 		return errKeepsScripts
 	}

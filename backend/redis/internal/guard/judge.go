@@ -12,8 +12,8 @@ const (
 	// allowedSkew is by how much the clocks of two machines may differ.
 	allowedSkew = time.Second
 
-	// markerDelay is the longest time in which a marker reaches the server. Replies are matched
-	// with the previous marker meanwhile, so a new one may seem older than the last reply.
+	// markerDelay is the longest time in which a marker reaches the server. Replies are matched with the previous
+	// marker meanwhile, so a new marker may seem older than the last reply.
 	markerDelay = time.Second
 
 	// forever is longer than any lock lasts.
@@ -30,11 +30,11 @@ func Quarantine(maxTTL time.Duration) time.Duration {
 type snapshot struct {
 	unguardable   string // why the server can't be guarded; empty: it can
 	runID, replID string
-	promoted      bool // it was a replica before it got this replication ID
+	promoted      bool // the server was a replica before it got this replication ID
 	durable       bool // Options.Durable is set, and the server has an append-only file
 	uptime        time.Duration
-	server        time.Time // the time by its clock
-	local         time.Time // and by ours, read before
+	server        time.Time // the time by the server's clock
+	local         time.Time // the time by our clock, read before the server's
 	text          string    // the marker as it is stored; empty: there is none
 	marker        marker
 }
@@ -53,9 +53,9 @@ func snapshotOf(info Info, durable bool) snapshot {
 
 // lastSeen is this process's memory of a server.
 type lastSeen struct {
-	generation string    // of the last marker; empty: none was seen
-	seen       time.Time // when that was seen last, by the server's clock
-	local      time.Time // and by ours
+	generation string    // the generation of the last marker; empty: none was seen
+	seen       time.Time // when that marker was last seen, by the server's clock
+	local      time.Time // the same moment by our clock
 }
 
 // judge returns the marker that the server should have, and for how long it has kept all
@@ -66,22 +66,24 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	older := m.generation != known.generation && known.generation != "" && m.server.Add(markerDelay).Before(known.seen)
 	switch {
 	case s.text == "" && known.generation == "" && s.isOld(maxTTL):
-		// Never used, and up for long: no quarantine. If this process has seen a marker, the uptime
-		// is not trusted: a step of the clock changes it, and a server that is emptied keeps it.
+		// The server was never used and has been up for long, so it needs no quarantine. If this client has
+		// seen a marker there, it does not trust the uptime: a step of the clock changes it, and a server that
+		// is emptied keeps it.
 		m = s.newGeneration(time.Time{}, time.Time{})
 	case !s.hasSameData():
-		// Restarted, emptied or promoted: the quarantine begins now.
+		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.server, s.local)
 	case older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
-		// An older copy of the data is back. A marker that only seems older, since the server's
-		// clock was set back, is kept: or each client that returns would begin a new quarantine.
+		// An older copy of the data is back, so the quarantine begins now. A marker that only seems
+		// older, because the server's clock was set back, is kept. Otherwise each client that returns
+		// would begin a new quarantine.
 		m = s.newGeneration(s.server, s.local)
 	}
 	m.runID = s.runID
 	m.replID = s.replID
 	m.maxTTL = maxTTL
 	if older {
-		return m, 0 // the safe answer, however the clocks were set
+		return m, 0 // assume a loss just now, which is safe however the clocks were set
 	}
 	return m, s.age(m)
 }

@@ -16,15 +16,16 @@ const MarkerKey = "distmutex:1:node\x00"
 // marker is a value that guarded clients store in a database. It lets them notice when the data
 // were lost, were replaced by older data, or belong to another server.
 type marker struct {
-	runID      string        // of the server process into which it was written
-	replID     string        // its replication ID, which a promotion changes
+	runID      string        // the run_id of the server process into which the marker was written
+	replID     string        // that server's replication ID, which a promotion changes
 	generation string        // random, and new whenever locks may have been lost
-	server     time.Time     // when that was, by the server's clock; zero: never
-	client     time.Time     // the same by the clock of the client that wrote this
-	maxTTL     time.Duration // the largest of all clients'
+	server     time.Time     // when the generation began, by the server's clock; zero: never
+	client     time.Time     // the same moment by the clock of the client that began the generation
+	maxTTL     time.Duration // the largest MaxTTL of all clients
 }
 
-// newGeneration returns a marker of data that may have lost locks at that time.
+// newGeneration returns a marker for a server that may have lost locks at the given time, by the server's clock and
+// by the client's. Zero times mean that it has lost none.
 func (s snapshot) newGeneration(server, client time.Time) marker {
 	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), server: server, client: client}
 }
@@ -35,8 +36,8 @@ func (m marker) String() string {
 	}, " ")
 }
 
-// parseMarker parses a marker. The zero value stands for one that is malformed, or has a
-// MaxTTL that no client can have: it does not match any server.
+// parseMarker parses a marker. It returns the zero marker, which matches no server, if the text is malformed or has
+// a MaxTTL that no client can have.
 func parseMarker(text string) marker {
 	f := strings.Fields(text)
 	if len(f) != 6 {

@@ -28,8 +28,8 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	since := g.intactSince
 	switch {
 	case s.marker.runID != s.runID && g.reportedID != s.runID && s.isOld(m.maxTTL):
-		// It restarted long ago, so what it lost has ended. The next Acquire begins a quarantine, but
-		// there may never be one.
+		// The server restarted long ago, so the locks that it lost have ended, and the restart is ignored. The next
+		// Acquire begins a quarantine, but there may never be an Acquire.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
 		since = now.Add(-intact)
 	}
