@@ -119,6 +119,7 @@ func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel cont
 
 // Renew renews all locks at once, as Hold.Renew renews a single lock.
 func (hs *Holds) Renew(ctx context.Context) error {
+	ctx = spanbudget.Share(ctx)
 	errs := make([]error, len(hs.parts))
 	parallel.Each(ctx, len(hs.parts), func(ctx context.Context, i int) {
 		errs[i] = hs.parts[i].inner.Renew(ctx)
@@ -159,7 +160,6 @@ func (hs *Holds) announce(ctx context.Context) {
 }
 
 func (hs *Holds) retryInBackground(ctx context.Context) {
-	ctx = spanbudget.Share(ctx)
 	for _, h := range hs.parts {
 		h.retryInBackground(ctx)
 	}

@@ -18,30 +18,31 @@ type lateSpan struct {
 // trace starts the span of o if the budget allows it. The context that it returns has the budget for the
 // calls of the backend that o makes.
 func (l *layer) trace(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
-	var shown bool
-	if e.Op == mutex.OpRenew {
-		ctx, o.budget, shown = l.renewalBudget(ctx, e)
-	} else {
-		ctx, o.budget = spanbudget.Of(ctx)
-		shown = o.budget.TakeKey()
+	muted := l.mutedBy(e)
+	if muted != nil && spanbudget.From(ctx) == nil {
+		// Count the failures of all muted keys together, or an outage would give each of them a span.
+		ctx = spanbudget.With(ctx, muted.budget)
 	}
-	if !shown {
+	ctx, o.budget = spanbudget.Of(ctx)
+	if muted != nil || !o.budget.TakeKey() {
 		o.late = &lateSpan{name, options}
-		return spanbudget.With(ctx, nil)
+		return spanbudget.With(ctx, spanbudget.Empty)
 	}
 	ctx, o.span = l.span(ctx, name, e.Key, options...)
 	o.recorded = o.span.IsRecording()
 	return ctx
 }
 
-// renewalBudget gives a renewal a budget of its own, since a hold may last for ever. But if the Lock had no
-// span left for the key, the renewal is not shown either, and its failures count against the Lock's budget.
-func (l *layer) renewalBudget(ctx context.Context, e mutex.Event) (_ context.Context, _ *spanbudget.Budget, shown bool) {
-	if lock := l.lockOperation(e); lock != nil && (lock.late != nil || lock.lock.hold.isMuted(e.Key)) {
-		return ctx, lock.budget, false
+// mutedBy returns the Lock of a renewal if that Lock had no span left for the key, and otherwise nil. Such a key's
+// renewals are not shown either, since the session would make spans for all keys in every term.
+func (l *layer) mutedBy(e mutex.Event) *operation {
+	if e.Op != mutex.OpRenew {
+		return nil
 	}
-	own := new(spanbudget.Budget)
-	return spanbudget.With(ctx, own), own, true
+	if lock := l.lockOperation(e); lock != nil && (lock.late != nil || lock.lock.hold.isMuted(e.Key)) {
+		return lock
+	}
+	return nil
 }
 
 // earnsLateSpan reports whether an operation without a span gets one after all. Among many keys, the reader

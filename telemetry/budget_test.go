@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,12 +17,14 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/internal/spanbudget"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/mutex"
 )
 
 const (
 	maxSpans = 400 // of one call, as the package comment says
 	manyKeys = 450
+	fewKeys  = 5
 )
 
 func keysUpTo(n int) (keys []string) {
@@ -31,14 +34,28 @@ func keysUpTo(n int) (keys []string) {
 	return keys
 }
 
-// wantFewSpans fails the test if call, with what it leaves to the background, starts no span or too many.
-func (r *rig) wantFewSpans(name string, call func()) {
-	r.t.Helper()
+// countSpans returns how many spans call starts, with what it leaves to the background.
+func (r *rig) countSpans(call func()) int {
 	before := len(r.spans.Started())
 	call()
 	synctest.Wait()
-	if n := len(r.spans.Started()) - before; n == 0 || n >= maxSpans {
+	return len(r.spans.Started()) - before
+}
+
+// wantFewSpans fails the test if call starts no span, or more than the package comment promises.
+func (r *rig) wantFewSpans(name string, call func()) {
+	r.t.Helper()
+	if n := r.countSpans(call); n == 0 || n >= maxSpans {
 		r.t.Errorf("%s has made %d spans, want 1 to %d", name, n, maxSpans-1)
+	}
+}
+
+// wantOneBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow with the nodes.
+func (r *rig) wantOneBudget(name string, call func()) {
+	r.t.Helper()
+	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures
+	if n := r.countSpans(call); n == 0 || n > most {
+		r.t.Errorf("%s has made %d spans, want 1 to %d", name, n, most)
 	}
 }
 
@@ -56,29 +73,58 @@ func (r *rig) endedFor(name, key string) []sdktrace.ReadOnlySpan {
 	})
 }
 
-// aloneAndOnQuorum runs f with a session that renews, on one server and on three measured nodes.
-func aloneAndOnQuorum(t *testing.T, f func(t *testing.T, r *rig)) {
-	for name, nodes := range map[string]int{"alone": 0, "quorum": 3} {
+// failing returns a backend whose requests fail while down is set.
+func failing(down *atomic.Bool) backend.Backend {
+	return backend.NewLayer(backend.Hooks{
+		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+			if down.Load() {
+				return backend.Reply{}, backend.Unavailable(errors.New("down"))
+			}
+			return c.Next(ctx)
+		},
+	})(memory.New(nil))
+}
+
+// cluster is a rig whose session is on one server, or on a quorum of measured nodes.
+type cluster struct {
+	*rig
+	nodes int         // zero without a quorum
+	down  atomic.Bool // while it is set, every request fails
+}
+
+// aloneAndOnQuorum runs f with a session that renews, on one server and on seven nodes.
+func aloneAndOnQuorum(t *testing.T, o mutex.Options, f func(t *testing.T, c *cluster)) {
+	o.TTL = ttl
+	o.Report = func(string, error) {}
+	for name, nodes := range map[string]int{"alone": 0, "quorum": 7} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, nil)
-				var b backend.Backend = memory.New(nil)
+				c := &cluster{rig: newRig(t, nil), nodes: nodes}
+				b := failing(&c.down)
 				if nodes > 0 {
 					var measured []backend.Backend
 					for range nodes {
-						measured = append(measured, r.tel.Middleware(memory.New(nil)))
+						measured = append(measured, c.tel.Middleware(failing(&c.down)))
 					}
 					q, err := quorum.New(measured, nil)
-					r.wantNoErr(err)
+					c.wantNoErr(err)
 					defer q.Close(t.Context())
 					b = q
 				}
-				r.use(r.tel.Middleware(b), &mutex.Options{TTL: ttl})
-				defer r.session.Close(t.Context())
-				f(t, r)
+				c.use(c.tel.Middleware(b), &o)
+				defer c.session.Close(t.Context())
+				f(t, c)
 			})
 		})
 	}
+}
+
+func (c *cluster) holdAll(keys int) *mutex.Holds {
+	c.t.Helper()
+	hs, err := c.session.All(keysUpTo(keys)...).Hold(c.t.Context())
+	c.wantNoErr(err)
+	synctest.Wait()
+	return hs
 }
 
 func TestManyKeysMakeFewSpans(t *testing.T) {
@@ -91,29 +137,124 @@ func TestManyKeysMakeFewSpans(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			aloneAndOnQuorum(t, func(t *testing.T, r *rig) {
+			aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
 				var hs *mutex.Holds
-				r.wantFewSpans("the Lock", func() {
+				c.wantFewSpans("the Lock", func() {
 					var err error
-					hs, err = lock(t.Context(), r.session)
-					r.wantNoErr(err)
+					hs, err = lock(t.Context(), c.session)
+					c.wantNoErr(err)
 				})
-				r.wantFewSpans("Renew", func() { r.wantNoErr(hs.Renew(t.Context())) })
-				r.wantFewSpans("a round of renewals", func() { time.Sleep(ttl / 2) })
-				r.wantFewSpans("Unlock", func() { r.wantNoErr(hs.Unlock(t.Context())) })
+				c.wantFewSpans("Renew", func() { c.wantNoErr(hs.Renew(t.Context())) })
+				c.wantFewSpans("a round of renewals", func() { time.Sleep(ttl / 2) })
+				c.wantFewSpans("Unlock", func() { c.wantNoErr(hs.Unlock(t.Context())) })
 			})
 		})
 	}
 }
 
-func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
-	aloneAndOnQuorum(t, func(t *testing.T, r *rig) {
-		for _, key := range keysUpTo(manyKeys) {
-			r.wantNoErr(r.session.Mutex(key).Lock(t.Context()))
-		}
-		synctest.Wait()
-		r.wantFewSpans("Close", func() { r.wantNoErr(r.session.Close(t.Context())) })
+// releaseModes are the options that decide when the release of an Unlock is sent.
+var releaseModes = map[string]mutex.Options{
+	"at once":     {},
+	"AsyncUnlock": {AsyncUnlock: true},
+	"Linger":      {Linger: 10 * time.Millisecond},
+	"MinHold":     {MinHold: ttl / 10},
+}
+
+func TestDoMakesFewSpansWheneverItReleases(t *testing.T) {
+	effort.Full(t, "many keys on seven nodes")
+	for name, o := range releaseModes {
+		t.Run(name, func(t *testing.T) {
+			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+				c.wantFewSpans("Do", func() {
+					nothing := func(context.Context, *mutex.Holds) error { return nil }
+					c.wantNoErr(c.session.All(keysUpTo(manyKeys)...).Do(t.Context(), nothing))
+					time.Sleep(ttl)
+				})
+			})
+		})
+	}
+}
+
+func TestUnlockThatParksMakesFewSpans(t *testing.T) {
+	effort.Full(t, "many keys on seven nodes")
+	aloneAndOnQuorum(t, mutex.Options{MinHold: time.Hour}, func(t *testing.T, c *cluster) {
+		hs := c.holdAll(manyKeys)
+		c.wantOneBudget("Unlock", func() { c.wantNoErr(hs.Unlock(t.Context())) })
 	})
+}
+
+func TestDoInAnOutageMakesFewSpans(t *testing.T) {
+	effort.Full(t, "many keys on seven nodes")
+	aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
+		c.wantFewSpans("Do", func() {
+			err := c.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error {
+				c.down.Store(true)
+				return nil
+			})
+			if err == nil {
+				t.Error("the releases have succeeded")
+			}
+			time.Sleep(ttl / 4)
+			c.down.Store(false) // the session and the quorum now send what they have put off
+			time.Sleep(2 * ttl)
+		})
+	})
+}
+
+func TestRenewHasOneBudget(t *testing.T) {
+	aloneAndOnQuorum(t, mutex.Options{RenewEvery: -1}, func(t *testing.T, c *cluster) {
+		hs := c.holdAll(100)
+		c.wantOneBudget("Renew", func() { c.wantNoErr(hs.Renew(t.Context())) })
+		c.down.Store(true)
+		c.wantOneBudget("Renew in an outage", func() {
+			if hs.Renew(t.Context()) == nil {
+				t.Error("Renew has succeeded")
+			}
+		})
+		c.down.Store(false)
+	})
+}
+
+func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
+	for name, o := range map[string]mutex.Options{"releases": {}, "parks": {MinHold: time.Hour}} {
+		t.Run(name, func(t *testing.T) {
+			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+				for _, key := range keysUpTo(manyKeys) {
+					c.wantNoErr(c.session.Mutex(key).Lock(t.Context()))
+				}
+				synctest.Wait()
+				c.wantOneBudget("Close", func() { c.wantNoErr(c.session.Close(t.Context())) })
+				for _, key := range keysUpTo(manyKeys)[manyKeys-fewKeys:] {
+					if len(c.endedFor("hold lock", key)) != 1 {
+						t.Errorf("the Lock of %s has lost the span of its hold", key)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestFewKeysKeepAllSpans(t *testing.T) {
+	for name, o := range releaseModes {
+		t.Run(name, func(t *testing.T) {
+			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+				hs := c.holdAll(fewKeys)
+				want := fewKeys * (1 + c.nodes)
+				for range spanbudget.MaxKeys { // together they are more than one budget
+					if got := c.countSpans(func() { c.wantNoErr(hs.Renew(t.Context())) }); got != want {
+						t.Fatalf("Renew has made %d spans, want %d", got, want)
+					}
+				}
+				got := c.countSpans(func() {
+					c.wantNoErr(hs.Unlock(t.Context()))
+					time.Sleep(ttl)
+				})
+				if got != want {
+					t.Errorf("Unlock has made %d spans, want %d", got, want)
+				}
+			})
+		})
+	}
 }
 
 func TestLongLockMakesFewSpansAndKeepsItsHold(t *testing.T) {
@@ -141,11 +282,13 @@ func TestLongLockMakesFewSpansAndKeepsItsHold(t *testing.T) {
 func TestReleasesThatKeepFailingMakeFewSpans(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, r *rig) {
 		r.server.OnRelease(func(context.Context, backend.Lease) error { return errors.New("refused") })
-		err := r.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
-		if err == nil {
-			t.Error("the releases have succeeded")
-		}
-		r.wantFewSpans("the background", func() { time.Sleep(2 * ttl) })
+		r.wantFewSpans("Do", func() {
+			err := r.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
+			if err == nil {
+				t.Error("the releases have succeeded")
+			}
+			time.Sleep(2 * ttl)
+		})
 	})
 }
 

@@ -45,17 +45,25 @@
 // # How many spans a call makes
 //
 // An exporter's queue is short, and drops the program's own spans when it is full. So one call, such as a
-// Lock, an Unlock or a Close, makes fewer than 400 spans, however many keys, attempts and nodes it has.
-// Metrics count everything.
+// Lock, a Renew, an Unlock, a Do or a Close, makes fewer than 400 spans, however many keys, attempts and
+// nodes it has. Metrics count everything.
 //
-//   - The first 64 keys or slots of a call have spans. The others have none, and nor have their renewals.
-//   - Of the others, the first 16 that have to wait and the first 16 that fail still get the span of that
-//     operation, without children.
+//   - The first 32 keys or slots of a call have spans. The others have none, and nor have their renewals.
 //   - The first 128 calls of the backend and of its nodes have spans. A Lock that waits for a holder shows
 //     the rest of its time as one wait, and distmutex.attempts counts all of its attempts.
+//   - Up to 16 further spans show waits, and up to 8 show keys that have failed. They have no children.
 //
-// Each renewal counts as a call of its own, and so does each Lock that Lead repeats. The limits need the
-// layer around the backend of the session, and not only around a quorum's nodes.
+// A Do has these limits once for locking and once for unlocking. What its function does is not counted.
+//
+// A span counts for the call that has caused it, whenever the span ends:
+//
+//   - A "hold lock" span belongs to the Lock that began it. So a Close that ends the holds of 600 Locks also
+//     ends their 600 spans, which the exporter's queue must have room for.
+//   - A release belongs to its Unlock, also if Linger, MinHold, AsyncUnlock or an outage puts it off.
+//   - Each attempt to renew that the session makes by itself counts as a call of its own, also after a Renew
+//     has failed. So does each Lock that Lead repeats.
+//
+// The limits need the layer around the backend of the session, and not only around a quorum's nodes.
 //
 // # Outcomes and causes
 //

@@ -133,14 +133,14 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 		a.hidden = c.of.op == v.part || !c.of.recorded
 	default:
 		a = above{lock: c.of.lock, hidden: !c.of.lock.beginCall(v)}
-		if c.of.recorded {
+		if c.of.recorded || c.of.late != nil {
 			ctx = context.WithValue(ctx, aboveKey{}, a)
 		}
 	}
 	if !tracing || a.hidden {
 		return ctx, c
 	}
-	if c.of == nil || c.of.lock == nil { // otherwise beginCall has asked the budget
+	if !c.asksForLock() { // otherwise beginCall has asked the budget
 		var budget *spanbudget.Budget
 		ctx, budget = spanbudget.Of(ctx)
 		if !budget.TakeCall() {

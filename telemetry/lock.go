@@ -72,7 +72,7 @@ func (c *lockCall) beginCall(v *verb) (shown bool) {
 	case !c.o.recorded, c.isSemaphore() && c.hasCall:
 		return false
 	case !v.grants():
-		return c.o.budget.TakeCall()
+		return true // it may be the work of a later call, so the layer asks the budget of its context
 	case c.gaveUp:
 		return false
 	case !c.o.budget.TakeCall():
@@ -264,6 +264,9 @@ func (c *lockCall) endCalls() {
 // showWait adds a span for the wait that ends now, unless a call shows it.
 func (c *lockCall) showWait(out outcome) {
 	if c.o.try || c.idleSince.IsZero() || time.Since(c.idleSince) < shortestWait {
+		return
+	}
+	if !c.o.budget.TakeWait() {
 		return
 	}
 	_, span := c.l.span(c.ctx, wait.span, c.id.key, trace.WithTimestamp(c.idleSince))

@@ -40,6 +40,8 @@ type pendingRelease struct {
 	ends  time.Time // when a term that the node had granted before the release is over
 	since time.Time // when the lease was first requested, or this release was last sent in vain
 	index int       // the position in the releaseQueue
+
+	budget *spanbudget.Budget // of the call that has asked for the release
 }
 
 // releaseQueue is a heap with the oldest release first. The order of arrival would not do: a release that waits
@@ -77,7 +79,7 @@ func (q *releaseQueue) Pop() any {
 // It skips the release if the node can't have the lease. The node can have the lease only if a request of this
 // owner is unanswered, or if the node has answered anything since the lease was first requested. So the list does
 // not grow with the number of holds that come and go while the node is set aside.
-func (p *pendingReleases) add(l backend.Lease, c *call) {
+func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	// Read the owner's state before the node's health, so that an answer that arrives between the two
 	// reads is not missed.
 	owner := c.on(p.node.index)
@@ -92,11 +94,13 @@ func (p *pendingReleases) add(l backend.Lease, c *call) {
 	if p.closed || noRoom {
 		return // the lease ends with its term
 	}
+	_, budget := spanbudget.Of(ctx)
 	r := &pendingRelease{
-		lease: l,
-		call:  p.node.q.order.begin(l.Key, l.Owner),
-		ends:  time.Now().Add(l.TTL),
-		since: owner.askedAt,
+		lease:  l,
+		call:   p.node.q.order.begin(l.Key, l.Owner),
+		ends:   time.Now().Add(l.TTL),
+		since:  owner.askedAt,
+		budget: budget,
 	}
 	if old != nil {
 		p.removeLocked(old)
@@ -162,7 +166,6 @@ func (p *pendingReleases) startLocked() {
 // unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
 	defer p.node.q.inFlight.End()
-	ctx := spanbudget.Share(context.Background())
 	for size := 1; ; size = min(2*size, maxRedeliver) {
 		batch := p.take(size)
 		if len(batch) == 0 {
@@ -175,7 +178,7 @@ func (p *pendingReleases) send() {
 			all.Go(func() {
 				defer request.done()
 				request.wait()
-				if !p.deliver(ctx, r) {
+				if !p.deliver(r) {
 					failed.Store(true)
 				}
 			})
@@ -209,7 +212,8 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 }
 
 // deliver sends one release, and puts it back if that fails. It reports whether sending goes on.
-func (p *pendingReleases) deliver(ctx context.Context, r *pendingRelease) bool {
+func (p *pendingReleases) deliver(r *pendingRelease) bool {
+	ctx := spanbudget.With(context.Background(), r.budget)
 	l := p.node.withOwnerSuffix(r.lease)
 	// Count the term from now. The node may have granted the lease just now, however old the request was.
 	l.Start = time.Now()

@@ -100,7 +100,7 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			// this process exited before a later attempt.
 			nr.forced = true
 		default:
-			v.cast(i, finding{}, nr.missedRelease(l, c, err))
+			v.cast(i, finding{}, nr.missedRelease(ctx, l, c, err))
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
@@ -130,7 +130,7 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) error {
 	err := nr.run(ctx, func(ctx context.Context) error { return nr.backend.Release(ctx, nr.withOwnerSuffix(l)) })
 	if !isAnswer(err) {
-		return nr.missedRelease(l, c, err)
+		return nr.missedRelease(ctx, l, c, err)
 	}
 	c.noteAnswer(nr.index)
 	return err
@@ -138,11 +138,11 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 
 // missedRelease returns the vote of a node that a release did not reach, and remembers the release
 // if the node needs it.
-func (n *node) missedRelease(l backend.Lease, c *call, err error) error {
+func (n *node) missedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
 	state := c.on(n.index)
 	switch {
 	case l.Ticket != "" || !state.isUntouched:
-		n.pending.add(l, c)
+		n.pending.add(ctx, l, c)
 	case !state.granted:
 		return nil // the attempt has failed, and has left nothing there
 	}

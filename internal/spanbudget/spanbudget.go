@@ -1,8 +1,8 @@
-// Package spanbudget limits the spans of one call of the program, however many keys and attempts it has.
+// Package spanbudget limits the spans of one call of the program, however many keys, attempts and nodes it has.
 // Without a limit, they push the program's own spans out of the exporter's queue.
 //
-// Package mutex knows which work belongs to one call, and gives that work a context with one Budget.
-// Package telemetry spends the Budget.
+// Package mutex knows which work belongs to one call, and gives that work a context with one Budget. Code
+// that puts a part of the work off keeps the Budget with that part. Package telemetry spends the Budget.
 package spanbudget
 
 import (
@@ -10,33 +10,52 @@ import (
 	"sync/atomic"
 )
 
-// The limits of one Budget. Package telemetry documents them.
+// The limits of one Budget. Package telemetry documents them, and promises fewer than 400 spans for a call.
+//
+// A Lock has two spans for each key, and so makes at most 2*MaxKeys + MaxCalls + MaxWaits + MaxFailures = 216.
+// An Unlock makes at most MaxKeys + MaxCalls + MaxFailures = 168. A Do is both, so the sum has to keep the promise.
 const (
-	MaxKeys     = 64  // keys or slots that have spans of their own
+	MaxKeys     = 32  // keys or slots that have spans of their own
 	MaxCalls    = 128 // calls of the backend and of a quorum's nodes
-	MaxWaits    = 16  // further keys that had to wait
-	MaxFailures = 16  // further keys that have failed
+	MaxWaits    = 16  // waits that no other span shows
+	MaxFailures = 8   // further keys that have failed
 )
 
 // Budget counts what has got spans. Each method takes one of its kind, and reports whether one was left.
-// The methods may be called concurrently. A nil Budget has nothing left.
-type Budget struct{ keys, calls, waits, failures atomic.Int64 }
+// The methods may be called concurrently.
+type Budget struct {
+	empty                        bool
+	keys, calls, waits, failures atomic.Int64
+}
 
-func (b *Budget) TakeKey() bool     { return b != nil && b.keys.Add(1) <= MaxKeys }
-func (b *Budget) TakeCall() bool    { return b != nil && b.calls.Add(1) <= MaxCalls }
-func (b *Budget) TakeWait() bool    { return b != nil && b.waits.Add(1) <= MaxWaits }
-func (b *Budget) TakeFailure() bool { return b != nil && b.failures.Add(1) <= MaxFailures }
+// Empty is the Budget of work that gets no spans.
+var Empty = &Budget{empty: true}
+
+func (b *Budget) TakeKey() bool     { return !b.empty && b.keys.Add(1) <= MaxKeys }
+func (b *Budget) TakeCall() bool    { return !b.empty && b.calls.Add(1) <= MaxCalls }
+func (b *Budget) TakeWait() bool    { return !b.empty && b.waits.Add(1) <= MaxWaits }
+func (b *Budget) TakeFailure() bool { return !b.empty && b.failures.Add(1) <= MaxFailures }
 
 type contextKey struct{}
 
-// With returns a context with b, in place of any Budget that ctx has.
+// From returns the Budget of ctx, or nil if it has none.
+func From(ctx context.Context) *Budget {
+	b, _ := ctx.Value(contextKey{}).(*Budget)
+	return b
+}
+
+// With returns a context with b in place of any Budget that ctx has. If b is nil, the context has none.
+// With allocates nothing if nothing changes.
 func With(ctx context.Context, b *Budget) context.Context {
+	if From(ctx) == b {
+		return ctx
+	}
 	return context.WithValue(ctx, contextKey{}, b)
 }
 
 // Of returns the Budget of ctx. If ctx has none, it makes one, and returns a context that has it.
 func Of(ctx context.Context) (context.Context, *Budget) {
-	if b, ok := ctx.Value(contextKey{}).(*Budget); ok {
+	if b := From(ctx); b != nil {
 		return ctx, b
 	}
 	b := new(Budget)

@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/receipt"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -54,6 +55,9 @@ type Manager struct {
 	releaseSent  bool            // a Release may have arrived; only the call in progress uses this, without mu
 	firstReceipt receipt.Receipt // see newReceipt
 	unawaited    bool            // Unlock has not waited for it, so Config.Report learns of a failure
+
+	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It may be nil.
+	unlockBudget *spanbudget.Budget
 
 	// News that has to wait until mu is unlocked (report.go).
 	reports     []error     // for Config.Report

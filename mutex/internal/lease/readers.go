@@ -59,7 +59,7 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	sharedLease.provisional = false // so its Unlock returns the result of the release
 	if m.pool.cfg.Observe != nil {
 		// The observer sees the shared lease's renewals and its release, but the ends of the readers only.
-		sharedLease.link = context.WithoutCancel(ctx)
+		sharedLease.link = newLink(ctx)
 		sharedLease.reported = true
 	}
 

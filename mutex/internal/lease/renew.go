@@ -11,6 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/internal/repair"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -53,6 +54,8 @@ func (m *Manager) renew() (confirmed bool) {
 type demand struct {
 	done chan struct{} // closed when err is set
 	err  error
+
+	budget *spanbudget.Budget // of the first caller; may be nil
 }
 
 // Renew waits for a renewal that begins after the call. After an error that is no loss, the hold goes on.
@@ -78,7 +81,7 @@ func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 		return fail.WithKey("renew", m.key, err)
 	}
 	if m.demand == nil {
-		m.demand = &demand{done: make(chan struct{})}
+		m.demand = &demand{done: make(chan struct{}), budget: spanbudget.From(ctx)}
 		m.pool.Requests.Go(limit.Renewal, m.renewOnDemand)
 	}
 	d := m.demand
@@ -108,7 +111,7 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	r := m.newRenewal(noPark)
 	r.unplanned = true
 	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown) // if the backend does not return
-	_, d.err = m.extend(context.Background(), h.background(), r)
+	_, d.err = m.extend(context.Background(), spanbudget.With(h.background(), d.budget), r)
 	return d.err == nil
 }
 

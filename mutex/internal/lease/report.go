@@ -1,6 +1,10 @@
 package lease
 
-import "context"
+import (
+	"context"
+
+	"github.com/distmutex/distmutex/internal/spanbudget"
+)
 
 // Announce tells the observer, if there is one, that the hold has begun. The observer sees the calls and
 // the end only of a hold that was announced.
@@ -10,7 +14,7 @@ func (h *Hold) Announce(ctx context.Context) {
 		return
 	}
 	m.mu.Lock()
-	h.link = context.WithoutCancel(ctx)
+	h.link = newLink(ctx)
 	h.busy++ // hold back the event for the hold's end until this event was delivered
 	defer func() {
 		h.busy--
@@ -18,6 +22,12 @@ func (h *Hold) Announce(ctx context.Context) {
 	}()
 	e := h.event(opAcquired)
 	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
+}
+
+// newLink returns the context that a hold keeps of its Lock. Later work is no part of that Lock, so the
+// context lacks the Lock's budget of spans.
+func newLink(ctx context.Context) context.Context {
+	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
 
 // event describes an op of the hold.

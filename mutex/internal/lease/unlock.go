@@ -9,6 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/clock"
 	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 )
 
 // UnlockTimeout is the time that a release may take although the caller's context has ended.
@@ -37,6 +38,9 @@ func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 
 // unlock is Unlock of a hold that has, or had, the lease to itself.
 func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err error) {
+	if m.hold == h {
+		m.unlockBudget = spanbudget.From(ctx)
+	}
 	now := m.now()
 	endsNow := h.lasts(now) // otherwise it was lost, exported or unlocked before
 	if endsNow {
