@@ -24,11 +24,18 @@ var (
 	calledCommand = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
 )
 
+// All the commands that a lock needs, with scripts and with Options.Plain. A server names only the first
+// command that it denies, so advice that named only that one would lead to the next error.
+const (
+	scriptedRights = "+eval +evalsha +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore +zpopmin +zrange +zrank +zrem"
+	plainRights    = "+get +set +del +pttl +pexpire +watch +unwatch +multi +exec"
+)
+
 // These are the remedies other than granting a right. They say "in Go" because the command dmutex prints them too,
 // and has neither backend.Prefix nor Options.Plain.
 const (
 	usePrefix = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
-	usePlain  = "do without scripts and side keys (in Go, with Options.Plain)"
+	usePlain  = "do without scripts and side keys (in Go, with Options.Plain), for which the user needs " + plainRights
 )
 
 // plainCommands are the commands of scripts that Options.Plain needs too.
@@ -52,7 +59,8 @@ func isDeniedInScript(err error) bool {
 // plainHelps reports whether Options.Plain is a way out for this backend.
 func (s *server) plainHelps() bool { return s.hasScripts && s.quarantine == nil }
 
-// explainDenied adds the remedies to an error by which the server denies a key, or all scripts.
+// explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a command
+// outside of scripts.
 func (s *server) explainDenied(err error) error {
 	text := replyText(err)
 	switch {
@@ -63,14 +71,29 @@ func (s *server) explainDenied(err error) error {
 	case deniedScripts.MatchString(text):
 		var remedies []string
 		if strings.HasPrefix(text, "NOPERM") {
-			remedies = append(remedies, "allow +eval +evalsha")
+			remedies = append(remedies, "allow "+scriptedRights)
 		}
 		if s.plainHelps() {
 			remedies = append(remedies, usePlain)
 		}
 		return fmt.Errorf("the server does not run scripts: %s: %w", anyOf(remedies), err)
 	}
-	return err
+	return explainDeniedCommand(err)
+}
+
+// explainDeniedCommand adds the missing rights to an error by which the server denies a command outside
+// of scripts.
+func explainDeniedCommand(err error) error {
+	text := replyText(err)
+	commands := deniedCommands(text, "")
+	if !strings.HasPrefix(text, "NOPERM") || len(commands) == 0 {
+		return err
+	}
+	rights := "+" + commands[0]
+	if slices.Contains(strings.Fields(plainRights), rights) {
+		rights = plainRights
+	}
+	return fmt.Errorf("the user may not run the command %s: allow %s: %w", strings.ToUpper(commands[0]), rights, err)
 }
 
 // explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side key. The server
@@ -97,7 +120,7 @@ func explainDeniedInScript(err error, script string, plainHelps bool) error {
 	commands := deniedCommands(text, script)
 	name, rights := "one of their commands", "the commands that doc/security.md lists"
 	if len(commands) > 0 {
-		name = strings.ToUpper(strings.Join(commands, " or "))
+		name = strings.ReplaceAll(strings.ToUpper(strings.Join(commands, " ")), " ", " or ")
 		rights = "+" + strings.Join(commands, " +")
 	}
 	var remedies []string

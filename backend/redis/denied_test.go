@@ -90,6 +90,62 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 	})
 }
 
+// rightsAfter returns the rights that follow some words in an error.
+func rightsAfter(t *testing.T, err error, words string) string {
+	t.Helper()
+	wantAdvice(t, err, words+" +")
+	_, rest, _ := strings.Cut(err.Error(), words+" +")
+	return "+" + rest[:strings.IndexAny(rest, ",:")]
+}
+
+func TestAdvisedRightsSuffice(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		open := func(rights string, o redis.Options) backend.Backend {
+			as := user(t, []*redistest.Server{s}, strings.Fields("~* +@connection "+rights)...)
+			return silent(t, defaultClient(t, s.Addr, as), o)
+		}
+		cycle := func(b backend.Backend, key string) error {
+			held, err := b.Acquire(t.Context(), lease(key, 30*time.Second))
+			if err != nil {
+				return err
+			}
+			if err := b.Renew(t.Context(), held); err != nil {
+				return err
+			}
+			return b.Release(t.Context(), held)
+		}
+		plain := redis.Options{Plain: true}
+		noScripts := cycle(open("+@read +@write", redis.Options{}), "a")
+		if err := cycle(open(rightsAfter(t, noScripts, "allow"), redis.Options{}), "b"); err != nil {
+			t.Errorf("with the rights for scripts: %v", err)
+		}
+		if err := cycle(open(rightsAfter(t, noScripts, "the user needs"), plain), "c"); err != nil {
+			t.Errorf("with Plain and its rights: %v", err)
+		}
+		noWatch := cycle(open("+@read +@write", plain), "d")
+		if err := cycle(open(rightsAfter(t, noWatch, "WATCH: allow"), plain), "e"); err != nil {
+			t.Errorf("with the rights that Plain asks for: %v", err)
+		}
+	})
+}
+
+func TestOpenNamesTheRightToInfo(t *testing.T) {
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		url := "redis://app:p%40ss@" + s.Addr
+		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
+		user(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous")
+		_, err := redis.OpenQuorum(t.Context(), o, url)
+		wantAdvice(t, err, "INFO: allow +info")
+		_, err = redis.Open(t.Context(), o, url)
+		user(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous", rightsAfter(t, err, "INFO: allow"))
+		b, err := redis.Open(t.Context(), o, url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		closeWithin(t, b)
+	})
+}
+
 // No right helps against a server that lacks a command, and its error does not say which it lacks.
 func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {

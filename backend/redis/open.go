@@ -152,7 +152,7 @@ func (b *Backend) checkServers(ctx context.Context) error {
 		err = b.checkServer(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("identify %s: %w", b.Name(), client.Cause(ctx, err))
+		return fmt.Errorf("identify %s: %w", b.Name(), explainDeniedCommand(client.Cause(ctx, err)))
 	}
 	return nil
 }

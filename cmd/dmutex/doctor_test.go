@@ -62,7 +62,7 @@ func TestDoctorNamesWhatRedisDenies(t *testing.T) {
 	}{
 		{"~app/*", 69, `locks +BROKEN .*allow ~distmutex:1:\*.*layer Prefix.*option Plain.*--lock`},
 		{"~* -time", 69, `locks +BROKEN .*scripts call TIME: allow \+time, .*option Plain`},
-		{"~* -eval -evalsha", 69, `locks +BROKEN .*allow \+eval \+evalsha, .*option Plain`},
+		{"~* -eval -evalsha", 69, `locks +BROKEN .*allow \+eval \+evalsha .*option Plain.*\+watch`},
 		{"~* -publish", 0, s.Addr + ` +AT RISK +the server does not let scripts publish, so waiters poll: allow \+publish`},
 	} {
 		if err := s.Client().ACLSetUser(t.Context(), "app", strings.Fields("reset on >pw &* +@all "+c.rights)...).Err(); err != nil {
