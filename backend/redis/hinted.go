@@ -16,7 +16,7 @@ import (
 // to try for the lock, so a message that is lost, stale or miscounted can change the order of the waiters, but
 // can't break exclusion.
 //
-// A waiter that misses the messages, or lacks the rights for the queue, would never have its turn. It stays outside
+// A waiter that is not subscribed, or lacks the rights for the queue, would never have its turn. It stays outside
 // the queue, and competes with the first waiter as Unordered clients do.
 type hinted struct {
 	poller         // the protocol of waiters in the queue
@@ -117,8 +117,8 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	defer w.Leave()
 	var last reply
 	for {
-		mayJoin := w.mayJoin()
-		r, queued, err := h.pollOnce(ctx, want, mayJoin)
+		live := w.Live()
+		r, queued, err := h.pollOnce(ctx, want, live)
 		if err != nil {
 			return hint, last.explainEndless(ctx, err)
 		}
@@ -135,7 +135,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 		if queued {
 			try, err = awaitTurn(ctx, w, r)
 		} else {
-			try, err = awaitOutside(ctx, w, r, mayJoin)
+			try, err = awaitOutside(ctx, w, r, live)
 		}
 		if err != nil {
 			return hint, r.explainEndless(ctx, err)
@@ -146,9 +146,9 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 }
 
-// pollOnce polls in the queue if the waiter may join it and the server allows it, and otherwise outside the queue.
-func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, mayJoin bool) (r reply, queued bool, err error) {
-	if mayJoin {
+// pollOnce polls in the queue if the waiter is subscribed and the server allows it, and otherwise outside the queue.
+func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, live bool) (r reply, queued bool, err error) {
+	if live {
 		r, err = h.poller.poll(ctx, want)
 		if !client.IsReply(err) || h.server.isTemporary(err) {
 			return r, true, err
@@ -161,7 +161,7 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, mayJoin bool)
 // awaitOutside waits for a message or the next poll, for a waiter outside the queue, and reports whether the
 // waiter should try for the lock. It returns false if the waiter's subscription has just begun, so that the
 // waiter can join the queue.
-func awaitOutside(ctx context.Context, w listener, r reply, couldJoin bool) (bool, error) {
+func awaitOutside(ctx context.Context, w listener, r reply, wasLive bool) (bool, error) {
 	_, err := w.Wait(ctx, w.delayOutside(r))
-	return couldJoin || !w.mayJoin(), err
+	return wasLive || !w.Live(), err
 }

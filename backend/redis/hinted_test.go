@@ -260,7 +260,7 @@ func (q queued) servesACallerThatDropsItsTicket(t *testing.T) {
 }
 
 func (q queued) letsOutsidersPass(t *testing.T) {
-	for name, rights := range map[string][]string{"locks alone": nil, "no queue": wakeRights, "no subscription": slices.Concat(queueRights, []string{"+publish"})} {
+	for name, rights := range map[string][]string{"locks alone": nil, "no queue": wakeRights, "no wake-ups": queueRights, "no subscription": slices.Concat(queueRights, []string{"+publish"})} {
 		user(t, q.servers, slices.Concat(scriptRights, rights, []string{"~*", "&*", "+cluster|slots"})...)
 		b, key := over(t, q.client("app", "p@ss")), "{q}"+name
 		q.reserve(t, key)

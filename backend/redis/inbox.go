@@ -17,8 +17,8 @@ import (
 //
 //   - If a script may publish only within the slot of its lock, the waiter uses an inbox that is
 //     named after the lock. The scripts of earlier releases publish to that inbox too.
-//   - If a script may not publish at all, the waiter polls. It still joins the queue, since a release
-//     that can't publish serves the first waiter without a message.
+//   - If a script may not publish at all, the waiter polls. If it can subscribe, it joins the queue
+//     all the same: the subscription shows that it is alive, and a release serves it without a message.
 
 // inboxes remembers which kind of inbox the server's scripts can reach.
 type inboxes struct {
@@ -106,10 +106,6 @@ func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key str
 	l.Waiter, err = at.Listen(ctx, "", wakeChannel(key))
 	return l, err
 }
-
-// mayJoin reports whether a release would serve the waiter's entry. A release that can publish drops the
-// entries whose process is not subscribed.
-func (l listener) mayJoin() bool { return l.mute || l.Live() }
 
 // delayOutside returns the pause of a waiter that is in no queue, after the reply r.
 func (l listener) delayOutside(r reply) time.Duration {

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"fmt"
 	"log/slog"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -22,6 +23,7 @@ var (
 	publishesPerLock = []string{"~*", "+@all", "&*", "-publish", "(+publish &*{*}*)"}
 	onlySubscribes   = []string{"~*", "+@all", "&*", "-publish"}
 	hasNoChannels    = []string{"~*", "+@all", "resetchannels"}
+	cannotCount      = []string{"~*", "+@all", "&*", "-publish", "-pubsub"}
 )
 
 // queueKind is one of the protocols that have a queue, on one server.
@@ -52,9 +54,11 @@ var queueKinds = map[string]queueKind{
 	}},
 }
 
+var inboxInEntry = regexp.MustCompile(`distmutex:1:wake\S+`)
+
 // passesTo lets waiter wait behind holder, and checks that the release serves it and not the holder's next
-// attempt. So many gaps are allowed, in which the holder is faster. The channel gets the waiter's lease.
-func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, gaps int) <-chan backend.Lease {
+// attempt. The channel gets the waiter's lease.
+func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, subscribes bool) <-chan backend.Lease {
 	t.Helper()
 	ctx, admin := t.Context(), s.Client()
 	held := mustAcquire(t, holder, lease(want.Key, 30*time.Second))
@@ -66,17 +70,15 @@ func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter ba
 		}
 	}()
 	eventually(t, "the waiter is in the queue", func() bool { return admin.ZCard(ctx, k.queue(want.Key)).Val() == 1 })
-	mustRelease(t, holder, held)
-	for range 1 + gaps {
-		again, err := holder.Acquire(ctx, lease(want.Key, 30*time.Second))
-		if err != nil {
-			return got
-		}
-		untilAwaited(t, admin, want.Key) // until the waiter's next poll, a release does not look at the queue
-		mustRelease(t, holder, again)
+	if subscribes { // a waiter joins a quorum's queue before its subscription has begun
+		inbox := inboxInEntry.FindString(admin.ZRange(ctx, k.queue(want.Key), 0, 0).Val()[0])
+		eventually(t, "the waiter is subscribed", func() bool { return admin.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 })
 	}
-	t.Fatal("the last holder has got the lock again before the waiter")
-	return nil
+	mustRelease(t, holder, held)
+	if _, err := holder.Acquire(ctx, lease(want.Key, 30*time.Second)); err == nil {
+		t.Fatal("the last holder has got the lock again before the waiter")
+	}
+	return got
 }
 
 func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
@@ -85,17 +87,16 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 		for name, rights := range users {
 			as := user(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
+				if name == "no channels" && protocol != "quorum" {
+					continue // such a waiter has no place in the queue: see the next test
+				}
 				for _, reader := range []bool{false, true} {
 					t.Run(fmt.Sprint(name, "/", protocol, "/reader=", reader), func(t *testing.T) {
 						s.Wipe()
 						holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr, as))
 						want := lease("job", 30*time.Second)
 						want.Reader = reader
-						gaps := 0
-						if protocol == "handoff" && name != "per lock" { // a waiter that polls may join before it is subscribed
-							gaps = 30 // each has a chance of a third: see the next test
-						}
-						if got := kind.passesTo(t, s, holder, waiter, want, gaps); !arrives(unpolled, got, s.Client()) {
+						if got := kind.passesTo(t, s, holder, waiter, want, name != "no channels"); !arrives(unpolled, got, s.Client()) {
 							t.Error("the waiter was neither notified, nor did it poll often")
 						}
 					})
@@ -105,21 +106,63 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// A waiter of an earlier release that can't subscribe stays outside the queue, and needs a free lock.
-func TestQueueWithoutChannelsLeavesGaps(t *testing.T) {
+// A waiter that can't subscribe stays outside the queue, as those of earlier releases do. A release frees
+// the lock, so all of them have the same chance.
+func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
-		b := newBackend(t, defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, hasNoChannels...)))
-		nextOwners := make(map[string]bool)
-		for range 100 {
-			held := mustAcquire(t, b, lease("job", 30*time.Second))
-			admin.Set(ctx, "job", held.Owner, time.Minute) // without the mark, as a waiter leaves it
-			admin.ZAdd(ctx, redis.HandoffKey("job"), goredis.Z{Score: 1, Member: "1 inbox 1000 0 waiter"})
-			mustRelease(t, b, held)
-			nextOwners[admin.GetDel(ctx, "job").Val()] = true
+		as := user(t, []*redistest.Server{s}, hasNoChannels...)
+		for _, protocol := range []string{"handoff", "hinted"} {
+			kind := queueKinds[protocol]
+			holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr, as))
+			held := mustAcquire(t, holder, lease(protocol, 30*time.Second))
+			admin.ConfigResetStat(ctx)
+			got := make(chan error, 1)
+			go func() {
+				_, err := waitAndAcquire(ctx, waiter.(waitingBackend), lease(protocol, 30*time.Second))
+				got <- err
+			}()
+			eventually(t, "the waiter has asked", func() bool { return stats(t, admin)["pttl"] > 0 })
+			if admin.Exists(ctx, kind.queue(protocol)).Val() != 0 {
+				t.Errorf("%s: the waiter is in the queue", protocol)
+			}
+			mustRelease(t, holder, held)
+			if !arrives(unpolled, got, admin) || <-got != nil {
+				t.Errorf("%s: the waiter did not get the lock by polling", protocol)
+			}
 		}
-		if !nextOwners["waiter"] || !nextOwners[""] {
-			t.Errorf("the lock went to %v, want that it was sometimes passed on and sometimes free", nextOwners)
+	})
+}
+
+// Law 17: the dead cost one turn at most, however many they are.
+func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
+	users := map[string][]string{"only subscribes": onlySubscribes, "no channels": hasNoChannels, "can't count": cannotCount}
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, rights := range users {
+			as := user(t, []*redistest.Server{s}, rights...)
+			for protocol, kind := range queueKinds {
+				t.Run(name+"/"+protocol, func(t *testing.T) {
+					s.Wipe()
+					ctx, admin := t.Context(), s.Client()
+					b := kind.open(t, defaultClient(t, s.Addr, as))
+					held := mustAcquire(t, b, lease("job", 30*time.Second))
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
+					for i := 1; i <= 12; i++ {
+						entry := fmt.Sprintf("%d-dead inbox%d", i, i)
+						if protocol == "handoff" {
+							entry = fmt.Sprintf("%d inbox%d 30000 0 dead", i, i)
+						}
+						admin.ZAdd(ctx, kind.queue("job"), goredis.Z{Score: float64(i), Member: entry})
+					}
+					mustRelease(t, b, held)
+					if owner := admin.Get(ctx, "job").Val(); owner != "" {
+						t.Errorf("the lock went to %q", owner)
+					}
+					if n := admin.ZCard(ctx, kind.queue("job")).Val(); n > 0 && protocol != "handoff" {
+						t.Errorf("%d dead waiters still have a turn to come", n)
+					}
+				})
+			}
 		}
 	})
 }
@@ -132,7 +175,7 @@ func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 			t.Run(protocol, func(t *testing.T) {
 				s.Wipe()
 				holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr))
-				got := kind.passesTo(t, s, holder, waiter, lease("job", 30*time.Second), 0)
+				got := kind.passesTo(t, s, holder, waiter, lease("job", 30*time.Second), true)
 				if protocol != "handoff" {
 					turn := map[string]string{"hinted": redis.NextKey("job"), "quorum": redis.TurnKey("job")}[protocol]
 					if left := s.Client().PTTL(t.Context(), turn).Val(); left >= 0 && left <= time.Minute {
@@ -177,7 +220,7 @@ func TestInboxOfALockGetsTheGrant(t *testing.T) {
 	})
 }
 
-// Waiters of earlier releases poll outside the queue with such rights, and need the gaps.
+// Waiters of earlier releases poll outside the queue with such rights, and would starve beside a queue.
 func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logs

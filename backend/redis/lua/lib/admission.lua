@@ -51,13 +51,13 @@ local function readerIn(waiters, entry)
   return string.match(entry, '^%S+ (reader) ')
 end
 
--- nudge makes a waiter ask again, and returns false if its process is not subscribed.
+-- nudge makes a waiter ask again, and returns whether its process is known to be subscribed.
 local function nudge(waiters, entry)
   if waiters == tickets then
-    return tell(entry, readerIn(tickets, entry) and '' or '?') ~= 0
+    return (tell(entry, readerIn(tickets, entry) and '' or '?') or 0) > 0
   end
   local address, inbox = string.match(entry, '^(%d+) (%S+)')
-  return address ~= nil and redis.pcall('PUBLISH', inbox, address) ~= 0
+  return address ~= nil and (notify(inbox, address) or 0) > 0
 end
 
 -- passOn is pass of lib/handoff.lua.

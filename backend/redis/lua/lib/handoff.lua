@@ -11,6 +11,8 @@
 -- KEYS[3]  the tombstones
 -- KEYS[4]  the hand-off queue
 
+--#include lib/notify
+
 local now, stamp -- the server's clock in microseconds, after readClock()
 
 local function readClock()
@@ -45,8 +47,8 @@ end
 --
 -- PUBLISH also reaches subscribers that it does not count, at a replica or another node of a
 -- cluster. So an empty message does the counting, and a grant that was sent is never taken back.
--- If the server refuses PUBLISH, the first waiter gets the lock all the same, and finds that out by
--- its next poll. A free lock would go back to the last holder, which asks sooner.
+-- If the server refuses PUBLISH, a subscribed waiter finds the grant by its next poll. A waiter that
+-- can't be counted gets no grant, since each dead one would keep the lock for a term.
 local function pass(maxTerm, counterLife, queueLife, head)
   for _ = 1, 1000 do
     head = head or redis.call('ZPOPMIN', KEYS[4])
@@ -54,15 +56,12 @@ local function pass(maxTerm, counterLife, queueLife, head)
     if not id then
       return false
     end
-    local heard = redis.pcall('PUBLISH', inbox, '')
+    local heard = notify(inbox, '')
     if heard ~= 0 then
       readClock()
       term = math.min(tonumber(term), maxTerm)
-      -- A waiter of an earlier release joins only if it can subscribe, and otherwise needs a free
-      -- lock. So where waiters can't subscribe, about one release in three leaves the lock free.
-      local leaveFree = type(heard) == 'table' and now % 3 == 0 and (redis.pcall('PUBSUB', 'NUMSUB', inbox)[2] or 0) == 0
-      local token = not leaveFree and grant(owner, term, tonumber(floor), counterLife)
-      if not token then -- the lock stays free, or the grant failed: let them poll
+      local token = heard and grant(owner, term, tonumber(floor), counterLife)
+      if not token then -- waiters can't be counted, or the grant failed: let them poll
         redis.call('ZADD', KEYS[4], head[2], head[1])
         redis.call('PEXPIRE', KEYS[4], queueLife) -- it may have been empty, and is a new key then
         return false

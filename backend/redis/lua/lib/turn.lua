@@ -4,6 +4,8 @@
 -- nodes agree on the order. The queue grants nothing: the first waiter is notified, and the lock
 -- is reserved for it.
 
+--#include lib/notify
+
 -- before returns whether ticket a is ahead of b, which may be empty.
 local function before(a, b)
   local x, y = tonumber(string.match(a, '^%d*')), tonumber(string.match(b, '^%d*'))
@@ -13,9 +15,9 @@ local function before(a, b)
   return x ~= nil and (x < y or x == y and a < b)
 end
 
--- tell sends a ticket to its process, and returns how many subscribers got it, or the server's refusal.
+-- tell sends a ticket to its process, and returns the results of notify.
 local function tell(ticket, sign)
-  return redis.pcall('PUBLISH', string.match(ticket, '%S+$'), sign .. ticket)
+  return notify(string.match(ticket, '%S+$'), sign .. ticket)
 end
 
 -- offer removes tickets from the queue up to the first whose process is subscribed. Those
@@ -24,7 +26,8 @@ end
 -- the first of all. Without tickets it returns nil.
 --
 -- If the server refuses the message, the second result is true, and the turn lasts twice as long,
--- so that the waiter's next poll falls within it.
+-- so that the waiter's next poll falls within it. If the subscribers can't be counted either, the
+-- other tickets are dropped, since each dead one would cost a turn. The living join again.
 local function offer(queue, turn, ms)
   local kept, untold
   for _ = 1, 1000 do
@@ -33,9 +36,12 @@ local function offer(queue, turn, ms)
       break
     end
     kept = kept or first
-    local heard = tell(first, '')
+    local heard, refused = tell(first, '')
     if heard ~= 0 then
-      kept, untold = first, type(heard) == 'table'
+      kept, untold = first, refused
+      if not heard then
+        redis.call('DEL', queue)
+      end
       break
     end
   end
