@@ -60,6 +60,9 @@ func (s *server) isTemporary(err error) bool {
 	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
 }
 
+// isFinalReply reports whether err is a server's refusal that waiting will not end.
+func (s *server) isFinalReply(err error) bool { return client.IsReply(err) && !s.isTemporary(err) }
+
 // mark classifies an error as the function mark does, and adds the remedies if the server denies a key or all
 // scripts. It also reports lapsed credentials, a slot that moves, and a node that go-redis has retired as
 // backend.ErrUnavailable. The error of a closed client is marked with backend.ClientClosed instead.

@@ -78,6 +78,23 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	return script.forms.parse(values)
 }
 
+// runDetached runs a script that has no owner, and whose late arrival does no harm. It returns when ctx ends,
+// and leaves nothing that a shared pipeline or Close would wait for.
+func (s *server) runDetached(ctx context.Context, script script, key string, args ...any) (reply, error) {
+	answer := make(chan *goredis.Cmd, 1)
+	go func() { answer <- s.Redis.Eval(ctx, script.text, []string{key}, append([]any{""}, args...)...) }()
+	select {
+	case <-ctx.Done():
+		return reply{}, ctx.Err()
+	case cmd := <-answer:
+		values, err := valuesOf(cmd)
+		if err != nil {
+			return reply{}, explainDeniedInScript(err, script.text, s.plainHelps())
+		}
+		return script.forms.parse(values)
+	}
+}
+
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
 // sendScript sends a script. by is the command: "evalsha" if script is a hash, and "eval" if it is the text. If

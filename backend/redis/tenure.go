@@ -24,10 +24,6 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// tenuresKey records when each tenure was first met: see lua/tenure_age.lua. In a cluster it is the common
-// record, and also the prefix of each shard's own record.
-var tenuresKey = sidePrefix("tenures")
-
 // tenure is what lua/lib/tenure.lua says of a primary.
 type tenure struct {
 	id        string
@@ -104,48 +100,17 @@ func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
 	if s.replicas > 0 {
 		t.minAge = 0 // ignore the uptime, which does not say how long the primary has had its replicas
 	}
-	recorded, err := s.recordedAge(ctx, t, key)
+	age, err := s.tenureAge(ctx, t, key)
 	if err != nil {
 		return explainTenuresKey(err)
 	}
-	left := guard.Quarantine(s.maxTTL) - max(recorded, t.minAge)
+	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
 		return nil
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
 	s.quarantine.noteAside(t.String(), why)
 	return why
-}
-
-// recordedAge returns how long ago a client first met t, the tenure of key's primary.
-//
-// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its name
-// when slots move, and earlier releases don't write it. So until the shard's record shows that the quarantine is
-// over, the common record is kept too, and the larger age counts. That is safe, since neither record can show a
-// tenure as older than it is.
-func (s *server) recordedAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
-	own, sharded := s.ShardKey(ctx, tenuresKey, key)
-	if !sharded {
-		return s.meetTenure(ctx, tenuresKey, t, 0)
-	}
-	age, err := s.meetTenure(ctx, own, t, 0)
-	if err != nil || max(age, t.minAge) >= guard.Quarantine(s.maxTTL) {
-		return age, err
-	}
-	common, err := s.meetTenure(ctx, tenuresKey, t, 0)
-	switch {
-	case err != nil && !s.isTemporary(err):
-		return 0, err
-	case err != nil, common <= age:
-		return age, nil
-	}
-	return s.meetTenure(ctx, own, t, common)
-}
-
-// meetTenure notes in a record that t is at least minAge old, and returns its age by that record.
-func (s *server) meetTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
-	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secret{}, s.tenureName(t.id), t.elections, minAge.Milliseconds())
-	return r.left, err
 }
 
 func explainTenuresKey(err error) error {
@@ -161,7 +126,7 @@ func explainTenuresKey(err error) error {
 // probeQuarantine returns an error if the server, or the user's rights, rule a quarantine out, or the
 // primary has too many replicas. It writes nothing, and ignores a server that is unavailable.
 func (s *server) probeQuarantine(ctx context.Context) error {
-	_, err := s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
+	err := s.probeTenure(ctx)
 	if isOtherTenure(err) {
 		t, err := parseTenure(err)
 		if err != nil || s.replicas == 0 {
@@ -175,10 +140,35 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 		}
 		return s.ProbeWait(ctx)
 	}
-	if client.IsReply(err) && !s.isTemporary(err) {
+	if s.isFinalReply(err) {
 		return explainTenuresKey(err)
 	}
 	return nil
+}
+
+// probeTenure returns the error with which a primary answers tenureProbeScript. Any shard of a cluster will do,
+// so it asks two, and does not wait for a silent one.
+func (s *server) probeTenure(ctx context.Context) (err error) {
+	if s.Topology != client.Cluster {
+		_, err = s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	records := s.ShardKeys(ctx, tenuresKey, 2)
+	answers := make(chan error, len(records))
+	for _, record := range records {
+		go func() {
+			_, err := s.runDetached(ctx, tenureProbeScript, record)
+			answers <- err
+		}()
+	}
+	for range records {
+		if err = <-answers; isOtherTenure(err) || s.isFinalReply(err) {
+			break
+		}
+	}
+	return err
 }
 
 // validateQuarantine refuses the settings with which Quarantine would not keep its promise.

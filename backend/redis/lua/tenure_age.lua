@@ -6,7 +6,7 @@
 -- ARGV[1]  unused
 -- ARGV[2]  the tenure's name
 -- ARGV[3]  the primary's count of elections: see lib/tenure.lua
--- ARGV[4]  milliseconds for which another record has known the tenure, or 0
+-- ARGV[4]  milliseconds that the tenure has lasted at least, by its uptime or by another record, or 0
 --
 -- Returns  {0, milliseconds}
 

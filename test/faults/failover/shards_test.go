@@ -1,11 +1,17 @@
 package failover_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
@@ -35,6 +41,27 @@ func recordAsReleased(t *testing.T, common, primary *redistest.Server) {
 	do(t, common, "set", tenuresKey, info(t, primary, "Replication", "master_replid")+"/0 0\n")
 }
 
+// awaitCommonRecord returns when the common record has the tenure of a primary.
+func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Server) {
+	t.Helper()
+	id := info(t, primary, "Replication", "master_replid")
+	eventually(t, "the common record has the tenure", func() bool {
+		return strings.Contains(c.Owner(tenuresKey).Look().Get(t.Context(), tenuresKey).Val(), id+"/0 ")
+	})
+}
+
+// tryWithCommonRecord is try for a new client that depends on the common record. It makes up to three attempts,
+// since each waits only a second for that record, which may be too short on a busy machine.
+func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
+	b := open(t, url)
+	for range 3 {
+		if err = try(t, b, key); backend.UnavailableFor(err) == 0 {
+			break
+		}
+	}
+	return err
+}
+
 func TestDeclaredShardNeedsNoOtherShard(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := twoShards(t, f)
@@ -49,7 +76,7 @@ func TestShardTakesOverTheRecordOfAnEarlierRelease(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := twoShards(t, f)
 		recordAsReleased(t, common, c.Owner(key))
-		check(t, try(t, open(t, c.URL()+long), key))
+		check(t, tryWithCommonRecord(t, c.URL()+long, key))
 		do(t, common, "del", tenuresKey)
 		check(t, try(t, open(t, c.URL()+long), "{"+key+"}later"))
 	})
@@ -69,17 +96,14 @@ func TestReshardingBeginsNoQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, common, key := twoShards(t, f)
 		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+long), key))
-		id := info(t, c.Owner(key), "Replication", "master_replid")
-		if record := common.Look().Get(t.Context(), tenuresKey).Val(); !strings.Contains(record, id+"/0 ") {
-			t.Errorf("the common record lacks the tenure: %q", record)
-		}
+		awaitCommonRecord(t, c, c.Owner(key))
 		recordAsReleased(t, common, c.Owner(key)) // ends the quarantine
-		check(t, try(t, open(t, c.URL()+long), key))
+		check(t, tryWithCommonRecord(t, c.URL()+long, key))
 
 		m := c.Migrate(ownRecord(t, c.Owner(key)))
 		m.Keys(nil)
 		m.End()
-		check(t, try(t, open(t, c.URL()+long), "{"+key+"}later"))
+		check(t, tryWithCommonRecord(t, c.URL()+long, "{"+key+"}later"))
 		ownRecord(t, c.Owner(key))
 	})
 }
@@ -92,4 +116,66 @@ func TestRecordOfAShardDoesNotCoverItsNextPrimary(t *testing.T) {
 		c.FailOver(slices.Index(c.Masters, c.Owner(key)))
 		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+long), key))
 	})
+}
+
+// The client never times out, so a wait for the frozen shard would outlast the context.
+func TestSilentShardDelaysNeitherAQuarantineNorClose(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c, common, key := twoShards(t, f)
+		ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
+		defer cancel()
+		opened, err := redis.Open(ctx, nil, c.URL()+short+"&read_timeout=1h")
+		check(t, err)
+		b := opened.(*redis.Backend)
+		_, err = b.Inspect(ctx, key) // go-redis may ask any node before its first command
+		check(t, err)
+		common.Freeze()
+		defer common.Thaw()
+		_, err = b.Acquire(ctx, lease(b, key))
+		if backend.UnavailableFor(err) > 2500*time.Millisecond {
+			t.Errorf("got %v, want a quarantine of 3s less the wait for the common record", err)
+		}
+		for backend.UnavailableFor(err) > 0 {
+			_, err = b.Acquire(ctx, lease(b, key))
+		}
+		check(t, errors.Join(err, b.Close(ctx), ctx.Err()))
+	})
+}
+
+func TestNewClientRefillsTheCommonRecord(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c, common, key := twoShards(t, f)
+		openNew(t, c.URL()+long)
+		do(t, common, "del", tenuresKey)
+		check(t, try(t, open(t, c.URL()+long), key))
+		awaitCommonRecord(t, c, c.Owner(key))
+
+		m := c.Migrate(ownRecord(t, c.Owner(key)))
+		m.Keys(nil)
+		m.End()
+		check(t, tryWithCommonRecord(t, c.URL()+long, "{"+key+"}later"))
+	})
+}
+
+// On Redis 8 a slot that moves at once leaves the traces of a promotion on both shards, and gives its source a new ID.
+func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
+	effort.Full(t, "resharding of Redis")
+	t.Parallel()
+	c := redistest.StartCluster(t, redistest.Redis8, 2, 0)
+	const firstRecord = tenuresKey + "{0}"
+	source := c.Owner(firstRecord)
+	keys := map[bool]string{} // by whether the source has them
+	for i := 0; len(keys) < 2; i++ {
+		key := "lock" + strconv.Itoa(i)
+		keys[c.Owner(key) == source] = key
+	}
+	b := open(t, c.URL()+short)
+	for _, key := range keys {
+		outlastQuarantine(t, c.Owner(key))
+		check(t, try(t, b, key))
+		awaitCommonRecord(t, c, c.Owner(key))
+	}
+	c.MigrateAtonce(firstRecord)
+	check(t, tryWithCommonRecord(t, c.URL()+short, "{"+keys[false]+"}later"))
+	wantQuarantine(t, "Acquire on the source", try(t, b, "{"+keys[true]+"}later"))
 }

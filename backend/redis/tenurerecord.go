@@ -1,0 +1,63 @@
+package redis
+
+// This file keeps the records of when each tenure was first met: see lua/tenure_age.lua.
+//
+// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its name
+// when slots move, and earlier releases don't write it. So the common record has a spare copy, which can only
+// shorten a quarantine. That is safe, since neither record can show a tenure as older than it is.
+
+import (
+	"context"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/redis/internal/guard"
+)
+
+// tenuresKey is the record of tenures. In a cluster it is the common record, and also the prefix of each
+// shard's own record.
+var tenuresKey = sidePrefix("tenures")
+
+// commonRecordTimeout limits a request for the common record, whose shard may be silent.
+const commonRecordTimeout = time.Second
+
+// tenureAge returns the least age of t, the tenure of key's primary, by its uptime and by the records.
+func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
+	own, sharded := s.ShardKey(ctx, tenuresKey, key)
+	if !sharded {
+		age, err := s.meetTenure(ctx, tenuresKey, t, 0)
+		return max(age, t.minAge), err
+	}
+	age, err := s.meetTenure(ctx, own, t, t.minAge)
+	if err != nil {
+		return 0, err
+	}
+	left := guard.Quarantine(s.maxTTL) - age
+	if left <= 0 {
+		// Only now is an age copied this way. Copies to and fro would add up their rounding errors.
+		s.Go(func() { _, _ = s.meetInCommon(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
+		return age, nil
+	}
+	common, err := s.meetInCommon(ctx, t, 0, min(left, commonRecordTimeout))
+	if s.isFinalReply(err) {
+		return 0, err
+	}
+	return s.meetTenure(ctx, own, t, common) // also if there is nothing to copy, since time has passed
+}
+
+// meetTenure notes in a record that t is at least minAge old, and returns its age by that record.
+func (s *server) meetTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
+	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secret{}, s.tenureAgeArgs(t, minAge)...)
+	return r.left, err
+}
+
+// meetInCommon is meetTenure for the common record of a cluster. It gives up after timeout.
+func (s *server) meetInCommon(ctx context.Context, t tenure, minAge, timeout time.Duration) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	r, err := s.runDetached(ctx, tenureAgeScript, tenuresKey, s.tenureAgeArgs(t, minAge)...)
+	return r.left, err
+}
+
+func (s *server) tenureAgeArgs(t tenure, minAge time.Duration) []any {
+	return []any{s.tenureName(t.id), t.elections, max(minAge, 0).Milliseconds()}
+}
