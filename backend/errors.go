@@ -68,6 +68,9 @@ type Error struct {
 
 	Unsent bool          // no server has received the call or ever will, so there is nothing to release
 	For    time.Duration // with ErrUnavailable, the least time that it lasts; zero if unknown
+
+	// Partial says, with ErrUnavailable, that other shards of the store are known to be in service.
+	Partial bool
 }
 
 func (e *Error) Error() string {

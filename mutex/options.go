@@ -75,10 +75,10 @@ type Options struct {
 	// Patience limits the time that a Lock without a deadline waits for a lock server that
 	// is unavailable (backend.ErrUnavailable): it restarts, fails over, or can't be reached. It
 	// counts from the beginning of the outage for all locks of the session, so during a long
-	// outage each Lock fails after one attempt. An outage of known length, such as a quarantine,
-	// counts for each key apart. Default 45 s, since a brand-new quorum grants nothing for 32 s,
-	// and sentinels take 30 s to replace a primary. Negative: no Lock waits for a server, and
-	// none of its calls is sent again.
+	// outage each Lock fails after one attempt. An outage of one shard of a Redis cluster, or one
+	// of known length, such as a quarantine, counts for each key apart. Default 45 s, since a
+	// brand-new quorum grants nothing for 32 s, and sentinels take 30 s to replace a primary.
+	// Negative: no Lock waits for a server, and none of its calls is sent again.
 	Patience time.Duration
 
 	// MaxInFlight limits the calls that the session has under way at the store, so that a backlog stays

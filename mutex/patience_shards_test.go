@@ -19,6 +19,7 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 	}
 	for name, shards := range map[string][2]outage{
 		"two quarantines":         {{44 * time.Second, true}, {32 * time.Second, true}},
+		"two failures":            {{time.Hour, false}, {32 * time.Second, false}},
 		"a failure, a quarantine": {{time.Hour, false}, {32 * time.Second, true}},
 		"a quarantine, a failure": {{44 * time.Second, true}, {32 * time.Second, false}},
 	} {
@@ -37,7 +38,7 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 					case o.known:
 						return backend.Lease{}, unavailable(backend.Error{Unsent: true, For: left})
 					}
-					return backend.Lease{}, unavailable(backend.Error{Unsent: true})
+					return backend.Lease{}, unavailable(backend.Error{Unsent: true, Partial: !shards[0].known && !shards[1].known})
 				})
 				s := newSession(t, n, nil)
 				var first sync.WaitGroup
@@ -61,6 +62,26 @@ func TestOutageWhoseEndKeepsMovingUsesUpPatience(t *testing.T) {
 		all.Wait()
 		if took := time.Since(began); took < 44*time.Second || took > 45*time.Second {
 			t.Errorf("the last caller failed after %v; want 45s", took)
+		}
+	})
+}
+
+func TestSlowRefusalsOfKnownLengthDoNotLengthenThePauses(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		for range 20 { // the pauses are random
+			end, n := time.Now().Add(32*time.Second), newNetwork()
+			n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				if time.Until(end) <= time.Second {
+					time.Sleep(time.Until(end))
+					return n.Inner.Acquire(ctx, l)
+				}
+				time.Sleep(time.Second)
+				return backend.Lease{}, unavailable(backend.Error{Unsent: true, For: time.Until(end)})
+			})
+			wantNoErr(t, newMutex(t, n, nil).Do(t.Context(), doNothing))
+			if late := time.Since(end); late > time.Second {
+				t.Fatalf("locked %v after the outage; want at most 1s", late)
+			}
 		}
 	})
 }

@@ -36,6 +36,8 @@ func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.
 	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.mark(client.Cause(ctx, err))}
 	if quarantine, ok := errors.AsType[*quorum.UncountedError](err); ok {
 		failed.For = quarantine.Left
+	} else if errors.Is(failed.Err, backend.ErrUnavailable) {
+		failed.Partial = b.server.OtherShardsServe(key)
 	}
 	if goredis.HasErrorPrefix(err, "MOVED") && b.server.Single() {
 		failed.Err = fmt.Errorf("%w: %w", client.ErrClusterNode, err)

@@ -74,13 +74,24 @@ func (p *patience) hasDeadline() bool {
 	return ok
 }
 
-// outages returns the outages that use up the caller's patience. An outage of known length, such as the
-// quarantine of one shard, counts only for the key: the backend answers, and other keys have their own ends.
+// outages returns the outages that use up the caller's patience. An outage of one shard counts only for the key,
+// and so does an outage of known length: the backend answers, and the outages of other keys have their own ends.
 func (p *patience) outages() []*Outage {
-	if backend.UnavailableFor(p.unavailable) > 0 {
+	if isPartial(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
 		return []*Outage{p.keyOutage}
 	}
 	return []*Outage{p.keyOutage, &p.client.outage}
+}
+
+// isPartial reports whether err says that other shards of the store are in service. It does not look into the
+// errors of a quorum's nodes, which say nothing of the quorum.
+func isPartial(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if e, ok := err.(*backend.Error); ok && e.Partial {
+			return true
+		}
+	}
+	return false
 }
 
 // left returns how much longer the caller may wait for a backend that is unavailable now.
@@ -178,14 +189,19 @@ func (p *patience) timeOutError(err error) error {
 		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.Unavailable(cause), Unsent: true}
 	}
 	err = fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
-	return &backend.Error{Op: "acquire", Key: p.key, Err: err}
+	return &backend.Error{Op: "acquire", Key: p.key, Err: err, Partial: isPartial(p.unavailable)}
 }
 
 // pauseForServer sleeps until the next attempt in an outage. It reports false if ctx ends first.
 func (p *patience) pauseForServer(ctx context.Context, seed string, now, left time.Duration) bool {
-	longest := pauseLimit(p.failures, now-p.calledAt, left)
+	lasts := backend.UnavailableFor(p.unavailable)
+	took := now - p.calledAt
+	if lasts > 0 {
+		took = 0 // the backend has answered, so a slow call was no time-out
+	}
+	longest := pauseLimit(p.failures, took, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
-	if lasts := backend.UnavailableFor(p.unavailable); lasts > 0 && p.waits == ForServer {
+	if lasts > 0 && p.waits == ForServer {
 		// Try again just when the outage ends, as all hosts of the job do. A later host could find the job done and
 		// the key free.
 		pause = min(pause, max(lasts, fail.ResendPause))

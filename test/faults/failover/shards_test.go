@@ -179,3 +179,23 @@ func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 	check(t, tryWithCommonRecord(t, c.URL()+short, "{"+keys[false]+"}later"))
 	wantQuarantine(t, "Acquire on the source", try(t, b, "{"+keys[true]+"}later"))
 }
+
+func TestOutageIsPartialWhileAnotherShardServes(t *testing.T) {
+	onServers(t, func(t *testing.T, f redistest.Flavour) {
+		c, other, key := twoShards(t, f)
+		b := openNew(t, c.URL()+long)
+		for _, replica := range c.Replicas {
+			replica.Kill()
+		}
+		awaitOutage := func(what string, partial bool) {
+			eventually(t, what, func() bool {
+				failed, ok := errors.AsType[*backend.Error](try(t, b, key))
+				return ok && errors.Is(failed, backend.ErrUnavailable) && failed.Partial == partial
+			})
+		}
+		c.Owner(key).Kill()
+		awaitOutage("the outage is one shard's", true)
+		other.Kill()
+		awaitOutage("the outage is the cluster's", false)
+	})
+}

@@ -35,6 +35,7 @@ type Client struct {
 	only      *Node      // nil unless there is one primary
 	pipelines *pipeliner // the pipeliner of that node
 	shards    shards
+	survey    survey
 	inCluster atomic.Bool
 
 	calls    inflight.Counter // the calls in progress, and the requests that they leave behind
