@@ -6,6 +6,7 @@ import "slices"
 const (
 	openWindow   = 128 // the least size while it is open
 	closedWindow = 8   // the least size while it is closed
+	trialWindow  = 4   // the size while it is on trial, which even a small store serves at once
 	openGrowth   = 2   // an open window has room for this many times the recent answers
 )
 
@@ -15,8 +16,9 @@ const openRenewals = 2 * openWindow
 
 // The times of an adaptive window, in periods.
 const (
-	lateAfter = 2  // a renewal is late, or the store is silent
-	calmAfter = 32 // a closed window at which no request has had to wait opens
+	lateAfter   = 2  // a renewal is late, or the store is silent; a slow store gets an allowance on top
+	maxOwnDelay = 3  // bounds that allowance, so that a late renewal still has time for another try
+	calmAfter   = 32 // a closed window at which no request has had to wait opens
 )
 
 // maxCohort bounds the requests of a cohort. Within one, no request overtakes another.
@@ -36,32 +38,47 @@ func (c *counts) total() (n int) {
 type cohort struct {
 	period   int
 	requests counts
-	crowded  bool // one of them was sent with more in flight than a closed window allows
+	crowded  bool // they were sent with more in flight than a closed window allows
+	isProbe  bool // they were sent on trial, when the earlier requests had ended or stopped counting
 	dropped  bool // they no longer count
 }
+
+// state says how wide a window is.
+type state uint8
+
+const (
+	open    state = iota // the usual state
+	onTrial              // a renewal was late, so only a few requests are sent, to see whether those are quick
+	closed               // the trial has not shown that the store is slow by itself, so our requests caused the delay
+)
 
 // window decides how many requests an adaptive limiter sends, and which of those in flight count. It reads no
 // clock, locks nothing and sends nothing.
 //
 // It is open as a rule. It closes when a renewal is late behind other requests, and opens again if requests
-// are slow without those too, or when it has held none back for a while.
+// are slow without those too, or when it has held none back for a while. It remembers such slowness, so that
+// the same delay does not close it again.
 type window struct {
 	period  int       // the number of the current one
 	cohorts []*cohort // that count, oldest first
 	counted counts    // the sum of those
 
-	recent     int  // the answers so far, halved after each period
+	recent     int  // the answers so far, halved after each period, or less often on a slow store
 	answeredIn int  // the period of the last answer
 	silent     bool // requests have stopped counting for lack of any answer, and none has come since
 
-	closed bool
-	busyIn int // the last period in which the window closed, or held a request back
+	state    state
+	busyIn   int // the last period in which a renewal was late, or the window held a request back
+	ownDelay int // the whole periods that the store takes without a backlog; usually zero
 }
 
 // size returns the usual size of the window. Answers widen it, however long they took, so that it does not cap the
 // throughput of a store that has room.
 func (w *window) size() int {
-	if w.closed {
+	switch w.state {
+	case onTrial:
+		return trialWindow
+	case closed:
 		return max(closedWindow, w.recent)
 	}
 	return max(openWindow, openGrowth*w.recent)
@@ -72,7 +89,7 @@ func (w *window) sizeFor(c Class) int {
 	switch {
 	case c == Withdrawal:
 		return w.size() / 2 // nobody waits for them, and they come in thousands
-	case c == Renewal && !w.closed:
+	case c == Renewal && w.state == open:
 		return max(w.size(), openRenewals)
 	}
 	return w.size()
@@ -80,21 +97,23 @@ func (w *window) sizeFor(c Class) int {
 
 // add counts a request that is sent now. With it, inFlight requests are in flight.
 func (w *window) add(c Class, inFlight int) *cohort {
-	newest := w.cohortWithRoom()
+	crowded := inFlight > 2*closedWindow // renewals have a window of their own
+	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
-	newest.crowded = newest.crowded || inFlight > 2*closedWindow // renewals have a window of their own
 	w.counted[c]++
 	return newest
 }
 
 // cohortWithRoom returns the newest cohort, or begins one.
-func (w *window) cohortWithRoom() *cohort {
+func (w *window) cohortWithRoom(crowded bool) *cohort {
 	if n := len(w.cohorts); n > 0 {
-		if newest := w.cohorts[n-1]; newest.period == w.period && newest.requests.total() < maxCohort {
+		newest := w.cohorts[n-1]
+		if newest.period == w.period && newest.crowded == crowded && newest.requests.total() < maxCohort {
 			return newest
 		}
 	}
-	begun := &cohort{period: w.period}
+	begun := &cohort{period: w.period, crowded: crowded}
+	begun.isProbe = w.state == onTrial && w.counted.total() < 2*closedWindow
 	w.cohorts = append(w.cohorts, begun)
 	return begun
 }
@@ -107,14 +126,49 @@ func (w *window) remove(c Class, from *cohort) {
 	}
 }
 
-// noteAnswer notes that the store has answered a request of the cohort. The requests of earlier cohorts were
-// overtaken, so they are in no queue that would delay a renewal. They hang, or their keys are slow.
-func (w *window) noteAnswer(of *cohort) {
+// noteAnswer notes that the store has answered a request of the cohort, which may end a trial. The requests of
+// earlier cohorts were overtaken, so they are in no queue that would delay a renewal. They hang, or their keys are slow.
+func (w *window) noteAnswer(c Class, of *cohort) {
+	took := w.wholePeriodsSince(of.period)
+	if c == Renewal {
+		w.ownDelay = min(w.ownDelay, w.period-of.period) // rounded up, so that one lucky answer does not end it
+		// While the store answered nothing, the renewal was not waiting for the requests before it.
+		w.noteOwnDelay(min(took, w.wholePeriodsSince(w.answeredIn)))
+	}
+	switch {
+	case w.isSlowProbe(of):
+		w.state = open
+		w.noteOwnDelay(took)
+	case of.isProbe && w.state == onTrial:
+		w.state = closed
+		w.recent = 0 // the answers to the backlog must not bring it back
+	}
+
 	w.recent++
 	w.answeredIn = w.period
 	w.silent = false
 	for !of.dropped && w.cohorts[0] != of {
 		w.dropOldest()
+	}
+}
+
+// noteOwnDelay notes that a request has taken so many whole periods without waiting for others.
+func (w *window) noteOwnDelay(periods int) { w.ownDelay = min(max(w.ownDelay, periods), maxOwnDelay) }
+
+// allowance returns the periods by which a slow store stretches the times of an open window. It is generous,
+// since ownDelay is rounded down and answers vary.
+func (w *window) allowance() int {
+	if w.state != open {
+		return 0
+	}
+	return 2 * w.ownDelay
+}
+
+// noteFailedRenewal notes that a renewal of the cohort has ended without an answer. If it has run out of time, as
+// at a quorum's NodeTimeout, the store's own delay is no excuse for the next one.
+func (w *window) noteFailedRenewal(of *cohort) {
+	if w.wholePeriodsSince(of.period) >= lateAfter {
+		w.ownDelay = 0
 	}
 }
 
@@ -131,42 +185,57 @@ func (w *window) dropOldest() {
 // endPeriod opens or closes the window. holdsBack says whether requests are waiting for it.
 func (w *window) endPeriod(holdsBack bool) {
 	w.period++
-	w.recent /= 2
+	if w.state != onTrial && w.period%(1+w.allowance()) == 0 {
+		w.recent /= 2
+	}
 	if holdsBack {
 		w.busyIn = w.period
-	}
-	switch {
-	case w.closed && slices.ContainsFunc(w.cohorts, w.isSlowWithoutCrowd):
-		w.closed = false
-	case slices.ContainsFunc(w.cohorts, w.hasLateRenewal):
-		w.closed = true
-		w.busyIn = w.period
-		w.recent = 0 // so that the backlog drains
-	case w.period-w.busyIn >= calmAfter:
-		w.closed = false
 	}
 
 	// A store that is only behind keeps answering. But one silent shard can fill the window, and then
 	// nothing would be sent that could overtake its requests.
-	if w.period-w.answeredIn > lateAfter {
-		for len(w.cohorts) > 0 && w.isLate(w.cohorts[0]) {
+	if w.isLate(w.answeredIn) {
+		for len(w.cohorts) > 0 && w.isLate(w.cohorts[0].period) {
 			w.silent = w.silent || w.cohorts[0].requests.total() > 0
 			w.dropOldest()
 		}
 	}
+
+	switch {
+	case w.state != open && slices.ContainsFunc(w.cohorts, w.isSlowProbe):
+		w.state = open
+		w.noteOwnDelay(1)
+	case w.state == closed && slices.ContainsFunc(w.cohorts, w.isSlowWithoutCrowd):
+		w.state = onTrial
+	case w.keepsAnswering() && slices.ContainsFunc(w.cohorts, w.hasLateRenewal):
+		w.state = onTrial
+		w.busyIn = w.period
+	case w.period-w.busyIn >= calmAfter:
+		w.state = open
+	}
 }
 
-func (w *window) isLate(c *cohort) bool { return w.period-c.period > lateAfter }
+// wholePeriodsSince returns the number of periods that lie between the given one and the current one.
+func (w *window) wholePeriodsSince(period int) int { return max(w.period-period-1, 0) }
+
+// keepsAnswering reports whether the store has answered in the last period, as one that works off a backlog does.
+func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.answeredIn) == 0 }
+
+// isLate reports whether an answer is overdue that has been awaited since the given period.
+func (w *window) isLate(since int) bool { return w.wholePeriodsSince(since) >= lateAfter+w.allowance() }
 
 // hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the cause.
 func (w *window) hasLateRenewal(c *cohort) bool {
-	return c.crowded && c.requests[Renewal] > 0 && w.isLate(c)
+	return c.crowded && c.requests[Renewal] > 0 && w.isLate(c.period)
 }
 
 // isSlowWithoutCrowd reports whether a request of the cohort has taken a whole period, with few others in its way.
 func (w *window) isSlowWithoutCrowd(c *cohort) bool {
-	return !c.crowded && c.requests.total() > 0 && w.period-c.period > 1
+	return !c.crowded && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }
 
+// isSlowProbe reports whether the cohort shows that the store is slow by itself.
+func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowWithoutCrowd(c) }
+
 // isAtRest reports whether the end of a period would change nothing.
-func (w *window) isAtRest() bool { return !w.closed && w.recent == 0 && w.counted.total() == 0 }
+func (w *window) isAtRest() bool { return w.state == open && w.recent == 0 && w.counted.total() == 0 }

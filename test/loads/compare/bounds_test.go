@@ -21,6 +21,7 @@ var bounds = []bound{
 	{"hanging/*", lost, 0},
 	{"slow-writes/*", failed, 2},
 	{"slow-keys/*", lost, 0},
+	{"spell/*", lost, 0},
 
 	// A caller that backs off keeps no place in the store, since such places kept the lock idle: see crowd. On cas its
 	// rank ends when a later waiter is called, and a quorum in memory has no order. So it is due no share on those two.

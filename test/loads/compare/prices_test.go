@@ -19,6 +19,10 @@ type price struct {
 var prices = []price{
 	{"flood/cas", failed, 62, closesLate},
 	{"flood/quorum", failed, 86, closesLate},
+	{"stall/cas", failed, 83, closesLate},
+	{"stall/quorum", failed, 86, closesLate},
+	{"spell/quorum", failed, 10, "Calls wait for about a second while the limiter tries whether fewer requests are quicker. " +
+		"Only that trial tells a slow store from a backlog."},
 }
 
 const closesLate = "The limiter closes only when a renewal is late, and until then calls time out in the store. " +

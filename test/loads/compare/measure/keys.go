@@ -33,6 +33,17 @@ func slowdown(w *world) {
 	time.Sleep(20 * sec)
 }
 
+// spell holds many locks and takes new ones, while the store is for a time so slow that renewals seem late.
+func spell(w *world) {
+	s := w.holder(draw(w, "locks", 400, 1000))
+	usual := latency{median: 20 * ms, spread: 0.1}
+	slow := latency{median: draw(w, "spell", 600*ms, 800*ms), spread: usual.spread}
+	w.network.set(usual)
+	time.AfterFunc(2*sec, func() { w.network.set(slow) })
+	time.AfterFunc(14*sec, func() { w.network.set(usual) })
+	w.stream(s, draw(w, "rate", 50, 150), 16*sec, 3*sec)
+}
+
 // hiccup locks free keys at a constant rate. For a while, the answers are slow.
 func hiccup(w *world) {
 	s := w.holder(20)
@@ -123,6 +134,15 @@ func workers(w *world) {
 func flood(w *world) {
 	s, capacity := w.holderOnNarrowStore()
 	w.stream(s, draw(w, "rate", capacity/2, 3*capacity/2), 10*sec, draw(w, "deadline", sec, 3*sec))
+}
+
+// stall is a flood in which the store's answers take seconds for a moment.
+func stall(w *world) {
+	flood(w)
+	time.Sleep(draw(w, "begin", sec/2, 3*sec))
+	w.network.slowDown(draw(w, "stall", sec, 3*sec), func(request) bool { return true })
+	time.Sleep(100 * ms)
+	w.network.slowDown(0, nil)
 }
 
 // hoard asks for more locks than it can renew, and keeps what it gets.

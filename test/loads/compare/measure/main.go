@@ -29,6 +29,7 @@ var loads = map[string]func(*world){
 	"steady":      steady,
 	"busy":        busy,
 	"slowdown":    slowdown,
+	"spell":       spell,
 	"hiccup":      hiccup,
 	"burst":       burst,
 	"slow-writes": slowWrites,
@@ -39,6 +40,7 @@ var loads = map[string]func(*world){
 	"waiters":     waiters,
 	"workers":     workers,
 	"flood":       flood,
+	"stall":       stall,
 	"hoard":       hoard,
 
 	// contention.go
