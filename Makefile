@@ -63,7 +63,7 @@ bench:
 	@[ -n "$$DISTMUTEX_REDIS_BIN" ] || scripts/servers.sh >&2 || true # the servers on PATH may be enough
 	@scripts/servers-heavy.sh >&2 || true
 	@mkdir -p .cache
-	@go build -o .cache/bench-run ./test/bench
+	@go build -o .cache/bench-run ./test/loads/bench
 	@go test -c -vet=off -o .cache/bench-stores ./test/stores/command || true # only its own table needs it
 	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 15m $(BENCHFLAGS)
 

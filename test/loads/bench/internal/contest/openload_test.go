@@ -82,8 +82,8 @@ func TestOnlyWaitsThatRepeatArePublished(t *testing.T) {
 
 // make bench writes both files, so a figure that differs was changed by hand.
 func TestReadmeHasTheWaitsOfThePage(t *testing.T) {
-	page := contents(t, "../../../../doc/performance.md")
-	_, table, _ := strings.Cut(contents(t, "../../../../README.md"), "<!-- waits -->")
+	page := contents(t, "../../../../../doc/performance.md")
+	_, table, _ := strings.Cut(contents(t, "../../../../../README.md"), "<!-- waits -->")
 	table, _, found := strings.Cut(table, "<!-- end of waits -->")
 	if !found || !strings.Contains(table, ours) {
 		t.Fatal("the README has no table of waits")

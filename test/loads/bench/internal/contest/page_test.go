@@ -14,7 +14,7 @@ import (
 )
 
 func copyOfPage(t *testing.T) (path string) {
-	text, err := os.ReadFile("../../../../doc/performance.md")
+	text, err := os.ReadFile("../../../../../doc/performance.md")
 	path = filepath.Join(t.TempDir(), "page.md")
 	if err := errors.Join(err, os.WriteFile(path, text, 0o666)); err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 
 func TestPublishRewritesTheReadme(t *testing.T) {
 	readme := filepath.Join(t.TempDir(), "README.md")
-	if err := os.WriteFile(readme, []byte(contents(t, "../../../../README.md")), 0o666); err != nil {
+	if err := os.WriteFile(readme, []byte(contents(t, "../../../../../README.md")), 0o666); err != nil {
 		t.Fatal(err)
 	}
 	if err := publish(uniform(777), copyOfPage(t), readme); err != nil {

@@ -10,6 +10,6 @@
 // A lock that fails has "failed" in its cells. The others are still measured, and the exit status is 1.
 package main
 
-import "github.com/distmutex/distmutex/test/bench/internal/contest"
+import "github.com/distmutex/distmutex/test/loads/bench/internal/contest"
 
 func main() { contest.Main() }

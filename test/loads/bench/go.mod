@@ -1,15 +1,15 @@
-module github.com/distmutex/distmutex/test/bench
+module github.com/distmutex/distmutex/test/loads/bench
 
 go 1.26.0
 
 replace (
-	github.com/distmutex/distmutex => ../../
-	github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8 => ../../adapters/redsync/redis/goredisv8
-	github.com/distmutex/distmutex/adapters/redsync/redis/redigo => ../../adapters/redsync/redis/redigo
-	github.com/distmutex/distmutex/backend/etcd => ../../backend/etcd
-	github.com/distmutex/distmutex/backend/kubernetes => ../../backend/kubernetes
-	github.com/distmutex/distmutex/backend/s3 => ../../backend/s3
-	github.com/distmutex/distmutex/test => ../
+	github.com/distmutex/distmutex => ../../../
+	github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8 => ../../../adapters/redsync/redis/goredisv8
+	github.com/distmutex/distmutex/adapters/redsync/redis/redigo => ../../../adapters/redsync/redis/redigo
+	github.com/distmutex/distmutex/backend/etcd => ../../../backend/etcd
+	github.com/distmutex/distmutex/backend/kubernetes => ../../../backend/kubernetes
+	github.com/distmutex/distmutex/backend/s3 => ../../../backend/s3
+	github.com/distmutex/distmutex/test => ../../
 )
 
 require (
