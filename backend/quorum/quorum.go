@@ -141,8 +141,8 @@ func checkNodes(nodes []backend.Backend) error {
 			return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has a nil node at %d", i)}
 		}
 		for j, b := range nodes[:i] {
-			// Compare only nodes of a comparable type, since == panics on other types.
-			if reflect.TypeOf(a).Comparable() && a == b {
+			// Compare only comparable values, since == panics on others.
+			if reflect.ValueOf(a).Comparable() && a == b {
 				return &backend.InvalidError{Field: "nodes", Reason: fmt.Sprintf("has one node twice, at %d and %d", j, i)}
 			}
 		}
