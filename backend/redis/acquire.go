@@ -29,8 +29,10 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 // acquireResult turns the reply to an attempt into the result of Acquire.
 func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *secret, r reply, err error) (backend.Lease, error) {
-	if err == nil && (r.outcome == lockTaken || want.Ticket != "") {
-		b.server.contended.note(want.Key, r.time)
+	if err == nil && r.outcome == lockTaken {
+		b.server.contended.noteClock(want.Key, r.time)
+	} else if err == nil && want.Ticket != "" {
+		b.server.contended.noteGrant(want.Key, r.time, want.Start)
 	}
 	switch {
 	case err != nil:

@@ -6,59 +6,86 @@ import (
 )
 
 const (
-	// contendedFor is how long a key counts as contended after an attempt has met another owner.
+	// contendedFor is how long a Backend remembers what it has seen of a contended key.
 	contendedFor = time.Second
+
+	// promptGrant bounds the round trip of a grant whose clock a later call may use. That call's ticket is
+	// early by up to so much.
+	promptGrant = 10 * time.Millisecond
 
 	// maxContended bounds the keys that a Backend remembers.
 	maxContended = 256
 )
 
-// contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to queue. That saves two
-// requests: a waiter takes its ticket from the clock in the attempt's reply, and a release leaves out the native
-// command, which fails if somebody waits. Exclusion does not depend on either shortcut.
+// contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to wait. That saves two
+// requests: a waiter takes its ticket from the clock in an attempt's reply, and a release after a wait leaves out
+// the native command, which fails if somebody else waits. Exclusion does not depend on either shortcut.
 type contendedKeys struct {
 	life time.Duration // contendedFor; tests lengthen it
 
-	mu       sync.Mutex
-	readings map[string]clockReading // from the latest such attempt
+	mu   sync.Mutex
+	keys map[string]contention
 }
 
-// clockReading is what a server's clock showed in a reply, and when that reply arrived.
-type clockReading struct {
-	server  time.Time // zero if the reply had no time
-	arrived time.Time
+// contention is what a Backend has seen of one key.
+type contention struct {
+	clock    time.Time // the server's clock in the latest reply; zero if that is of no use
+	readAt   time.Time // when that reply arrived
+	waitedAt time.Time // when a caller last waited for the key
 }
 
-// note records that a reply has just shown contention for key. serverTime is the clock in that reply.
-func (c *contendedKeys) note(key string, serverTime time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.readings == nil || len(c.readings) >= maxContended {
-		c.readings = make(map[string]clockReading) // a key that is still contended is soon noted again
+// noteClock records the server's clock in a reply. A refusal's clock always serves the wait that follows it:
+// however late the reply is, that time is not before the caller's arrival.
+func (c *contendedKeys) noteClock(key string, clock time.Time) {
+	c.update(key, func(k *contention) {
+		k.clock = clock
+		k.readAt = time.Now()
+	})
+}
+
+// noteGrant records the server's clock in the grant that has ended a wait, and was asked for at start. The next
+// call may come without an attempt. If the grant was slow, its clock would let that call overtake earlier ones.
+func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
+	if time.Since(start) > promptGrant {
+		clock = time.Time{}
 	}
-	c.readings[key] = clockReading{server: serverTime, arrived: time.Now()}
+	c.noteClock(key, clock)
 }
 
-// recent returns the reading of a key, and whether the key still counts as contended.
-func (c *contendedKeys) recent(key string) (clockReading, bool) {
+// noteWait records that a caller's wait for the key has just ended.
+func (c *contendedKeys) noteWait(key string) {
+	c.update(key, func(k *contention) { k.waitedAt = time.Now() })
+}
+
+func (c *contendedKeys) update(key string, change func(*contention)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	reading, ok := c.readings[key]
-	return reading, ok && time.Since(reading.arrived) < c.life
+	if c.keys == nil || len(c.keys) >= maxContended {
+		c.keys = make(map[string]contention) // a key that is still contended is soon noted again
+	}
+	k := c.keys[key]
+	change(&k)
+	c.keys[key] = k
 }
 
-func (c *contendedKeys) has(key string) bool {
-	_, ok := c.recent(key)
-	return ok
+func (c *contendedKeys) get(key string) contention {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.keys[key]
+}
+
+// wasAwaited reports whether a caller has waited for the key a moment ago.
+func (c *contendedKeys) wasAwaited(key string) bool {
+	waitedAt := c.get(key).waitedAt
+	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
 }
 
 // now returns the present time of the key's primary in microseconds, or zero if no recent reply has shown
-// it. The result is early by the time that the reply took to arrive. It is never before the attempt, so a
-// ticket with this time stays behind all who were waiting then.
+// it. The result is early by the time that the reply took to arrive.
 func (c *contendedKeys) now(key string) int64 {
-	reading, ok := c.recent(key)
-	if !ok || reading.server.IsZero() {
+	k := c.get(key)
+	if k.clock.IsZero() || time.Since(k.readAt) >= c.life {
 		return 0
 	}
-	return reading.server.Add(time.Since(reading.arrived)).UnixMicro()
+	return k.clock.Add(time.Since(k.readAt)).UnixMicro()
 }

@@ -11,23 +11,44 @@ func TestContendedKeyFollowsTheServersClockUntilItIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := contendedKeys{life: contendedFor}
 		serverTime := time.Now().Add(time.Hour)
-		c.note("hot", serverTime)
-		c.note("no clock", time.Time{})
+		c.noteClock("hot", serverTime)
+		c.noteWait("no clock")
 
 		time.Sleep(contendedFor / 2)
 		if got, want := c.now("hot"), serverTime.Add(contendedFor/2).UnixMicro(); got != want {
 			t.Errorf("the clock shows %d, want %d", got, want)
 		}
-		if !c.has("no clock") || c.now("no clock") != 0 {
-			t.Error("a reply without a time must show contention, and no clock")
+		if !c.wasAwaited("no clock") || c.now("no clock") != 0 {
+			t.Error("a wait must show contention, and no clock")
 		}
-		if c.has("calm") || c.now("calm") != 0 {
+		if c.wasAwaited("hot") {
+			t.Error("a refused try counts as a wait")
+		}
+		if c.wasAwaited("calm") || c.now("calm") != 0 {
 			t.Error("another key counts as contended")
 		}
 
 		time.Sleep(contendedFor / 2)
-		if c.has("hot") || c.now("hot") != 0 {
+		if c.wasAwaited("no clock") || c.now("hot") != 0 {
 			t.Error("the key still counts as contended")
+		}
+	})
+}
+
+// A ticket from a late reply would be older than those of callers that have come meanwhile.
+func TestOnlyAPromptGrantShowsTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := contendedKeys{life: contendedFor}
+		start := time.Now()
+		time.Sleep(promptGrant)
+		c.noteGrant("k", start, start)
+		if c.now("k") == 0 {
+			t.Error("a prompt grant shows no clock")
+		}
+		time.Sleep(time.Millisecond)
+		c.noteGrant("k", start, start)
+		if c.now("k") != 0 {
+			t.Error("a slow grant shows the clock")
 		}
 	})
 }
@@ -36,9 +57,9 @@ func TestContendedKeysAreBounded(t *testing.T) {
 	c := contendedKeys{life: time.Hour}
 	for i := range 3 * maxContended {
 		key := strconv.Itoa(i)
-		c.note(key, time.Now())
-		if !c.has(key) || len(c.readings) > maxContended {
-			t.Fatalf("after key %d: it is known: %t, and %d keys are kept", i, c.has(key), len(c.readings))
+		c.noteWait(key)
+		if !c.wasAwaited(key) || len(c.keys) > maxContended {
+			t.Fatalf("after key %d: it is known: %t, and %d keys are kept", i, c.wasAwaited(key), len(c.keys))
 		}
 	}
 }

@@ -32,7 +32,7 @@ import (
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
-// (native.go), unless the key was contended a moment ago (contended.go). Locking and unlocking a
+// (native.go), unless a caller has just waited for the key (contended.go). Locking and unlocking a
 // free key thus takes two round trips (keys.go names the keys):
 //
 //	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token

@@ -114,7 +114,7 @@ func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, valu
 	switch {
 	case tombstone > 0:
 		return false, nil
-	case s.contended.has(held.Key): // somebody probably waits, and a request in vain would delay that waiter
+	case s.contended.wasAwaited(held.Key): // somebody probably waits, and a request in vain would delay that waiter
 		return false, nil
 	case s.mayShare(ctx) && (s.keepCounter > 0 || !s.hasNative(held.Key)):
 		return s.releaseShared(ctx, held, value)

@@ -32,18 +32,24 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	})
 }
 
-// A native command would probably fail on a key that was just contended. Other keys keep the native command.
+// A native command would probably fail on a key for which a caller has just waited. A key that was only
+// refused keeps the native command, which also works while its slot moves.
 func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
 		b.SetContendedFor(time.Hour)
 		warm(t, b)
-		rival := mustAcquire(t, other, lease("hot", 20*time.Second))
-		if _, err := b.Acquire(t.Context(), lease("hot", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
+		rival := mustAcquire(t, other, lease("calm", 20*time.Second))
+		if _, err := b.Acquire(t.Context(), lease("calm", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
 		mustRelease(t, other, rival)
-		hot, calm := mustAcquire(t, b, lease("hot", 20*time.Second)), mustAcquire(t, b, lease("calm", 20*time.Second))
+		calm := mustAcquire(t, b, lease("calm", 20*time.Second))
+		hot := lease("hot", 20*time.Second)
+		if _, err := b.Wait(t.Context(), hot); err != nil {
+			t.Fatal(err)
+		}
+		hot = mustAcquire(t, b, hot)
 
 		admin.ConfigResetStat(t.Context())
 		mustRelease(t, b, hot)

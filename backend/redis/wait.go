@@ -31,6 +31,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 		return got, failed
 	}
+	b.server.contended.noteWait(want.Key)
 	return got, nil
 }
 
