@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -134,13 +135,16 @@ func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Law 17: the dead cost one turn at most, however many they are.
+// Law 17: the dead cost one turn at most, however many they are. A ticket queue has to recognize them for that.
 func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
 	users := map[string][]string{"only subscribes": onlySubscribes, "no channels": hasNoChannels, "can't count": cannotCount}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, rights := range users {
 			as := user(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
+				if protocol != "handoff" && name != "only subscribes" {
+					continue // the dead look like waiters that poll: see the next test
+				}
 				t.Run(name+"/"+protocol, func(t *testing.T) {
 					s.Wipe()
 					ctx, admin := t.Context(), s.Client()
@@ -160,6 +164,40 @@ func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
 					}
 					if n := admin.ZCard(ctx, kind.queue("job")).Val(); n > 0 && protocol != "handoff" {
 						t.Errorf("%d dead waiters still have a turn to come", n)
+					}
+				})
+			}
+		}
+	})
+}
+
+// A waiter without a subscription may be alive and poll. If it lost its place, later waiters would overtake it.
+func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
+	users := map[string][]string{"no channels": hasNoChannels, "can't count": cannotCount}
+	tickets := []string{"1-a inbox1", "2-b inbox2", "3-c inbox3"}
+	turnKeys := map[string]string{"hinted": redis.NextKey("job"), "quorum": redis.TurnKey("job")}
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, rights := range users {
+			as := user(t, []*redistest.Server{s}, rights...)
+			for protocol, turn := range turnKeys {
+				t.Run(name+"/"+protocol, func(t *testing.T) {
+					s.Wipe()
+					ctx, admin, kind := t.Context(), s.Client(), queueKinds[protocol]
+					b := kind.open(t, defaultClient(t, s.Addr, as))
+					held := mustAcquire(t, b, lease("job", 30*time.Second))
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
+					for i, ticket := range tickets {
+						admin.ZAdd(ctx, kind.queue("job"), goredis.Z{Score: float64(i + 1), Member: ticket})
+					}
+					mustRelease(t, b, held)
+					if got := admin.Get(ctx, turn).Val(); got != tickets[0] {
+						t.Errorf("it is the turn of %q, want %q", got, tickets[0])
+					}
+					if got := admin.ZRange(ctx, kind.queue("job"), 0, -1).Val(); !slices.Equal(got, tickets[1:]) {
+						t.Errorf("the queue is %q, want %q", got, tickets[1:])
+					}
+					if left := admin.PTTL(ctx, turn).Val(); left <= 0 || left > time.Minute {
+						t.Errorf("a waiter that may be dead has %v, want an ordinary turn", left)
 					}
 				})
 			}

@@ -25,9 +25,9 @@ end
 -- ticket, which is returned, for so many milliseconds; if no process is subscribed, for
 -- the first of all. Without tickets it returns nil.
 --
--- If the server refuses the message, the second result is true, and the turn lasts twice as long,
--- so that the waiter's next poll falls within it. If the subscribers can't be counted either, the
--- other tickets are dropped, since each dead one would cost a turn. The living join again.
+-- If the server refuses the message, the second result is its error. A subscribed waiter's turn then
+-- lasts twice as long, so that its next poll falls within it. If nothing tells the living from the dead,
+-- the first ticket gets an ordinary turn, and the others keep their places.
 local function offer(queue, turn, ms)
   local kept, untold
   for _ = 1, 1000 do
@@ -37,16 +37,14 @@ local function offer(queue, turn, ms)
     end
     kept = kept or first
     local heard, refused = tell(first, '')
-    if heard ~= 0 then
+    -- Where the channel itself is forbidden, a quorum's waiters are alive without a subscription.
+    if heard ~= 0 or refused and string.find(refused, 'channel', 1, true) then
       kept, untold = first, refused
-      if not heard then
-        redis.call('DEL', queue)
+      if refused and heard and heard > 0 then
+        ms = 2 * ms
       end
       break
     end
-  end
-  if untold then
-    ms = 2 * ms
   end
   if kept then
     redis.pcall('SET', turn, kept, 'PX', ms) -- without memory for it, the fastest gets the lock
