@@ -21,6 +21,10 @@ const busyLimit = 3 * time.Second
 // prints its calls.
 func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) {
 	t.Helper()
+	if t.virtual {
+		// A sequence may end with a cancelled call whose work goes on. A bubble's time stops when the case ends.
+		defer time.Sleep(soon)
+	}
 	search.Workers = size.workers
 	play := search.Play
 	realEnd := t.h.watchdog.elapsed() + busyLimit
