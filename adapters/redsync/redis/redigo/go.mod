@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/distmutex/distmutex v0.0.0-20261231002942-1dfb45fb984f
+	github.com/distmutex/distmutex v0.0.0-20261231033114-a671bd1c0d7e
 	github.com/gomodule/redigo v1.8.2
 )
 
