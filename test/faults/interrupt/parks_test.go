@@ -119,13 +119,16 @@ func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	})
 }
 
-// Repeating all these parks takes far longer than a term.
+// The store serves only 64 calls at a time, so repeating all these parks takes far longer than a term.
 func TestParksDelayNoRenewal(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, replicated bool) {
 		const parks = 2000
 		var slow atomic.Bool
 		var repeats atomic.Int64
+		serving := make(chan struct{}, 64)
 		s, _ := jobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
+			serving <- struct{}{}
+			defer func() { <-serving }()
 			if c.Op == backend.OpPark && slow.Load() {
 				repeats.Add(1)
 				time.Sleep(3 * time.Second)
