@@ -55,7 +55,7 @@ func TestManySchedules(t *testing.T) {
 // As many schedules as there is time for, on all cores: make soak.
 func TestSoak(t *testing.T) {
 	if *soak == 0 {
-		t.Skip("it takes as long as -soak says")
+		t.Skip("not a test of its own: make soak uses it to run more seeds of TestSchedules")
 	}
 	begun := time.Now()
 	all := shared(t, unchanged(t), batch, "-twice=false", during(*first, batch, *soak))
