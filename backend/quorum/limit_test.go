@@ -12,7 +12,7 @@ import (
 
 // limited takes terms up to a limit of its own.
 type limited struct {
-	backend.Backend
+	*memory.Backend
 	limit time.Duration
 }
 
@@ -41,7 +41,9 @@ func TestLargestTermIsWhatAMajorityTakes(t *testing.T) {
 		beyond := backend.Lease{Key: "k", Owner: "o", TTL: tc.want*time.Second + time.Millisecond}
 		_, acquireErr := q.Acquire(t.Context(), beyond)
 		_, waitErr := q.Wait(t.Context(), beyond)
-		for _, err := range []error{acquireErr, waitErr, q.Renew(t.Context(), beyond)} {
+		from := backend.Lease{Key: "k", Owner: "from", TTL: time.Second}
+		_, transferErr := q.Transfer(t.Context(), from, beyond)
+		for _, err := range []error{acquireErr, waitErr, transferErr, q.Renew(t.Context(), beyond)} {
 			if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != "TTL" {
 				t.Errorf("nodes that take %d s, and a term of %v: got %v, want an InvalidError of TTL", tc.limits, beyond.TTL, err)
 			}

@@ -23,7 +23,10 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, q.wrap("transfer", to.Key, errors.ErrUnsupported)
 		}
 	}
-	if err := q.begin(ctx, "transfer", to.Key, backend.ValidateTransfer(from, to)); err != nil {
+	if err := backend.ValidateTransfer(from, to); err != nil {
+		return backend.Lease{}, err
+	}
+	if err := q.begin(ctx, "transfer", to.Key, q.validate(to)); err != nil {
 		return backend.Lease{}, err
 	}
 	defer q.inFlight.End()
