@@ -89,6 +89,54 @@ func TestRequestsThatHangDelayNoHolder(t *testing.T) {
 	})
 }
 
+func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
+	const size = 2 * openWindow
+	for name, c := range map[string]struct {
+		window          window
+		ordinary, polls int
+	}{
+		"open":                        {window{recent: size / openGrowth}, 0, size},
+		"closed":                      {window{state: closed, recent: size}, 0, size / 2},
+		"closed, and small":           {window{state: closed, recent: openWindow / 2}, 0, openWindow / 2},
+		"closed, beside a few others": {window{state: closed, recent: size}, 10, size/2 - 10},
+		"closed, beside many others":  {window{state: closed, recent: size}, size / 2, closedWindow},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := Adaptive(period, maxWait, backend.ErrUnavailable)
+			l.window = c.window
+			occupy(t, l, Ordinary, c.ordinary)
+			polls := 0
+			for ; l.hasRoom(Poll); polls++ {
+				occupy(t, l, Poll, 1)
+			}
+			if polls != c.polls {
+				t.Errorf("%s: got room for %d polls, want %d", name, polls, c.polls)
+			}
+		})
+	}
+}
+
+func TestPollsTakeTurnsInAFullClosedWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := Adaptive(period, maxWait, backend.ErrUnavailable)
+		l.window = window{state: closed, recent: openWindow}
+		occupy(t, l, Poll, openWindow/2)
+		last := occupy(t, l, Ordinary, openWindow/2)
+		var got []Class
+		for _, c := range []Class{Ordinary, Ordinary, Poll, Poll} {
+			l.Go(c, func() bool {
+				got = append(got, c)
+				return false
+			})
+		}
+		last.Leave()
+		synctest.Wait()
+		if want := []Class{Poll, Ordinary, Poll, Ordinary}; !slices.Equal(got, want) {
+			t.Errorf("got the order %v, want %v", got, want)
+		}
+	})
+}
+
 func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
 	const answersFor = time.Minute
 	for class, want := range map[Class]time.Duration{Ordinary: maxWait, Poll: answersFor + maxWait} {

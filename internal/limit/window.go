@@ -95,6 +95,14 @@ func (w *window) sizeFor(c Class) int {
 	return w.size()
 }
 
+// hasEnoughPolls reports whether further polls would only lengthen the backlog of an overloaded store. Half of a
+// closed window keeps the store busy, and a free lock then takes half as long as behind a full window. A few polls
+// are always allowed, so that other requests can't starve them.
+func (w *window) hasEnoughPolls() bool {
+	isHalfFull := w.counted.total() >= max(w.size(), openWindow)/2
+	return w.state == closed && isHalfFull && w.counted[Poll] >= closedWindow
+}
+
 // add counts a request that is sent now. With it, inFlight requests are in flight.
 func (w *window) add(c Class, inFlight int) *cohort {
 	crowded := inFlight > 2*closedWindow // renewals have a window of their own
