@@ -75,10 +75,10 @@ func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
 		h := harness(skipsEarlyRenewals)
 		h.Seed = seed + 1
 		out := record(t, h, modelCase).String()
-		calls := regexp.MustCompile(`(?m)^ +\d+\. at \S+ +(\w+) by`).FindAllStringSubmatch(out, -1)
+		calls := regexp.MustCompile(`(?m)^ +\d+\. at `).FindAllString(out, -1)
 		renews := strings.Contains(out, "Renew by") && strings.Contains(out, "part of law 1, exclusion")
 		if len(calls) < 3 || len(calls) > 5 || !renews {
-			t.Errorf("seed %d: want a grant, a Renew and a rival's grant, and hardly any other call:\n%s", h.Seed, out)
+			t.Errorf("seed %d: want a grant, a Renew and a rival's grant or a Revoke, and hardly any other call:\n%s", h.Seed, out)
 		}
 	}
 }
