@@ -247,3 +247,30 @@ func TestLockerTellsOfAnOutageAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// A Lock that takes over the last holder's lease first asks the server for more tokens.
+func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const patience = 2 * time.Second
+		n := newNetwork()
+		m := newMutex(t, n, &mutex.Options{Patience: patience, Linger: 10 * time.Millisecond})
+		if err := errors.Join(m.Lock(t.Context()), m.Unlock(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
+			<-ctx.Done()
+			return errors.Join(errLink, ctx.Err())
+		})
+		defer n.OnRequest(nil)
+
+		begin := time.Now()
+		err := m.Lock(t.Context())
+		if took := time.Since(begin); took != patience {
+			t.Errorf("failed after %v; want %v", took, patience)
+		}
+		wantErr(t, err, backend.ErrUnavailable, errLink)
+		if errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, though the caller's context has not ended", err)
+		}
+	})
+}

@@ -65,8 +65,7 @@ func (a *Attempt) callBackend(ctx context.Context, v verb) (backend.Lease, error
 		}
 		return a.client.waiter.Wait(ctx, want)
 	case reserveVerb:
-		a.unused.ReserveTokens(ctx) // Manager.Begin shows whether it has failed
-		return backend.Lease{}, nil
+		return backend.Lease{}, a.unused.ReserveTokens(ctx)
 	}
 	if a.prefersWait() {
 		ctx = willwait.Mark(ctx)

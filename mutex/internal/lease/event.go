@@ -11,7 +11,6 @@ import (
 type Op string
 
 const (
-	opLock     Op = "lock"     // a reservation of tokens; in errors only
 	opAcquired Op = "acquired" // the moment at which a hold begins
 	opEnded    Op = "ended"    // the moment at which its end is noticed
 	opRenew    Op = "renew"    // one attempt to renew or to park

@@ -62,23 +62,19 @@ func (m *Manager) turnLeft(now clock.Moment) time.Duration {
 	return m.policy.HandOver - (now.At - m.granted)
 }
 
-// ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor. It reports
-// whether that succeeded. The lease gains no validity from it.
-func (m *Manager) ReserveTokens(ctx context.Context) bool {
+// ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor. The lease gains no
+// validity from it. The error is the backend's, or else ErrNoToken.
+func (m *Manager) ReserveTokens(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.state != idle {
-		return false
+		return ErrNoToken
 	}
 	want := m.term.Lease
 	want.Token += 16 << min(2*m.raises, 8) // four times as many each time, up to 4096
-	var got backend.Lease
-	err := m.call(ctx, ctx, opLock, nil, func(ctx context.Context) (err error) {
-		got, err = m.pool.cfg.Backend.Acquire(ctx, want)
-		return err
-	})
+	got, err := m.sendAcquire(ctx, want)
 	if err != nil || got.Token < want.Token {
-		return false
+		return cmp.Or(err, ErrNoToken)
 	}
 	m.raises++
 
@@ -87,5 +83,12 @@ func (m *Manager) ReserveTokens(ctx context.Context) bool {
 	lowestSafe := cmp.Or(got.First, got.Token)
 	m.nextToken = max(m.nextToken, lowestSafe)
 	m.term.Lease.Token = got.Token
-	return true
+	return nil
+}
+
+// sendAcquire calls the backend's Acquire as the only call in progress, with mu unlocked.
+func (m *Manager) sendAcquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	m.beginCall()
+	defer m.endCall()
+	return m.pool.cfg.Backend.Acquire(ctx, want)
 }

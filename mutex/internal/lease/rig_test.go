@@ -85,7 +85,7 @@ func (r *rig) begin() {
 	r.hold = new(Hold)
 	claim := Claim{Callbacks: &r.callbacks, Policy: r.policy}
 	err := r.manager.Begin(r.Context(), r.hold, claim)
-	if errors.Is(err, ErrNoToken) && r.manager.ReserveTokens(r.Context()) {
+	if errors.Is(err, ErrNoToken) && r.manager.ReserveTokens(r.Context()) == nil {
 		err = r.manager.Begin(r.Context(), r.hold, claim)
 	}
 	r.wantErr(err, nil)

@@ -54,7 +54,7 @@ var turns = []fault{
 		acceptLateGrant,
 	}},
 	{"a turn takes tokens that were never got", sim.Truth, 500, []edit{
-		{mutexPkg, "return ErrNoToken", ""},
+		{mutexPkg.in("Begin"), "return ErrNoToken", ""},
 	}},
 	{"validity counts from the raise", sim.Validity, 500, []edit{
 		{mutexPkg, "m.raises++", "m.raises++\nm.term.Start.At = m.elapsed()"},
