@@ -11,6 +11,7 @@ import (
 // A group or a semaphore can try many keys in one request. That batch runs first: it takes the local locks, and
 // sends the first Acquire for each key. Then an ordinary lockCall for each key gets the local lock with the
 // answer in it, and does all the rest. So a lost reply, an outage or a late grant needs no second implementation.
+// A key whose local lock comes with an idle lease, or has to yield, is left out of the request.
 //
 // With batches, All takes 100 free keys in one request, instead of 100 requests one after the other.
 
@@ -18,12 +19,13 @@ import (
 // run them all at the same time.
 const maxBatch = min(backend.MaxBatch, parallel.Limit)
 
-// batch has a local lock for each key, in the order of the keys. The grant is zero if the batch did not get
-// the local lock, or if a call has taken the grant.
+// batch has a local lock for each key, in the order of the keys. An element is zero if the key's local lock
+// was busy, or if the key's call has taken it over.
 type batch []localGrant
 
-// withBatch asks for the keys in one request if the backend offers batches, and then calls use. use has to make
-// a request that only tries for each key, with batch.grant. What no request has taken is released afterwards.
+// withBatch asks for the keys in one request if the backend offers batches, and then calls use. use has to try
+// each key without waiting for its holder, and pass batch.grant as request.batched. Afterwards withBatch frees the
+// local locks and leases that no call has taken.
 func (s *Session) withBatch(ctx context.Context, keys []string, opts *settings, use func(batch)) {
 	b := make(batch, len(keys))
 	if len(keys) > 1 && s.stack.CanBatch() && ctx.Err() == nil && s.work.Begin() {

@@ -92,8 +92,8 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	}
 }
 
-// part is one ballot's request to a node. It has its place in the order of the key's requests, and no
-// request is ahead of it.
+// part is the request for one key to one node. It can be sent at once, since it is first in the order of that
+// key's requests.
 type part struct {
 	ballot  *ballot
 	to      nodeRequest
@@ -143,7 +143,7 @@ func (s *batch) send(ctx context.Context, all []part) {
 	s.wake() // once for all these votes
 }
 
-// errDeclined says that a node has refused a batch as such, without any effect.
+// errDeclined says that a node has not accepted a batch, and has changed nothing.
 var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
 
 // acquireBatch verifies which server the node reaches, and then asks it for several leases. It returns an error

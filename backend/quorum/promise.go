@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// promise is the term of a node's grant or renewal that has counted. During that term the node gives no rival a
-// vote that counts: the node either has the lease, or has lost it and is quarantined.
+// promise is the time for which a node can't help a rival to a majority. It is the term of a grant or renewal that
+// the quorum has counted. During that term the node either has the lease, or has lost it and is quarantined.
 //
 // A node that merely has the lease has made no promise. A repair may have put the lease in the place of a grant
 // that the node has forgotten, and that a rival still counts.

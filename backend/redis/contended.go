@@ -9,8 +9,8 @@ const (
 	// contendedFor is how long a Backend remembers what it has seen of a contended key.
 	contendedFor = time.Second
 
-	// promptGrant bounds the round trip of a grant whose clock a later call may use. That call's ticket is
-	// early by up to so much.
+	// promptGrant is the longest round trip after which the server's time in a grant is kept. A ticket that a
+	// later call makes from that time is at most this much too early.
 	promptGrant = 10 * time.Millisecond
 
 	// maxContended bounds the keys that a Backend remembers.
@@ -43,8 +43,8 @@ func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	})
 }
 
-// noteGrant records the server's clock in the grant that has ended a wait, and was asked for at start. The next
-// call may come without an attempt. If the grant was slow, its clock would let that call overtake earlier ones.
+// noteGrant keeps the server's time from a grant that was asked for at start, for the ticket of a next call that
+// begins with Wait. It drops the time of a slow reply, which would put that call ahead of earlier waiters.
 func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
 	if time.Since(start) > promptGrant {
 		clock = time.Time{}

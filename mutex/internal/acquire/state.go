@@ -10,7 +10,7 @@ import (
 type state uint8
 
 const (
-	blank         state = iota // nothing: no request was sent, or the store has refused the request
+	blank         state = iota // nothing but a request in flight: the store has refused any earlier request
 	batched                    // a batch has sent the Acquire, and no call has taken the answer yet
 	inDoubt                    // perhaps a lease: an Acquire got no answer, and can be repeated
 	queued                     // perhaps a queue entry or a lease, from a Wait; one release removes both
@@ -29,7 +29,7 @@ var transitions = [...][]state{
 		batched, // Batch.Send
 	},
 	batched: {
-		blank, // a call has taken the answer, and treats it as the answer to an Acquire of its own
+		blank, // a call has taken the answer, the backend has declined the batch, or the attempt is abandoned
 	},
 	inDoubt: {
 		leased, // the repeated request was granted, or the attempt is abandoned and has to be released
