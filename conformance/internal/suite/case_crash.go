@@ -71,17 +71,18 @@ func freeAfter(t *trial, cut string) {
 		want := t.lease(long)
 		t.note(want)
 		_, err := t.peer.Acquire(ctx, want)
+		refusedAtDeadline := errors.Is(err, backend.ErrHeld) && ctx.Err() != nil
 		switch {
 		case err == nil:
 			t.release(t.peer, want)
 			return
-		case refused && errors.Is(err, context.DeadlineExceeded):
+		case refusedAtDeadline, refused && errors.Is(err, context.DeadlineExceeded):
 			t.Fatalf("a client was cut off in the middle of %s. %v after its term the key is still held: "+
 				"write a lease and its expiry in one request", cut, soon)
 		case errors.Is(err, context.DeadlineExceeded):
 			t.Fatalf("a client was cut off in the middle of %s. For %v after its term no Acquire of the key was answered: "+
 				"what the client had locked in the store (a row, in a transaction) stays locked. Let each verb be one request", cut, soon)
-		case ctx.Err() != nil || !errors.Is(err, backend.ErrHeld):
+		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("a client was cut off in the middle of %s. %v after its term the key can't be had: %v", cut, soon, err)
 		}
 		refused = true
