@@ -87,6 +87,9 @@ type Lease struct {
 //
 // A call that is sent twice, after a lost reply or by a client library's retry, has the same effect
 // and the same answer as one call.
+//
+// Package mutex never changes a string that it has passed. A direct caller may reuse the buffer behind one, so the
+// backends and layers of distmutex copy what they use after a call has returned ([Lease.Clone]).
 type Backend interface {
 	// Acquire makes one attempt and never waits for a holder. It returns want with the TTL and the
 	// Token of the grant.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"time"
+	"unsafe"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
@@ -29,6 +30,16 @@ func ExampleLease_Ended() {
 	l := backend.Lease{Start: start, TTL: 10 * time.Second}
 	fmt.Println(l.Ended(start.Add(9*time.Second)), l.Ended(start.Add(10*time.Second)))
 	// Output: false true
+}
+
+// Frameworks such as Fiber hand out strings whose bytes the next request overwrites.
+func ExampleLease_Clone() {
+	buffer := []byte("order-1")
+	given := backend.Lease{Key: unsafe.String(&buffer[0], len(buffer)), Owner: "ann"}
+	kept := given.Clone()
+	copy(buffer, "order-2")
+	fmt.Println(given.Key, kept.Key, kept.Owner)
+	// Output: order-2 order-1 ann
 }
 
 func ExampleValidateKey() {

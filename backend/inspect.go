@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 )
 
@@ -50,6 +51,14 @@ type Holder struct {
 	Process string    `json:"process,omitempty"` // the name of its program
 	Label   string    `json:"label,omitempty"`   // a name that the program has chosen, or its job
 	Since   time.Time `json:"since,omitzero"`    // when the hold began, by the holder's clock
+}
+
+// Clone returns h with copies of its strings, as [Lease.Clone] does.
+func (h Holder) Clone() Holder {
+	h.Host = strings.Clone(h.Host)
+	h.Process = strings.Clone(h.Process)
+	h.Label = strings.Clone(h.Label)
+	return h
 }
 
 // Describer is an optional interface of a Backend that has an Inspector. It records who holds a key.

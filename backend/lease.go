@@ -35,6 +35,19 @@ func (l Lease) Started() Lease {
 	return l
 }
 
+// Clone returns l with copies of its strings, which take one allocation together. It is for a backend or layer
+// that uses a lease after its call has returned, when the caller may have overwritten the bytes of those strings.
+func (l Lease) Clone() Lease {
+	var text strings.Builder
+	text.Grow(len(l.Key) + len(l.Owner) + len(l.Ticket))
+	for _, field := range [...]*string{&l.Key, &l.Owner, &l.Ticket} {
+		begin := text.Len()
+		text.WriteString(*field)
+		*field = text.String()[begin:]
+	}
+	return l
+}
+
 // Ended reports whether the whole term has passed at now. It returns false if Start is zero.
 func (l Lease) Ended(now time.Time) bool {
 	return !l.Start.IsZero() && !now.Before(l.Start.Add(l.TTL))

@@ -21,6 +21,7 @@ func Prefix(prefix string) Middleware {
 	if prefix == "" {
 		return NewLayer(Hooks{})
 	}
+	prefix = strings.Clone(prefix)
 	return NewLayer(Hooks{
 		Key:    func(key string) string { return prefix + key },
 		Unkey:  func(stored string) (string, bool) { return strings.CutPrefix(stored, prefix) },

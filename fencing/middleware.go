@@ -129,6 +129,7 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	// The layer does not remember this token. It comes from another process or Source, or from a term
 	// that had ended here. No other owner has held the key meanwhile, so the token is safe if s is
 	// above it before another owner can get the key.
+	held = held.Clone()
 	if _, err := l.draw(ctx, held, held.Token); err != nil {
 		return fail("renew", held.Key, err)
 	}
@@ -156,7 +157,7 @@ func (l *layer) raise(ctx context.Context, want, held backend.Lease) (backend.Le
 	if err := l.Renew(ctx, held); err != nil {
 		return backend.Lease{}, err
 	}
-	if !l.holds.keep(want) {
+	if !l.holds.keep(want.Clone()) {
 		return backend.Lease{}, fail("acquire", want.Key, errLate)
 	}
 	want.First = 0
@@ -174,6 +175,7 @@ func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 
 // grant gives a token to a lease that the backend has just granted.
 func (l *layer) grant(ctx context.Context, op string, want, got backend.Lease) (backend.Lease, error) {
+	got = got.Clone() // the layer keeps it, and a draw may outlast the call
 	if got.Start.IsZero() {
 		got.Start = want.Start // Wait need not say when it granted
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/sleep"
@@ -53,6 +54,9 @@ func (s *Session) All(keys ...string) *Group {
 		}
 	}
 	g.keys = slices.Sorted(maps.Keys(distinct))
+	for i, key := range g.keys {
+		g.keys[i] = strings.Clone(key)
+	}
 	return g
 }
 

@@ -2,6 +2,7 @@ package mutex
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -21,6 +22,7 @@ import (
 // While goroutines of a session pass one lease to each other (Options.HandOver), the backend knows
 // only the last token that the session has reserved, and Inspect returns that one.
 func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	key = strings.Clone(key)
 	if s.closed() {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ErrClosed)
 	}
@@ -69,6 +71,7 @@ func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspe
 // A backend may leave out holds that are less than a second old, and those of other libraries.
 // The error is errors.ErrUnsupported if the backend can't list (backend.Lister).
 func (s *Session) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+	prefix = strings.Clone(prefix)
 	if s.closed() {
 		return nil, fail.WithKey("list", prefix, ErrClosed)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -28,6 +29,7 @@ import (
 // that is not ErrLost, Revoke can be called again. The error is errors.ErrUnsupported if the backend
 // can't revoke (backend.Revoker).
 func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (err error) {
+	key = strings.Clone(key)
 	if s.closed() {
 		return fail.WithKey("revoke", key, ErrClosed)
 	}

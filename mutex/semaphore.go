@@ -39,7 +39,9 @@ type Semaphore struct {
 //
 // The slots are the locks key#0, key#1 and so on. Callers that have to wait queue for key#door,
 // and key#n1 and key#n2 say which n are in use.
-func (s *Session) Semaphore(key string, n int) *Semaphore { return &Semaphore{s, key, n, s.opts} }
+func (s *Session) Semaphore(key string, n int) *Semaphore {
+	return &Semaphore{s, strings.Clone(key), n, s.opts}
+}
 
 // With returns the same semaphore with options of its own, as Leased.With does.
 func (m *Semaphore) With(o LockOptions) *Semaphore {

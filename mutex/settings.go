@@ -3,6 +3,7 @@ package mutex
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -55,7 +56,7 @@ func (o *settings) with(own LockOptions) *settings {
 	given.TTL = cmp.Or(own.TTL, given.TTL)
 	given.MinHold = cmp.Or(own.MinHold, given.MinHold)
 	given.MaxHold = cmp.Or(own.MaxHold, given.MaxHold)
-	given.Label = cmp.Or(own.Label, given.Label)
+	given.Label = cmp.Or(strings.Clone(own.Label), given.Label)
 	if given.MinHold > 0 {
 		given.Linger = 0
 	}

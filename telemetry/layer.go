@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -148,7 +149,7 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 		}
 	}
 	c.span = new(trace.Span)
-	ctx, *c.span = l.span(ctx, v.span, c.keys[0])
+	ctx, *c.span = l.span(ctx, v.span, strings.Clone(c.keys[0])) // the span is exported after the call
 	if v == batch {
 		(*c.span).SetAttributes(attrKeys.Int(len(c.keys)))
 	}

@@ -3,6 +3,7 @@ package redislock
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
@@ -25,7 +26,7 @@ type Lock struct {
 func (l *Lock) Key() string { return l.keys[0] }
 
 // Keys returns the keys that are locked.
-func (l *Lock) Keys() []string { return l.keys }
+func (l *Lock) Keys() []string { return slices.Clone(l.keys) }
 
 // Token returns the text that identifies the holder. It is no fencing token.
 func (l *Lock) Token() string { return l.token }

@@ -13,7 +13,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
-	"slices"
+	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -56,6 +56,8 @@ func (o *Options) withDefaults() Options {
 	var all Options
 	if o != nil {
 		all = *o
+		all.Metadata = strings.Clone(o.Metadata)
+		all.Token = strings.Clone(o.Token)
 	}
 	if all.RetryStrategy == nil {
 		all.RetryStrategy = NoRetry()
@@ -120,6 +122,7 @@ func (c *Client) ObtainMulti(ctx context.Context, keys []string, ttl time.Durati
 	if len(keys) == 0 {
 		return nil, &backend.InvalidError{Field: "keys", Reason: "is empty"}
 	}
+	keys = cloneKeys(keys)
 	options := o.withDefaults()
 	token := options.Token
 	if token == "" {
@@ -127,11 +130,20 @@ func (c *Client) ObtainMulti(ctx context.Context, keys []string, ttl time.Durati
 	}
 	ctx, cancel := withDefaultTimeout(ctx, ttl)
 	defer cancel()
-	h, err := c.store.obtain(ctx, slices.Clone(keys), token, ttl, options)
+	h, err := c.store.obtain(ctx, keys, token, ttl, options)
 	if err != nil {
 		return nil, err
 	}
 	return &Lock{Client: c, hold: h, keys: keys, token: token, metadata: options.Metadata}, nil
+}
+
+// cloneKeys copies the slice and the bytes of each key, since the lock outlasts the caller's buffers.
+func cloneKeys(keys []string) []string {
+	own := make([]string, len(keys))
+	for i, key := range keys {
+		own[i] = strings.Clone(key)
+	}
+	return own
 }
 
 func randomToken() string {

@@ -3,6 +3,7 @@ package redsync
 import (
 	"crypto/rand"
 	"encoding/base64"
+	"strings"
 	"time"
 )
 
@@ -21,7 +22,8 @@ type settings struct {
 
 func (s *settings) newValue() (string, error) {
 	if s.ownValue != nil {
-		return s.ownValue()
+		value, err := s.ownValue()
+		return strings.Clone(value), err
 	}
 	var random [16]byte
 	rand.Read(random[:]) // never fails: it ends the process instead
@@ -91,6 +93,7 @@ func WithGenValueFunc(f func() (string, error)) Option {
 // WithValue lets the mutex unlock or extend the lock whose Value is v, which another process may have
 // taken. Lock does not use it.
 func WithValue(v string) Option {
+	v = strings.Clone(v)
 	return OptionFunc(func(m *Mutex) { m.setLatest(v, nil) })
 }
 

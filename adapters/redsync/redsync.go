@@ -16,6 +16,7 @@ package redsync
 import (
 	"context"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/expiring"
@@ -70,7 +71,7 @@ func Renewing(s *mutex.Session) *Redsync {
 // NewMutex returns a mutex for the key name. It sends nothing.
 func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 	m := &Mutex{store: r.store, settings: settings{
-		key:          name,
+		key:          strings.Clone(name),
 		expiry:       8 * time.Second,
 		tries:        32,
 		pause:        func(int) time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) },

@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/adapters/internal/options"
@@ -63,7 +64,7 @@ func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locke
 		panic(fmt.Sprintf("tusdlock: the type argument is handler.Lock, not %v", reflect.TypeFor[L]()))
 	}
 	all := s.Mutex(prefix + "*")
-	return &Locker[L]{s: s, prefix: prefix, failed: failed, locking: all.Reporter(), asking: all.Reporter()}
+	return &Locker[L]{s: s, prefix: strings.Clone(prefix), failed: failed, locking: all.Reporter(), asking: all.Reporter()}
 }
 
 // New is NewWithPrefix with an empty prefix.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -100,6 +101,7 @@ var (
 // the first write, or by [Backend.Check]. Bad arguments are a *backend.InvalidError.
 func New(s Store, o *Options) (*Backend, error) {
 	opts := *cmp.Or(o, &Options{})
+	opts.Name = strings.Clone(opts.Name)
 	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
 	opts.MaxPoll = cmp.Or(opts.MaxPoll, min(50*opts.Poll, maxPause), maxPause)
 	opts.Poll = cmp.Or(opts.Poll, 5*time.Millisecond)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -36,12 +37,17 @@ type call struct {
 	copies   copies // of all Swaps that ended in a conflict
 }
 
-func (b *Backend) call(op, key string) *call { return &call{Backend: b, op: op, key: key} }
+// call begins a call with a copy of key, which the tracker keeps, and a store's request may use after the call.
+func (b *Backend) call(op, key string) *call {
+	return &call{Backend: b, op: op, key: strings.Clone(key)}
+}
 
 // urgentCall returns a call that keeps, passes on or frees a held lock. It never pauses after
 // contention, so it gets ahead of the calls that do.
 func (b *Backend) urgentCall(op, key string) *call {
-	return &call{Backend: b, op: op, key: key, urgent: true}
+	c := b.call(op, key)
+	c.urgent = true
+	return c
 }
 
 // eagerRetries is the number of conflicts after which a call begins to pause.

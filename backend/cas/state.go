@@ -147,7 +147,7 @@ func (s *state) adopt(f Foreign) {
 }
 
 func (s *state) describe(token backend.Token, by backend.Holder) {
-	s.Holder = &description{Token: token, By: by, Shown: s.begin(backend.DescribedFor)}
+	s.Holder = &description{Token: token, By: by.Clone(), Shown: s.begin(backend.DescribedFor)}
 }
 
 // inspection counts the whole queue as one waiter.

@@ -104,7 +104,7 @@ func New(client *clientv3.Client, o *Options) (*Backend, error) {
 		return nil, &backend.InvalidError{Field: "Timeout", Reason: "is negative"}
 	}
 	b := &Backend{
-		name:    cmp.Or(opts.Name, "etcd"),
+		name:    cmp.Or(strings.Clone(opts.Name), "etcd"),
 		layout:  layout(strings.TrimSuffix(cmp.Or(opts.Prefix, DefaultPrefix), "/") + "/"),
 		cluster: newCluster(client, cmp.Or(opts.Timeout, 5*time.Second)),
 	}

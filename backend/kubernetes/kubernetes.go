@@ -95,12 +95,14 @@ func New(config *rest.Config, namespace string, o *Options) (*cas.Backend, error
 	case opts.Skew > maxSkew:
 		return nil, &backend.InvalidError{Field: "Skew", Reason: fmt.Sprintf("is %v, more than %v", opts.Skew, maxSkew)}
 	}
+	namespace = strings.Clone(namespace)
+	opts.Identity = strings.Clone(opts.Identity)
 	if opts.Identity == "" {
 		host, _ := os.Hostname() // only people read it
 		opts.Identity = cmp.Or(host, "distmutex")
 	}
 	opts.Skew = cmp.Or(opts.Skew, time.Second)
-	opts.Name = cmp.Or(opts.Name, "Kubernetes namespace "+namespace)
+	opts.Name = cmp.Or(strings.Clone(opts.Name), "Kubernetes namespace "+namespace)
 	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
 
 	c, err := newClient(config, namespace, opts.Timeout)

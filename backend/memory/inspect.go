@@ -94,8 +94,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	s := b.lock(held.Key)
 	defer s.mu.Unlock()
 	switch h, now := b.at(s, held.Key); {
-	case h != nil && h.owner == held.Owner:
-		h.by = &description{held.Token, by}
+	case h != nil && h.ownedBy(held.Owner):
+		h.by = &description{held.Token, by.Clone()}
 	case h == nil || !h.reads(held.Owner, now):
 		return fail("describe", held.Key, backend.ErrLost)
 	}

@@ -21,10 +21,10 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	s := b.lock(held.Key)
 	defer s.mu.Unlock()
 	h, now := b.at(s, held.Key)
-	if h == nil || h.owner != held.Owner {
+	if h == nil || !h.ownedBy(held.Owner) {
 		return fail("park", held.Key, backend.ErrLost)
 	}
 	h.park = max(h.park, now+d)
-	h.by = &description{held.Token, by}
+	h.by = &description{held.Token, by.Clone()}
 	return nil
 }

@@ -3,6 +3,7 @@ package memory
 import (
 	crand "crypto/rand"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -30,8 +31,9 @@ func (h *hold) share(want backend.Lease, r reader) backend.Lease {
 		h.readers = make(map[string]reader)
 	}
 	old := h.readers[want.Owner]
-	h.readers[want.Owner] = reader{max(old.until, r.until), old.repeated || r.repeated}
-	h.owner = nobody
+	owner := strings.Clone(want.Owner) // also for a known reader, since an assignment replaces the map's key
+	h.readers[owner] = reader{max(old.until, r.until), old.repeated || r.repeated}
+	h.setOwner(nobody)
 	h.until = max(h.until, r.until)
 	want.Token = h.token
 	want.First = h.token
@@ -41,7 +43,7 @@ func (h *hold) share(want backend.Lease, r reader) backend.Lease {
 
 // admit grants h to the readers at the head of its queue, if readers have it.
 func (b *Backend) admit(h *hold) {
-	for head := h.queue.Front(); h.owner == nobody && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
+	for head := h.queue.Front(); h.ownedBy(nobody) && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
 		w := h.queue.Remove(head).(*waiter)
 		w.want.Start = time.Now()
 		w.granted <- h.share(w.want, reader{b.termEnd(w.want), w.repeated})

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -47,6 +48,7 @@ func (b *Backend) refuse(s *shard, a attempt, r release, now time.Duration) {
 	if s.released == nil {
 		s.released = make(map[attempt]release)
 	}
+	a = attempt{strings.Clone(a.key), strings.Clone(a.owner)}
 	old := s.released[a]
 	s.released[a] = release{at: max(old.at, r.at), until: max(old.until, r.until)}
 	b.sweepAt(s, r.until, now)

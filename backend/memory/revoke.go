@@ -29,11 +29,11 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if !h.revoked {
 		// The holder may ask again until it learns of this, and that request may arrive late.
 		forGood := release{at: math.MaxInt64, until: now + left + time.Minute}
-		b.refuse(s, attempt{key, h.owner}, forGood, now)
+		b.refuse(s, attempt{key, string(h.owner)}, forGood, now)
 		for owner := range h.readers {
 			b.refuse(s, attempt{key, owner}, forGood, now)
 		}
-		h.owner = crand.Text()
+		h.setOwner(crand.Text())
 		h.token = token
 		h.by = nil
 		h.revoked = true

@@ -27,10 +27,10 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	}
 	b.refuse(s, attempt{from.Key, from.Owner}, release{at: math.MaxInt64, until: now + from.TTL + time.Minute}, now)
 	switch {
-	case h != nil && h.owner == to.Owner:
+	case h != nil && h.ownedBy(to.Owner):
 		b.extend(h, to, now)
 		to.Token = h.token
-	case h == nil || h.owner != from.Owner || b.isLate(s, to):
+	case h == nil || !h.ownedBy(from.Owner) || b.isLate(s, to):
 		return backend.Lease{}, fail("transfer", to.Key, backend.ErrLost)
 	default:
 		token, ok := b.next(max(to.Token, from.Token+1))

@@ -74,6 +74,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
+	want = want.Clone() // an undo without an answer keeps it
 	want = want.Started()
 	if f := b.spent.find(want); f != nil {
 		return b.undo(ctx, want, *f)

@@ -25,6 +25,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := b.validate(to); err != nil {
 		return backend.Lease{}, err
 	}
+	from, to = from.Clone(), to.Clone() // the notes of the attempt keep their strings
 	to = to.Started()
 	from.Ticket = ""
 	to.Ticket = ""

@@ -40,6 +40,7 @@ import (
 // A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree on a token:
 // each node of the majority has stored the lease's token or a larger token.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	want = want.Clone()
 	if err := q.begin(ctx, "acquire", want.Key, q.validate(want)); err != nil {
 		return backend.Lease{}, err
 	}

@@ -47,7 +47,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		case err != nil:
 			results[i].Err = q.wrap("acquire", want.Key, err)
 		default:
-			shared.ballots[i] = q.start(ctx, want.Started(), shared)
+			shared.ballots[i] = q.start(ctx, want.Clone().Started(), shared)
 		}
 	}
 

@@ -15,6 +15,7 @@ type description struct {
 // Describe succeeds when a majority of the nodes has stored who has the lease. The other nodes get the description
 // with the next renewal, and so does a node that loses the lease and is given it again.
 func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	held, by = held.Clone(), by.Clone()
 	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -20,6 +21,7 @@ import (
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
 func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	key = strings.Clone(key)
 	s, err := q.inspect(ctx, key)
 	if err != nil {
 		return backend.Inspection{}, err

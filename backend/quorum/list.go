@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,6 +22,7 @@ const (
 // keys that have leftovers (see Inspect). If some nodes have a key, and its state depends on nodes that don't
 // answer, List reports the key as the node with the most time left describes it.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+	prefix = strings.Clone(prefix)
 	views, err := q.listNodes(ctx, prefix)
 	if err != nil {
 		return nil, err

@@ -16,6 +16,7 @@ import (
 // The key stays locked only while a majority keeps its data. After ErrLost, the quorum releases the
 // nodes that still have the lease. If a node can't park, the error is errors.ErrUnsupported.
 func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+	held, by = held.Clone(), by.Clone()
 	if err := backend.ValidatePark(held, d); err != nil {
 		return err
 	}

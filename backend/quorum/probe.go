@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -21,6 +22,9 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	defer q.inFlight.End()
 	keys = slices.Clone(keys) // copy the keys, since requests can outlast the call
+	for i, key := range keys {
+		keys[i] = strings.Clone(key)
+	}
 	s := newSurvey[[]backend.Stamp](q, "probe", keys[0])
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Stamp, error) {
 		return n.probe(ctx, keys)

@@ -10,8 +10,8 @@
 // [Backend.Park] and [Backend.Inspect].
 package quorum
 
-// To read the code, begin with the outline in acquire.go. All verbs collect replies with votes.go. The
-// comments use these words:
+// To read the code, begin with the outline in acquire.go. All verbs copy their arguments, since requests outlast
+// the call, and collect replies with votes.go. The comments use these words:
 //
 //	set aside    a node is silent or keeps failing, so most requests skip it (health.go)
 //	ping         the occasional request that finds out whether such a node is back (health.go)

@@ -18,6 +18,7 @@ import (
 // A parked lease is released on the nodes that are set aside too, and Release waits briefly for the
 // remaining nodes, as Park does.
 func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
+	held = held.Clone()
 	if err := held.Validate(); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 // then given the key and its description, while the hold is valid. A quarantined node counts only if
 // it has backed the lease without a gap: see [UncountedError].
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
+	held = held.Clone()
 	if err := q.begin(ctx, "renew", held.Key, q.validate(held)); err != nil {
 		return err
 	}

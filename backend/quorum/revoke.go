@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -26,6 +27,7 @@ type revocation struct {
 // Readers may have another token on each node. Any of these tokens names all the readers, unless it looks like the
 // token of the hold before them: a node that has missed a hold can be one token behind the others.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
+	key = strings.Clone(key)
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
 		return 0, err
 	}

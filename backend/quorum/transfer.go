@@ -18,6 +18,7 @@ import (
 // asks one node, which all calls choose in the same way. The call that this node refuses lets the other call go
 // ahead. A call that fails with ErrLost releases the nodes that it took.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+	from, to = from.Clone(), to.Clone()
 	for _, n := range q.nodes {
 		if !n.stack.CanTransfer() {
 			return backend.Lease{}, q.wrap("transfer", to.Key, errors.ErrUnsupported)

@@ -17,6 +17,7 @@ import (
 // With ErrHeld, the returned lease describes the holder: TTL is the rest of its term (zero if it
 // never ends), Token is the key's last token, and Shared says that readers hold the key.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	want = b.clone(want)
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}

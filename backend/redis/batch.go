@@ -60,6 +60,7 @@ func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
 	}
+	keys = b.cloneKeys(keys)
 	stamps, err := b.probe(ctx, keys)
 	if err != nil {
 		return nil, b.wrap(ctx, "probe", keys[0], err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"strings"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -20,6 +21,7 @@ var (
 // no token, like other Redlock clients, Token is at first the key's last token, and zero once the
 // key has been held for a while.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	key = strings.Clone(key)
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
 	}
@@ -37,6 +39,7 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 // Describe stores a description of a lease's holder in a key beside the lock. If several readers hold the key, it
 // keeps the description that was stored last. With Options.Plain it returns errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	held = b.clone(held)
 	if err := b.validate(held); err != nil {
 		return err
 	}

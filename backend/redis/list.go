@@ -32,6 +32,7 @@ const (
 // of a Ring, so its cost grows with the number of all keys. The user needs the right +scan. With
 // Options.Plain, List returns errors.ErrUnsupported.
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+	prefix = strings.Clone(prefix)
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}

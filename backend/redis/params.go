@@ -25,6 +25,7 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 	}
 	urls = slices.Clone(urls)
 	for i, u := range urls {
+		urls[i] = strings.Clone(u) // the client keeps parts of it
 		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
 		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
 			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))

@@ -16,6 +16,7 @@ var _ backend.Parker = (*Backend)(nil)
 //
 // With Options.Plain, Park returns errors.ErrUnsupported.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+	held = b.clone(held)
 	if err := backend.ValidatePark(held, d); err != nil {
 		return err
 	}

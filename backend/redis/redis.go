@@ -63,6 +63,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -274,6 +275,27 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 
 // Name returns the server's address, for errors and logs. It never contains a password.
 func (b *Backend) Name() string { return b.server.Name }
+
+// clone copies a caller's lease, since a request goes on if its context ends, and the backend remembers
+// owners and contended keys. A quorum has made its copy for all nodes.
+func (b *Backend) clone(l backend.Lease) backend.Lease {
+	if b.inQuorum {
+		return l
+	}
+	return l.Clone()
+}
+
+// cloneKeys is clone for the keys of a Probe.
+func (b *Backend) cloneKeys(keys []string) []string {
+	if b.inQuorum {
+		return keys
+	}
+	own := make([]string, len(keys))
+	for i, key := range keys {
+		own[i] = strings.Clone(key)
+	}
+	return own
+}
 
 // MaxTTL returns the longest TTL that a lease may have.
 func (b *Backend) MaxTTL() time.Duration { return b.server.maxTTL }

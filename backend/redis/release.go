@@ -15,6 +15,7 @@ import (
 //
 // If the client has sent the request again by itself, an ErrLost is a [backend.RepeatedError].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
+	held = b.clone(held)
 	if err := b.validate(held); err != nil {
 		return err
 	}

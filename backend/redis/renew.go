@@ -12,6 +12,7 @@ import (
 // a missing token counter then takes one more. With Options.Plain it takes three round trips, and
 // sets the term to held.TTL.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
+	held = b.clone(held)
 	if err := b.validate(held); err != nil {
 		return err
 	}

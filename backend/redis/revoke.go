@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -15,6 +16,7 @@ var _ backend.Revoker = (*Backend)(nil)
 // whichever release of this package it uses. A parked key stays locked only for the rest of its
 // holder's own term. Options.Plain has no tokens, so Revoke returns errors.ErrUnsupported with it.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
+	key = strings.Clone(key)
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
 	}

@@ -20,6 +20,7 @@ import (
 //
 // Wait runs on the caller's goroutine. The waiters of a Backend share one connection to each primary.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	want = b.clone(want)
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}

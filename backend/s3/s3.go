@@ -101,18 +101,18 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: `needs the Encryption "aws:kms"`}
 	}
 	s := &store{
-		client: client, bucket: bucket, folder: folder,
-		name:    cmp.Or(opts.Name, strings.TrimSuffix("s3://"+bucket+"/"+opts.Prefix, "/")),
+		client: client, bucket: strings.Clone(bucket), folder: folder,
+		name:    cmp.Or(strings.Clone(opts.Name), strings.TrimSuffix("s3://"+bucket+"/"+opts.Prefix, "/")),
 		timeout: cmp.Or(opts.Timeout, 5*time.Second),
 		skew:    cmp.Or(opts.Skew, 2*time.Second),
 		report:  opts.Report,
 		retryer: newRetryer(),
 		conns:   connections{inFlight: limit.Fixed(maxInFlight)},
 
-		encryption: types.ServerSideEncryption(opts.Encryption),
+		encryption: types.ServerSideEncryption(strings.Clone(opts.Encryption)),
 	}
 	if opts.KMSKeyID != "" {
-		s.kmsKeyID = &opts.KMSKeyID
+		s.kmsKeyID = new(strings.Clone(opts.KMSKeyID))
 	}
 	return cas.New(s, &cas.Options{Name: s.name, Timeout: s.timeout, Poll: cmp.Or(opts.Poll, 50*time.Millisecond), Retain: -1})
 }

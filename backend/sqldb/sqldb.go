@@ -26,6 +26,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
@@ -99,7 +100,8 @@ type ListenFunc func(ctx context.Context, channel string, notify func(payload st
 // Close the backend after its sessions. That does not close db.
 func New(db *sql.DB, d Dialect, o *Options) (*cas.Backend, error) {
 	opts := *cmp.Or(o, &Options{})
-	opts.Name = cmp.Or(opts.Name, d.String())
+	opts.Name = cmp.Or(strings.Clone(opts.Name), d.String())
+	opts.Table = strings.Clone(opts.Table)
 	opts.Timeout = cmp.Or(opts.Timeout, 5*time.Second)
 	s, err := newStore(db, d, opts)
 	if err != nil {

@@ -3,6 +3,7 @@ package options
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -13,6 +14,6 @@ func Merge(present, o mutex.LockOptions) mutex.LockOptions {
 		TTL:     cmp.Or(o.TTL, present.TTL),
 		MinHold: cmp.Or(o.MinHold, present.MinHold),
 		MaxHold: cmp.Or(o.MaxHold, present.MaxHold),
-		Label:   cmp.Or(o.Label, present.Label),
+		Label:   cmp.Or(strings.Clone(o.Label), present.Label),
 	}
 }

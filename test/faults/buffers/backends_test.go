@@ -1,0 +1,261 @@
+package buffers
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"runtime"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/backend/memory"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/retry"
+	"github.com/distmutex/distmutex/telemetry"
+)
+
+// direct calls a backend without a session.
+type direct struct {
+	request
+	b    *backend.Stack
+	held backend.Lease // of key, with strings of its own
+}
+
+func newDirect(b backend.Backend) *direct {
+	return &direct{b: backend.Resolve(b), held: leaseOf(key, "first")}
+}
+
+func leaseOf(key, owner string) backend.Lease {
+	return backend.Lease{Key: key, Owner: owner, TTL: 10 * time.Minute, Start: time.Now()}
+}
+
+func readerOf(key string) backend.Lease {
+	l := leaseOf(key, "reader")
+	l.Reader = true
+	return l
+}
+
+// verbs has each call of a backend, in an order in which they give the answers in want.
+var verbs = []struct {
+	name string
+	want error
+	call func(ctx context.Context, d *direct) error
+}{
+	{"Acquire", nil, func(ctx context.Context, d *direct) error {
+		got, err := d.b.Acquire(ctx, d.lease(d.held))
+		d.held.Token = got.Token
+		return err
+	}},
+	{"Acquire with a floor", nil, func(ctx context.Context, d *direct) error {
+		d.held.Token += 10
+		_, err := d.b.Acquire(ctx, d.lease(d.held))
+		return err
+	}},
+	{"Acquire of a held key", backend.ErrHeld, func(ctx context.Context, d *direct) error {
+		_, err := d.b.Acquire(ctx, d.lease(leaseOf(key, "rival")))
+		return err
+	}},
+	{"Wait", nil, func(ctx context.Context, d *direct) error {
+		ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+		defer cancel()
+		want := leaseOf(key, "waiter")
+		want.Ticket = backend.RankTicket(1)
+		_, err := d.b.Waiter().Wait(ctx, d.lease(want))
+		if errors.Is(err, context.DeadlineExceeded) {
+			return nil
+		}
+		return err
+	}},
+	{"Release of a waiter", nil, func(ctx context.Context, d *direct) error {
+		return d.b.Release(ctx, d.lease(leaseOf(key, "waiter")))
+	}},
+	{"Renew", nil, func(ctx context.Context, d *direct) error { return d.b.Renew(ctx, d.lease(d.held)) }},
+	{"Describe", nil, func(ctx context.Context, d *direct) error { return d.b.Describe(ctx, d.lease(d.held), d.holder()) }},
+	{"Inspect", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.Inspect(ctx, d.text(key))
+		return err
+	}},
+	{"List", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.List(ctx, d.text("order"))
+		return err
+	}},
+	{"Probe", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.Probe(ctx, d.list(key, "order-2"))
+		return err
+	}},
+	{"Park", nil, func(ctx context.Context, d *direct) error {
+		return d.b.Park(ctx, d.lease(d.held), time.Hour, d.holder())
+	}},
+	{"Transfer", nil, func(ctx context.Context, d *direct) error {
+		from := d.held
+		d.held = leaseOf(key, "second")
+		got, err := d.b.Transfer(ctx, d.lease(from), d.lease(d.held))
+		d.held.Token = got.Token
+		return err
+	}},
+	{"Revoke", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.Revoke(ctx, d.text(key), max(d.held.Token, 1))
+		return err
+	}},
+	{"AcquireBatch", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.AcquireBatch(ctx, []backend.Lease{d.lease(leaseOf("order-2", "a")), d.lease(leaseOf("order-3", "b"))})
+		return err
+	}},
+	{"Acquire of a reader", nil, func(ctx context.Context, d *direct) error {
+		_, err := d.b.Acquire(ctx, d.lease(readerOf("order-4")))
+		return err
+	}},
+	{"Renew of a reader", nil, func(ctx context.Context, d *direct) error { return d.b.Renew(ctx, d.lease(readerOf("order-4"))) }},
+	{"Release", nil, func(ctx context.Context, d *direct) error { return d.b.Release(ctx, d.lease(readerOf("order-4"))) }},
+}
+
+// callAll makes each call that b supports.
+func callAll(t *testing.T, b backend.Backend) {
+	d := newDirect(b)
+	for _, v := range verbs {
+		if err := v.call(t.Context(), d); !errors.Is(err, v.want) && !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("%s: got %v, want %v", v.name, err, v.want)
+		}
+		d.end(t, v.name)
+	}
+}
+
+// late delays each call, so that a quorum's request is still on its way when the other nodes have decided.
+var late = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	time.Sleep(200 * time.Millisecond)
+	return c.Next(ctx)
+}})
+
+// records is a cas.Store that keeps the keys that it is given.
+type records struct {
+	mu    sync.Mutex
+	byKey map[string]cas.Entry
+}
+
+func (s *records) Get(_ context.Context, key string) (cas.Entry, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.byKey[key]
+	e.Earliest = time.Now()
+	e.Latest = e.Earliest
+	return e, nil
+}
+
+func (s *records) Swap(_ context.Context, key, version string, data []byte) (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byKey[key].Version != version {
+		return "", cas.ErrConflict
+	}
+	s.byKey[key] = cas.Entry{Data: data, Version: rand.Text()}
+	return s.byKey[key].Version, nil
+}
+
+func TestBackendKeepsNoBuffer(t *testing.T) {
+	for name, open := range map[string]func(t *testing.T) (backend.Backend, error){
+		"memory": func(*testing.T) (backend.Backend, error) { return memory.New(nil), nil },
+		"quorum": func(*testing.T) (backend.Backend, error) {
+			return quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), late(memory.New(nil))}, &quorum.Options{NodeTimeout: time.Minute})
+		},
+		"cas": func(t *testing.T) (backend.Backend, error) {
+			var r request
+			defer r.end(t, "New")
+			return cas.New(&records{byKey: map[string]cas.Entry{}}, &cas.Options{Name: r.text("records")})
+		},
+		"move": func(*testing.T) (backend.Backend, error) { return move.New(memory.New(nil), memory.New(nil)) },
+		"retry": func(*testing.T) (backend.Backend, error) {
+			return retry.Middleware(retry.FullJitter(time.Millisecond, time.Second))(memory.New(nil)), nil
+		},
+		"fencing": func(*testing.T) (backend.Backend, error) {
+			return fencing.Middleware(new(fencing.Counter))(memory.New(nil)), nil
+		},
+		"telemetry": func(*testing.T) (backend.Backend, error) {
+			spans := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(tracetest.NewSpanRecorder()))
+			tel, err := telemetry.New(&telemetry.Options{TracerProvider: spans, KeyOnMetrics: true})
+			if err != nil {
+				return nil, err
+			}
+			return tel.Middleware(memory.New(nil)), nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b, err := open(t)
+				must(t, err)
+				defer backend.Close(t.Context(), b)
+				callAll(t, b)
+			})
+		})
+	}
+}
+
+// A move remembers an attempt whose undo got no answer.
+func TestMoveKeepsNoBufferOfAFailedAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fails := func(op backend.Op, err error) backend.Backend {
+			return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+				if c.Op == op {
+					return backend.Reply{}, err
+				}
+				return c.Next(ctx)
+			}})(memory.New(nil))
+		}
+		b, err := move.New(fails(backend.OpRelease, backend.ErrUnavailable), fails(backend.OpAcquire, backend.ErrHeld))
+		must(t, err)
+		var r request
+		if _, err := b.Acquire(t.Context(), r.lease(leaseOf(key, "first"))); !errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("got %v, want the error of the undo", err)
+		}
+		r.end(t, "Acquire")
+	})
+}
+
+func openRedis(t *testing.T, servers []*redistest.Server) backend.Backend {
+	var r request
+	var urls []string
+	for _, s := range servers {
+		urls = append(urls, "redis://"+s.Addr+"?read_timeout=1m")
+	}
+	o := &redis.Options{MaxTTL: time.Hour, Unguarded: len(servers) > 1, Logger: slog.New(slog.DiscardHandler)}
+	o.Quorum.NodeTimeout = time.Minute
+	b, err := redis.Open(t.Context(), o, r.list(urls...)...)
+	must(t, err)
+	t.Cleanup(func() { b.Close(context.Background()) })
+	r.end(t, "Open")
+	return b
+}
+
+func TestRedisKeepsNoBuffer(t *testing.T) {
+	for name, n := range map[string]int{"one server": 1, "quorum": 3} {
+		t.Run(name, func(t *testing.T) { callAll(t, openRedis(t, redistest.Start(t, redistest.Redis8, n))) })
+	}
+}
+
+// A request whose caller has given up goes on until the server answers.
+func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
+	servers := redistest.Start(t, redistest.Redis8, 1)
+	for _, v := range verbs {
+		t.Run(v.name, func(t *testing.T) {
+			d := newDirect(openRedis(t, servers))
+			servers[0].Freeze()
+			defer servers[0].Thaw()
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			_ = v.call(ctx, d) // some verbs hide the deadline in their results
+			d.end(t, v.name)
+			runtime.KeepAlive(d)
+		})
+	}
+}
