@@ -1,6 +1,6 @@
 package failover_test
 
-// These tests check what doc/limits.md says of the moment at which a quarantine begins.
+// These tests check what doc/dev/parts/redis.md says of the moment at which a quarantine begins.
 
 import (
 	"strconv"

@@ -74,7 +74,7 @@ func (r *run) expiredInAnOutage(err error) bool {
 }
 
 // importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If one has
-// missed the Export and another fails during the Import, no majority is left: see doc/limits.md.
+// missed the Export and another fails during the Import, no majority is left: see doc/dev/parts/quorum.md.
 func (r *run) importLostTwoNodes(call string, err error) bool {
 	_, onQuorum := errors.AsType[*backend.QuorumError](err)
 	if r.wire == nil || call != "Import" || !onQuorum || !errors.Is(err, mutex.ErrLost) {

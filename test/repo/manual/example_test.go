@@ -46,6 +46,30 @@ func TestErrorsOfALockThatTimesOut(t *testing.T) {
 	})
 }
 
+// oneServer locks on a single server.
+func oneServer(ctx context.Context, url string) error {
+	b, err := redis.Open(ctx, nil, url) // "redis://localhost:6379"
+	if err != nil {
+		return err
+	}
+	defer b.Close(ctx)
+
+	locks, err := mutex.NewSession(b, nil)
+	if err != nil {
+		return err
+	}
+	defer locks.Close(ctx)
+
+	return locks.Mutex("report").Do(ctx, func(context.Context) error { return nil })
+}
+
+func TestOneServer(t *testing.T) {
+	addrs := redistest.Addrs(redistest.Start(t, redistest.Flavours()[0], 1))
+	if err := oneServer(t.Context(), "redis://"+addrs[0]); err != nil {
+		t.Error(err)
+	}
+}
+
 // fiveNodes locks on a quorum.
 func fiveNodes(ctx context.Context, nodes []string) (err error) {
 	b, err := redis.OpenQuorum(ctx, nil, nodes...) // redis://r1:6379, redis://r2:6379, …

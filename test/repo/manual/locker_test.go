@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/fencing"
@@ -75,6 +77,47 @@ func TestTheContextOfLockDoesNotLimitTheHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantHeld(t, other, "report", false)
+}
+
+var errEmpty = errors.New("the stock is empty")
+
+func takeWhenInStock(ctx context.Context, s *mutex.Session, takeOne func(context.Context) error) error {
+	for {
+		err := s.Mutex("stock").Do(ctx, takeOne) // reads and changes the shared data
+		if !errors.Is(err, errEmpty) {
+			return err
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func TestWaitingForAConditionLetsAnotherProcessMeetIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, other := twoSessions(t)
+		stock := 0
+		taken := make(chan error)
+		go func() {
+			taken <- takeWhenInStock(t.Context(), s, func(context.Context) error {
+				if stock == 0 {
+					return errEmpty
+				}
+				stock--
+				return nil
+			})
+		}()
+		time.Sleep(time.Minute)
+		err := other.Mutex("stock").Do(t.Context(), func(context.Context) error {
+			stock++
+			return nil
+		})
+		if err := errors.Join(err, <-taken); err != nil || stock != 0 {
+			t.Errorf("the stock is %d, %v; want 0", stock, err)
+		}
+	})
 }
 
 // twoSessions returns sessions that stand for two processes on one store.
