@@ -39,7 +39,7 @@ func saveUnderLock(ctx context.Context, locks *mutex.Session, save func(context.
 }
 
 func onAQuorum(ctx context.Context, urls []string, isNew bool, save func(context.Context, fencing.Token) error) error {
-	b, err := redis.OpenQuorum(ctx, nil, urls...) // package backend/redis; "redis://r1:6379", …
+	b, err := redis.OpenQuorum(ctx, nil, urls...) // "redis://r1:6379", "redis://r2:6379", …
 	if err != nil {
 		return err
 	}
