@@ -68,6 +68,8 @@ func (e *LostError) Error() string {
 	switch {
 	case e.Reason == Taken && e.Err != nil: // the backend knows whether the key is gone or taken over
 		return fmt.Sprintf("lost %q: %v", e.Key, e.Err)
+	case e.Reason == Expired && e.Err != nil: // renewals have failed, perhaps behind another process's requests
+		return fmt.Sprintf("lost %q: %s: %v; if the store is overloaded, set mutex.Options.MaxInFlight", e.Key, why, e.Err)
 	case e.Reason == Together:
 		why = "together with another"
 	}

@@ -83,9 +83,13 @@ type Options struct {
 
 	// MaxInFlight limits the calls that the session has under way at the store, so that a backlog stays
 	// in the process, where renewals can pass it. By default the limit is at least 128, grows with the
-	// store's throughput, and falls only while renewals come late. A positive number fixes it: choose
-	// what the store serves within a tenth of TTL. Negative: no limit. That suits bursts on a store with
-	// capacity to spare, but an overload then costs held locks.
+	// store's throughput, and falls only while renewals come late. That does not protect a session from the
+	// requests of other processes. If they can overload a small store, fix the limit in each of them at
+	//
+	//	the store's requests a second × the shortest TTL in seconds ÷ (20 × the number of processes)
+	//
+	// but at no less than a third of the locks that the process holds. Negative: no limit. That suits a
+	// slow or distant store with capacity to spare, but an overload then costs held locks.
 	//
 	// At the limit a new lock waits as for an unavailable server, or fails with ErrBacklog. Renewals
 	// wait only for that many other renewals, and the releases of calls that gave up only for each other.

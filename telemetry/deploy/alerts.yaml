@@ -68,6 +68,7 @@ groups:
           summary: '{{ $labels.instance }} lost a lock while it worked ({{ $labels.distmutex_reason }})'
           description: >-
             expired: the store did not answer for a whole term, or the process was paused.
+            If the store is overloaded, see MaxInFlight under "Calls in flight" in doc/limits.md.
             taken: somebody revoked or deleted the lock, or the store forgot it.
             The process logs the key as "lock lost".
 
@@ -87,7 +88,9 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} renewed a lock with less than 30 % of its term left'
-          description: The store was slow or away, or the process was paused. Mend that, or raise the TTL.
+          description: >-
+            The store was slow or away, or the process was paused. Mend that, or raise the TTL.
+            If processes overload the store, set MaxInFlight in each: see "Calls in flight" in doc/limits.md.
 
       # A lock that another process holds is no error, so it has no error_type. A caller that has
       # spent its time behind a holder may have one, and is blocked. The part after

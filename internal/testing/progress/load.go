@@ -11,10 +11,18 @@ type Load struct {
 	Name  string
 	Heavy bool // it takes many times the CPU of the others
 
+	MaxInFlight map[int]int // by Process.Index; the other sessions have the default
+
 	groups         []group
 	warmUp, length time.Duration // the figures are those of length, which follows warmUp
 	bounds         Figures
 	shareNeeds     Traits // without these, bounds.Share does not apply
+}
+
+// MaxInFlight is the rule of doc/limits.md for one of the processes that can overload a store together.
+func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, heldLocks int) int {
+	share := int(float64(requestsPerSecond)*shortestTTL.Seconds()) / (20 * processes)
+	return max(share, (heldLocks+2)/3, 1)
 }
 
 // group is a number of equal processes.

@@ -46,7 +46,7 @@ func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
 
 	for _, group := range load.groups {
 		for range group.processes {
-			if err := r.addClient(group, open); err != nil {
+			if err := r.addClient(group, load.MaxInFlight, open); err != nil {
 				return Figures{}, err
 			}
 		}
@@ -69,14 +69,14 @@ type run struct {
 	goroutines sync.WaitGroup
 }
 
-func (r *run) addClient(g group, open Open) error {
+func (r *run) addClient(g group, maxInFlight map[int]int, open Open) error {
 	p := newProcess(len(r.clients), g.network)
 	b, err := open(p)
 	if err != nil {
 		return fmt.Errorf("opening the backend of process %d: %w", p.Index, err)
 	}
 	// The meter counts lost locks, and other reports are expected of a process that was killed.
-	session, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
+	session, err := mutex.NewSession(b, &mutex.Options{MaxInFlight: maxInFlight[p.Index], Report: func(string, error) {}})
 	if err != nil {
 		return fmt.Errorf("opening the session of process %d: %w", p.Index, err)
 	}

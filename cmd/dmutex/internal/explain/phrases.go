@@ -10,6 +10,7 @@ var phrases = []string{
 	", or use a goredis.ClusterClient", "",
 	"; set Options.Table to schema.name", "",
 	" (see mutex.Options.MaxInFlight)", "",
+	"; if the store is overloaded, set mutex.Options.MaxInFlight", "",
 	"; give the client the bucket's region", "",
 
 	"(in Go, with backend.Prefix)", "(in a Go program, with the layer Prefix)",

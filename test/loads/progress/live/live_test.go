@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -85,7 +86,7 @@ func TestRedis(t *testing.T) {
 func TestEtcd(t *testing.T) {
 	effort.Long(t, "progress on a real server")
 	endpoints := etcdtest.Start(t, etcdtest.Options{Members: 1, Fsync: true}).Endpoints()
-	server{
+	s := server{
 		addr: endpoints[0],
 		connect: func(t *testing.T, way route) (backend.Backend, error) {
 			options := []grpc.DialOption{
@@ -101,7 +102,39 @@ func TestEtcd(t *testing.T) {
 		idleAfterDeaths: 0.65,
 		// The first waiters renew and read their places once a second, so that a hand-over needs no request.
 		idleRequests: 2.5,
-	}.check(t)
+	}
+	s.check(t)
+
+	// On a busy machine, the two processes of this load can overload etcd together.
+	t.Run("1000 waiters with MaxInFlight", func(t *testing.T) {
+		perSecond := writesPerSecond(t, etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints}))
+		load := progress.Named("1000 waiters")
+		load.MaxInFlight = map[int]int{
+			0: progress.MaxInFlight(perSecond, 2, 10*time.Second, 1000),
+			1: progress.MaxInFlight(perSecond, 2, 10*time.Second, 10),
+		}
+		t.Logf("etcd serves %d requests a second, so MaxInFlight is %v", perSecond, load.MaxInFlight)
+		s.checkLoad(t, load)
+	})
+}
+
+// writesPerSecond measures what etcd serves to many callers.
+func writesPerSecond(t *testing.T, client *clientv3.Client) int {
+	const callers, writes = 64, 50
+	began := time.Now()
+	var running sync.WaitGroup
+	for range callers {
+		running.Go(func() {
+			for range writes {
+				if _, err := client.Put(t.Context(), "capacity", ""); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	running.Wait()
+	return int(callers * writes / time.Since(began).Seconds())
 }
 
 func TestPostgreSQL(t *testing.T) {
