@@ -6,7 +6,7 @@ import (
 )
 
 // pricesAgainst is the release with which the prices compare. They lapse with the next release, whose figures include them.
-const pricesAgainst = "945bb77c"
+const pricesAgainst = "5e062bbe"
 
 // price is a figure that we have chosen to make worse.
 type price struct {
@@ -16,17 +16,7 @@ type price struct {
 	reason string
 }
 
-var prices = []price{
-	{"flood/cas", failed, 62, closesLate},
-	{"flood/quorum", failed, 86, closesLate},
-	{"stall/cas", failed, 83, closesLate},
-	{"stall/quorum", failed, 86, closesLate},
-	{"spell/quorum", failed, 10, "Calls wait for about a second while the limiter tries whether fewer requests are quicker. " +
-		"Only that trial tells a slow store from a backlog."},
-}
-
-const closesLate = "The limiter closes only when a renewal is late, and until then calls time out in the store. " +
-	"Closing sooner throttled stores that have room: see slow-writes, slow-keys and hanging."
+var prices []price
 
 // pattern selects kinds of load, as path.Match does.
 type pattern string
