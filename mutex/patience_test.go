@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 	"github.com/distmutex/distmutex/retry"
@@ -273,4 +274,41 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 			t.Errorf("got %v, though the caller's context has not ended", err)
 		}
 	})
+}
+
+// A layer that makes calls wait for room, as a bulkhead does, refuses a batch when the batch's context ends.
+func TestPatienceCoversABatchThatALayerHoldsUp(t *testing.T) {
+	const patience = 45 * time.Second
+	calls := map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
+		"All": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {
+			return s.All("a", "b", "c").Hold(ctx)
+		},
+		"Semaphore": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {
+			return s.Semaphore("pool", 8).Acquire(ctx, 4)
+		},
+	}
+	full := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op != backend.OpAcquire {
+			return c.Next(ctx)
+		}
+		<-ctx.Done()
+		return backend.Reply{}, ctx.Err()
+	}})
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				s := newSession(t, full(memory.New(nil)), &mutex.Options{Patience: patience})
+				defer s.Close(t.Context())
+				begin := time.Now()
+				_, err := call(t.Context(), s)
+				if took := time.Since(begin); took != patience {
+					t.Errorf("failed after %v; want %v", took, patience)
+				}
+				wantErr(t, err, backend.ErrUnavailable)
+				if errors.Is(err, context.Canceled) {
+					t.Errorf("got %v, though the caller's context has not ended", err)
+				}
+			})
+		})
+	}
 }
