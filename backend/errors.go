@@ -48,7 +48,8 @@ type TypedError interface {
 }
 
 // RepeatedError is an optional interface of the error of a layer that repeats calls. Without it,
-// callers take the error of the last attempt for the outcome of the whole call.
+// callers take the error of the last attempt for the outcome of the whole call. [Repeated] makes such an
+// error, and [SentAgain] tests for it.
 type RepeatedError interface {
 	error
 
@@ -56,6 +57,28 @@ type RepeatedError interface {
 	// not [Unsent], and a Release that returned ErrLost may have freed the key. Unlock then reports no
 	// loss, so a Release whose first attempt got ErrLost must not say so.
 	SentAgain() bool
+}
+
+// Repeated marks err as the error of an attempt that has followed another, which may have reached the
+// server. The result is a [RepeatedError] with the text of err, and matches all that err matches. If err is
+// nil, so is the result.
+func Repeated(err error) error {
+	if err == nil {
+		return nil
+	}
+	return repeated{err}
+}
+
+type repeated struct{ error }
+
+func (e repeated) Unwrap() error   { return e.error }
+func (e repeated) SentAgain() bool { return true }
+
+// SentAgain reports whether err is or wraps a [RepeatedError] which says that an earlier attempt may have
+// reached the server.
+func SentAgain(err error) bool {
+	e, ok := errors.AsType[RepeatedError](err)
+	return ok && e.SentAgain()
 }
 
 // Error reports that a verb of a backend did not succeed. It never contains an owner. [WrapError]

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-
-	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Middleware makes a layer over a Backend. [NewLayer] returns one.
@@ -116,7 +114,7 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 	r.trip = t
 	switch {
 	case r.err != nil && before == sent:
-		r.err = errmask.Repeated(r.err)
+		r.err = Repeated(r.err)
 	case r.err == nil, !IsDefinite(r.err) && !Unsent(r.err): // it may have had an effect
 		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
 	}

@@ -28,9 +28,9 @@ var ErrFull = errors.New("the server is full")
 // node.
 //
 // A layer that repeats calls must not report that if any attempt may have been sent. It wraps the
-// error in a [RepeatedError], as retry.Middleware does.
+// error with [Repeated], as retry.Middleware does.
 func Unsent(err error) bool {
-	if repeated, ok := errors.AsType[RepeatedError](err); ok && repeated.SentAgain() {
+	if SentAgain(err) {
 		return false
 	}
 	if q, ok := errors.AsType[*QuorumError](err); ok {

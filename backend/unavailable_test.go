@@ -55,6 +55,17 @@ func ExampleUnsent() {
 	// true true
 }
 
+// A release was sent twice. The second copy finds the key gone, perhaps because the first has freed it.
+func ExampleRepeated() {
+	lost := &backend.Error{Op: "release", Key: "report", Err: backend.ErrLost}
+	err := backend.Repeated(lost)
+	fmt.Println(err)
+	fmt.Println(errors.Is(err, backend.ErrLost), backend.SentAgain(err), backend.SentAgain(lost))
+	// Output:
+	// release "report": lease lost
+	// true true false
+}
+
 // A node that may have forgotten locks does not count until those have ended.
 func ExampleUnavailableFor() {
 	err := &backend.Error{Op: "acquire", Key: "report", Err: backend.ErrUnavailable, For: 32 * time.Second}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
-	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
@@ -88,7 +87,7 @@ type attempts struct {
 // caller's error if none does.
 func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 	if a.sent && errors.Is(err, backend.ErrLost) {
-		return false, errmask.Repeated(err)
+		return false, backend.Repeated(err)
 	}
 	if err == nil || backend.IsDefinite(err) {
 		return false, err
@@ -98,7 +97,7 @@ func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 		a.cause = err
 	}
 	if a.sent = a.sent || !backend.Unsent(err); a.sent && backend.Unsent(a.cause) {
-		a.cause = errmask.Repeated(a.cause)
+		a.cause = backend.Repeated(a.cause)
 	}
 	if ctx.Err() != nil {
 		return false, ended(ctx, a.cause)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/errmask"
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
@@ -104,7 +103,7 @@ func (r *release) decide(ctx context.Context, s *state) error {
 	case notFreedHere:
 		r.receipt.NoteGone()
 	case answer != nil && r.copies == knownCopy:
-		return errmask.Repeated(answer)
+		return backend.Repeated(answer)
 	}
 	return answer
 }

@@ -22,13 +22,6 @@ var (
 	errClosed      = backend.ClientClosed(errors.New("the etcd client is closed"))
 )
 
-// sentAgain is the backend.RepeatedError of a Release whose unanswered copy may have freed the key.
-// Package mutex can tell, since it knows until when the lease was valid.
-type sentAgain struct{ error }
-
-func (e sentAgain) Unwrap() error   { return e.error }
-func (e sentAgain) SentAgain() bool { return true }
-
 // classify marks the error of a request. etcd's own errors become those of package rpctypes, which
 // is also where they are defined.
 func classify(err error) error {

@@ -375,7 +375,7 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	}
 	err = backend.ReleaseAnswer(held, d.taken)
 	if err != nil && d.perhapsDeleted {
-		return sentAgain{err}
+		return backend.Repeated(err) // package mutex knows until when the lease was valid, and so whether it was lost
 	}
 	return err
 }

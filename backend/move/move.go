@@ -110,12 +110,6 @@ func (b *Backend) validate(l backend.Lease) error {
 	return nil
 }
 
-// sent is an error after which a store may have acted on the call, even if the error is Unsent.
-type sent struct{ error }
-
-func (e sent) Unwrap() error { return e.error }
-func (sent) SentAgain() bool { return true }
-
 // maxRaises bounds the raises of a grant. One is enough unless a store grants more than it is asked for.
 const maxRaises = 4
 
@@ -169,7 +163,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	})
 	for i, err := range errs { // the caller has to repeat the call for a store that has not answered
 		if err != nil && !backend.IsDefinite(err) && backend.IsDefinite(errs[1-i]) {
-			return sent{err}
+			return backend.Repeated(err)
 		}
 	}
 	return worst(errs)
@@ -217,7 +211,7 @@ func worst(errs [2]error) error {
 		err = errs[1]
 	}
 	if backend.Unsent(err) && !(backend.Unsent(errs[0]) && backend.Unsent(errs[1])) {
-		return sent{err}
+		return backend.Repeated(err)
 	}
 	return err
 }

@@ -124,7 +124,7 @@ func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.
 		b.acquired.remove(to) // the holder may be another importer, so the next call looks again
 		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errInTheWay)
 	case err != nil:
-		return backend.Lease{}, sent{err}
+		return backend.Lease{}, backend.Repeated(err)
 	}
 	return got, nil
 }

@@ -24,7 +24,7 @@ type failure struct {
 // refusal, and a grant that it does not know of ends with its term.
 func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend.Lease, error) {
 	if !backend.IsDefinite(f.err) && !errors.Is(f.err, errors.ErrUnsupported) {
-		return f.seen, sent{f.err}
+		return f.seen, backend.Repeated(f.err)
 	}
 	l.Token = 0 // so that the store also refuses a late copy of the request
 	err := f.other.Release(ctx, f.other.own(l))
@@ -33,7 +33,7 @@ func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend
 	}
 	b.spent.add(l, f)
 	if f.granted || ctx.Err() != nil {
-		return f.seen, sent{err}
+		return f.seen, backend.Repeated(err)
 	}
 	return f.seen, f.err
 }

@@ -122,4 +122,4 @@ func (b *ballot) fail(v verdict) error {
 
 // leavesNothing reports whether a node's answer to an Acquire needs no release. That is true of a refusal, unless
 // the request was sent twice: the node may then still grant the other copy.
-func leavesNothing(err error) bool { return errors.Is(err, backend.ErrHeld) && !sentAgain(err) }
+func leavesNothing(err error) bool { return errors.Is(err, backend.ErrHeld) && !backend.SentAgain(err) }

@@ -206,7 +206,7 @@ func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx con
 func (nr nodeRequest) noteOutcome(c *call, sent bool, err error) {
 	switch {
 	case sent && isAnswer(err):
-		if !sentAgain(err) { // if the request was sent twice, one copy is still unanswered
+		if !backend.SentAgain(err) { // if the request was sent twice, one copy is still unanswered
 			c.noteAnswer(nr.index)
 		}
 		c.noteHolds(nr.index, err == nil)

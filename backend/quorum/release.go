@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Release gives up the lease on each node, after the requests that are still running there. It
@@ -49,7 +48,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 		// node that got the request twice may report ErrLost because the first copy freed the key.
 		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
 		if surelyLost <= len(q.nodes)-q.majority {
-			return errmask.Repeated(err)
+			return backend.Repeated(err)
 		}
 	}
 	return err
@@ -74,12 +73,7 @@ func wasGone(ctx context.Context, v *votes[finding]) bool {
 }
 
 // wasRepeated reports whether a node's ErrLost is the answer to a request that was sent again.
-func wasRepeated(r *reply[finding]) bool { return r.has(isLost) && sentAgain(r.err) }
-
-func sentAgain(err error) bool {
-	repeated, ok := errors.AsType[backend.RepeatedError](err)
-	return ok && repeated.SentAgain()
-}
+func wasRepeated(r *reply[finding]) bool { return r.has(isLost) && backend.SentAgain(r.err) }
 
 // releaseInBackground undoes a call that has failed, on those of the nodes that were asked for the lease.
 func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Lease, nodes []int) {
@@ -118,7 +112,7 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			default:
 				ctx, onNode := backend.WithReceipt(ctx)
 				err = nr.release(ctx, l, c)
-				taken := errors.Is(err, backend.ErrLost) && !sentAgain(err)
+				taken := errors.Is(err, backend.ErrLost) && !backend.SentAgain(err)
 				expected := before.holds && !before.released
 				found.gone = expected && (onNode.Gone() || taken)
 			}

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // loser is a node that answers each Release with an error.
@@ -19,13 +18,12 @@ type loser struct {
 func (l *loser) Release(context.Context, backend.Lease) error { return l.err }
 
 func TestReleaseSaysIfItsLossRestsOnRepeatedRequests(t *testing.T) {
-	for want, second := range map[bool]error{true: errmask.Repeated(backend.ErrLost), false: backend.ErrLost} {
+	for want, second := range map[bool]error{true: backend.Repeated(backend.ErrLost), false: backend.ErrLost} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newRemotes(3)
 			q := quorumOf(t, &loser{nodes[0], backend.ErrLost}, &loser{nodes[1], second}, &loser{nodes[2], nil})
 			err := q.Release(t.Context(), holdOnAll(t, q, lease("a")))
-			repeated, ok := errors.AsType[backend.RepeatedError](err)
-			if got := ok && repeated.SentAgain(); !errors.Is(err, backend.ErrLost) || got != want {
+			if got := backend.SentAgain(err); !errors.Is(err, backend.ErrLost) || got != want {
 				t.Errorf("got %v, repeated: %v; want ErrLost, %v", err, got, want)
 			}
 		})

@@ -8,7 +8,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Acquire makes one attempt, in one round trip. With Options.Plain it takes a second round trip if
@@ -135,7 +134,7 @@ func (b *Backend) refuse(want backend.Lease, refusal error) error {
 	// Forget the ticket, so that the release leaves the caller's entry in the queue.
 	owners.update(want, func(s *ownerState) { s.ticket = "" })
 	if b.inQuorum {
-		return errmask.Repeated(refusal)
+		return backend.Repeated(refusal)
 	}
 	want.Token = 0
 	want.Ticket = ""

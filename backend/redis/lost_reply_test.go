@@ -270,21 +270,17 @@ func TestReleaseThatTheClientRepeatsSaysSo(t *testing.T) {
 			granted <- err
 		}()
 		eventually(t, "the other one is in the queue", func() bool { return direct.ZCard(ctx, redis.HandoffKey("k")).Val() == 1 })
-		sentAgain := func(err error) bool {
-			repeated, ok := errors.AsType[backend.RepeatedError](err)
-			return ok && repeated.SentAgain()
-		}
 		lost := p.LoseReply(1, held.Owner)
 		err := b.Release(ctx, held)
 		<-lost
-		if err != nil && !sentAgain(err) { // nil: a stall has outlasted the waiter's first term
+		if err != nil && !backend.SentAgain(err) { // nil: a stall has outlasted the waiter's first term
 			t.Errorf("got %v, which does not say that it was sent again", err)
 		}
 		if err := <-granted; err != nil {
 			t.Fatal(err)
 		}
 		mustAcquire(t, other, next)
-		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || sentAgain(err) {
+		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || backend.SentAgain(err) {
 			t.Errorf("a release that is sent once: got %v, want a plain ErrLost", err)
 		}
 	})

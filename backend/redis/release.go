@@ -6,7 +6,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
-	"github.com/distmutex/distmutex/internal/errmask"
 )
 
 // Release gives up a lease. If ctx has ended, the release continues in the background, after any
@@ -31,7 +30,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
 	case r.sentAgain: // the first request may have freed the key, or passed it to a waiter
-		return b.wrap(ctx, "release", held.Key, errmask.Repeated(lostError(r.outcome)))
+		return b.wrap(ctx, "release", held.Key, backend.Repeated(lostError(r.outcome)))
 	}
 	return b.wrap(ctx, "release", held.Key, lostError(r.outcome))
 }

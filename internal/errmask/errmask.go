@@ -33,12 +33,3 @@ func (m *masked) As(target any) bool { return errors.As(m.error, target) }
 func (m *masked) Is(target error) bool {
 	return !slices.Contains(m.hidden, target) && errors.Is(m.error, target)
 }
-
-// Repeated returns the backend.RepeatedError of an attempt after another that may have reached the
-// server. It hides that err is Unsent. If err is ErrLost, the other attempt may have freed the key.
-func Repeated(err error) error { return repeated{err} }
-
-type repeated struct{ error }
-
-func (e repeated) Unwrap() error   { return e.error }
-func (e repeated) SentAgain() bool { return true }

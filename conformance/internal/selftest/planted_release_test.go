@@ -115,7 +115,7 @@ var endFaults = []planted{
 			if err := release(ctx, l); err != nil || l.Token == 0 {
 				return err
 			}
-			return sentAgain{lost("release", l)}
+			return backend.Repeated(lost("release", l))
 		}
 	}},
 	{fault: "a Release that says lost when repeated", id: "release/repeat", plant: func(f *faulty) {
@@ -158,7 +158,7 @@ var endFaults = []planted{
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			err := release(ctx, l)
 			if errors.Is(err, backend.ErrLost) {
-				return sentAgain{err}
+				return backend.Repeated(err)
 			}
 			return err
 		}

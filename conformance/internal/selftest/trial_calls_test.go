@@ -21,15 +21,10 @@ func (b releasingTwice) Release(ctx context.Context, held backend.Lease) error {
 	}
 	time.Sleep(time.Microsecond) // a waiter takes the key
 	if err := b.Stack.Release(context.WithoutCancel(ctx), held); err != nil {
-		return sentAgain{err}
+		return backend.Repeated(err)
 	}
 	return nil
 }
-
-type sentAgain struct{ error }
-
-func (e sentAgain) Unwrap() error   { return e.error }
-func (e sentAgain) SentAgain() bool { return true }
 
 func TestRepeatedReleaseMayFindTheNextOwner(t *testing.T) {
 	effort.Long(t, "the suite with calls that are repeated")

@@ -90,8 +90,7 @@ func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 
 // mayHaveFreed reports whether err is the ErrLost of a Release that the backend has sent again.
 func mayHaveFreed(err error) bool {
-	repeated, ok := errors.AsType[backend.RepeatedError](err)
-	return ok && repeated.SentAgain() && errors.Is(err, backend.ErrLost)
+	return backend.SentAgain(err) && errors.Is(err, backend.ErrLost)
 }
 
 // settleRelease returns err, the error of a Release, or repeats the call if its outcome is unknown.

@@ -135,7 +135,7 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	if !backend.Unsent(err) {
 		p.sent = true
 	} else if p.sent && errors.Is(err, limit.ErrBusy) {
-		err = errmask.Repeated(err)
+		err = backend.Repeated(err)
 	}
 	if p.cancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
 		return err

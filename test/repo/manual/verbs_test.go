@@ -20,7 +20,7 @@ var sharedExamples = map[string]string{
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
 	"RWMutex_TryRHold": "RWMutex_RHold", "RWMutex_WithDefaults": "RWMutex_With", "Leased_ForLeader": "Leased_Lead",
 	"Holds_Renew": "Hold_Renew", "Receipt": "Receipt", "BeginRelease": "Receipt", "WithReceipt": "Receipt",
-	"ReleaseAfterPark": "RepeatPark", "RankOf": "RankTicket", "Holder_Clone": "Lease_Clone",
+	"ReleaseAfterPark": "RepeatPark", "RankOf": "RankTicket", "SentAgain": "Repeated", "Holder_Clone": "Lease_Clone",
 }
 
 // Every exported function and method has an example, which go test runs where it

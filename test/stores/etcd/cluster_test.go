@@ -106,7 +106,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 	release := func(l backend.Lease) {
 		t.Helper()
 		call(func(again bool) error {
-			if err := b.Release(ctx, l); !errors.Is(err, backend.ErrLost) || !again && !sentAgain(err) {
+			if err := b.Release(ctx, l); !errors.Is(err, backend.ErrLost) || !again && !backend.SentAgain(err) {
 				return err
 			}
 			return nil // an earlier request has let the waiter in

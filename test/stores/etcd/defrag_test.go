@@ -79,7 +79,7 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	if len(turn) > 0 {
 		t.Fatalf("Wait has returned %+v beside the holder", <-turn)
 	}
-	if err := b.Release(ctx, writer); !sentAgain(err) {
+	if err := b.Release(ctx, writer); !backend.SentAgain(err) {
 		must(t, err)
 	}
 	if next := served(t, turn); next.Token <= writer.Token {

@@ -102,11 +102,6 @@ func wantError(t testing.TB, what string, got, want error) {
 	}
 }
 
-func sentAgain(err error) bool {
-	repeated, ok := errors.AsType[backend.RepeatedError](err)
-	return ok && repeated.SentAgain()
-}
-
 func wantHeld(t testing.TB, b backend.Backend, key string) {
 	t.Helper()
 	_, err := b.Acquire(t.Context(), newLease(key, long))

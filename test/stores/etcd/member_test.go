@@ -317,8 +317,8 @@ func testReleaseSentAgain(t *testing.T, s scene) {
 		held := acquire(t, b, newLease(key, long))
 		c.takeAway(held)
 		p.loseReply.Store(true)
-		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || sentAgain(err) != c.mayHaveFreed {
-			t.Errorf("%s: got %v with SentAgain %t, want ErrLost with %t", key, err, sentAgain(err), c.mayHaveFreed)
+		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || backend.SentAgain(err) != c.mayHaveFreed {
+			t.Errorf("%s: got %v with SentAgain %t, want ErrLost with %t", key, err, backend.SentAgain(err), c.mayHaveFreed)
 		}
 		wantHeld(t, s.peer, key)
 	}

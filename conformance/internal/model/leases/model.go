@@ -357,8 +357,7 @@ func (s *state) mayHaveRenewed(c *call) {
 
 func (s *state) judgeRelease(c *call) *model.Fault {
 	h := c.by
-	repeated, ok := errors.AsType[backend.RepeatedError](c.err)
-	mayHaveFreed := ok && repeated.SentAgain()
+	mayHaveFreed := backend.SentAgain(c.err)
 	if !mayHaveFreed {
 		if f := s.judgeReleaseAnswer(c); f != nil {
 			return f
