@@ -113,6 +113,9 @@ func useOptionalCalls(t *testing.T, b backend.Backend, revokes bool) {
 	if again, err := b.Acquire(ctx, want); err != nil || again.Token != held.Token {
 		t.Errorf("the owner's Acquire: got token %d, %v; want %d", again.Token, err, held.Token)
 	}
+	if !backend.CanTransfer(b) {
+		t.Error("CanTransfer: got false, want true")
+	}
 	want.Owner = "b"
 	if held, err = backend.Transfer(ctx, b, held, want); err != nil {
 		t.Fatal(err)

@@ -39,6 +39,9 @@ func TestTransferDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	if !errors.Is(err, errors.ErrUnsupported) || m.Renew(t.Context(), from) != nil {
 		t.Errorf("got %v; want errors.ErrUnsupported, and the holder as before", err)
 	}
+	if backend.CanTransfer(moved(m)) {
+		t.Error("CanTransfer: got true, want false")
+	}
 }
 
 func TestTransferValidatesBothLeases(t *testing.T) {
