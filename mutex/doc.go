@@ -83,7 +83,7 @@
 //   - [Hold.Export], [Session.Import] and [Credential] pass a lock to another process.
 //   - [FromContext] returns the handle within Do, and [TryLocker] is a sync.Locker with TryLock.
 //   - [Observer], [Event] and [Op] are for instrumentation, such as package telemetry.
-//   - [Reporter], [Leased.WithDefaults] and [Leased.ForLeader] are for libraries that build on a lock.
+//   - [Reporter], [Leased.WithDefaults], [Leased.ForJob] and [Leased.ForLeader] are for libraries that build on a lock.
 package mutex
 
 // To read the code, begin with lock.go. It joins three parts, each of which can be read alone:

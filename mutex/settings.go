@@ -22,6 +22,7 @@ type settings struct {
 	err        error         // an *InvalidError if the options are not valid
 	ownMinHold bool          // MinHold was set for this lock, and not for the session
 	leads      bool          // see Event.Leader
+	scheduled  bool          // see Leased.ForJob
 }
 
 // newSettings fills in the defaults, and checks the result.
@@ -63,6 +64,7 @@ func (o *settings) with(own LockOptions) *settings {
 	next := newSettings(given, o.maxTTL)
 	next.ownMinHold = o.ownMinHold || own.MinHold != 0
 	next.leads = o.leads
+	next.scheduled = o.scheduled
 	return next
 }
 
@@ -85,6 +87,13 @@ func (o *settings) forLeader() *settings {
 		leader.given.MinHold = 0 // otherwise a later With would bring the session's MinHold back
 	}
 	return leader
+}
+
+// forJob returns the settings of Leased.ForJob.
+func (o *settings) forJob() *settings {
+	job := *o
+	job.scheduled = true
+	return &job
 }
 
 // forReader returns the settings of an RWMutex's readers. MinHold and Linger are off, since the lease ends

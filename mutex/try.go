@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/scheduled"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -13,12 +12,18 @@ import (
 // holderCheckTimeout limits the look at a lock before a scheduled job waits for a quarantine.
 const holderCheckTimeout = time.Second
 
-// try makes one attempt to lock. Only the try of a scheduled job waits, and only for an outage of known length. A
-// quarantine may begin with the first attempt to lock, so a job that did not wait would run on no host.
+// ForJob returns the same mutex for one run of a scheduled job. Its TryLock and TryHold wait out an outage of known
+// length, such as a quarantine, but no other outage. A quarantine may begin with the first attempt to lock, so a job
+// that did not wait would run on no host.
+//
+// It is for a library whose scheduler locks and unlocks in separate calls. Other programs use TryDo.
+func (l *Leased) ForJob() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forJob()} }
+
+// try makes one attempt to lock. Only the try of a scheduled job waits: see ForJob.
 func (l *Leased) try(ctx context.Context, kind holdKind) (*Hold, error) {
 	r := request{key: l.key, opts: l.opts, waits: acquire.ForNothing, kind: kind}
 	h, err := l.s.lock(ctx, r)
-	if err == nil || !scheduled.Is(ctx) || backend.UnavailableFor(err) <= 0 || l.s.opts.Patience < 0 {
+	if err == nil || !l.opts.scheduled || backend.UnavailableFor(err) <= 0 || l.s.opts.Patience < 0 {
 		return h, err
 	}
 	// A quarantine refuses held and free keys alike. A holder has this run of the job, and may have

@@ -114,3 +114,25 @@ func ExampleLeased_TryDo() {
 	// another does it
 	// another does it
 }
+
+// A scheduler's adapter takes the lock before a run of a job, and unlocks it in another call.
+func ExampleLeased_ForJob() {
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	ctx := context.Background()
+	defer s.Close(ctx)
+
+	job := s.Mutex("nightly report").ForJob()
+	if err := job.TryLock(ctx); err != nil {
+		fmt.Println("skipping this run:", err)
+		return
+	}
+	fmt.Println("writing the report")
+	fmt.Println(job.Unlock(ctx))
+	// Output:
+	// writing the report
+	// <nil>
+}

@@ -30,7 +30,6 @@ import (
 	"github.com/distmutex/distmutex/adapters/internal/options"
 	"github.com/distmutex/distmutex/adapters/internal/watch"
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/internal/scheduled"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -73,7 +72,7 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.faults, m}
-	err := m.TryLock(scheduled.Mark(ctx))
+	err := m.ForJob().TryLock(ctx)
 	watch.Attempt(reporter, err)
 	if err != nil {
 		var none L
@@ -172,5 +171,5 @@ func (e *Elector) campaign(ctx context.Context) (*mutex.Hold, error) {
 			return h, err
 		}
 	}
-	return e.m.TryHold(scheduled.Mark(ctx))
+	return e.m.ForJob().TryHold(ctx)
 }
