@@ -43,6 +43,22 @@ func TestOnePolicyServesManyLocksAndTwice(t *testing.T) {
 	})
 }
 
+// An ExponentialBackOff reads InitialInterval only in Reset.
+func TestBackOffOfWaitIsReset(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		hold(t, newMutex(t, n.Inner, nil))
+		wait := retry.Limit(func() backoff.BackOff {
+			b := backoff.NewExponentialBackOff()
+			b.InitialInterval, b.Multiplier, b.RandomizationFactor = 10*ms, 2, 0
+			return b
+		}, 3)
+		begin := time.Now()
+		wantErr(t, newMutex(t, n, &mutex.Options{Wait: wait}).Lock(t.Context()), mutex.ErrHeld)
+		wantNow(t, begin, 70*ms)
+	})
+}
+
 func TestDefaultPollSlowsDownForOneLongHold(t *testing.T) {
 	oneHold := func() backend.Token { return 7 }
 	manyHolds := func() backend.Token { return backend.Token(time.Now().UnixMilli()) }

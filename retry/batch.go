@@ -26,11 +26,11 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 		return nil, err
 	}
 	results, tries := make([]backend.Result, len(wants)), make([]attempts, len(wants))
-	var pace backoff.BackOff
+	pace := pauses{policy: r.policy}
 	for {
 		var unknown []int
 		for j, i := range open {
-			again, err := tries[i].note(ctx, answers[j].Err)
+			again, err := tries[i].note(ctx, sent[i], answers[j].Err)
 			if results[i] = (backend.Result{Lease: answers[j].Lease, Err: err}); err == nil {
 				results[i].Lease.Start = wants[i].Start
 			}
@@ -41,10 +41,7 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 		if len(unknown) == 0 {
 			return results, nil
 		}
-		if pace == nil {
-			pace = r.policy()
-		}
-		wait := pace.NextBackOff()
+		wait := pace.next()
 		open = slices.DeleteFunc(unknown, func(i int) bool { return sent[i].Ended(time.Now().Add(wait)) })
 		if wait == backoff.Stop || len(open) == 0 {
 			return results, nil
@@ -55,12 +52,15 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 			}
 			return results, nil
 		}
-		if !sleep.For(ctx, wait) {
+		// One request carries all leases, so it is sent as soon as one of them has a chance.
+		first := slices.MinFunc(open, func(i, j int) int { return tries[i].outageEnd.Compare(tries[j].outageEnd) })
+		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries[first].outageEnd, sent[first]) {
 			for _, i := range open {
 				results[i].Err = ended(ctx, results[i].Err)
 			}
 			return results, nil
 		}
+		open = slices.DeleteFunc(open, func(i int) bool { return i != first && sent[i].Ended(time.Now()) })
 		answers = r.acquireAgain(ctx, sent, open)
 	}
 }

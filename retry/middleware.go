@@ -20,6 +20,11 @@ import (
 // ctx or the lease's term has ended, or when p says so. It then returns the error of the last attempt,
 // which also wraps ctx.Err() if ctx has ended.
 //
+// An error may say how long an outage lasts (backend.UnavailableFor), as in a quarantine. If the outage
+// outlasts the lease's term or the deadline of ctx, the layer returns that error at once. Otherwise it sleeps
+// p's pauses, and skips the attempts that fall within the outage. If p stops first, the layer makes one last
+// attempt, so that the error is up to date.
+//
 // If a repeated Release finds the key held by another owner, it returns ErrLost although the first
 // attempt may have worked. A Hold of package mutex tells the two apart. Renew and Park are not
 // repeated, since the holder knows best when to call them again.
@@ -58,20 +63,17 @@ func (r *repeater) Release(ctx context.Context, held backend.Lease) error {
 
 func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backend.Lease) error) error {
 	l = l.Started() // a repetition is the same call
-	var pace backoff.BackOff
+	pace := pauses{policy: r.policy}
 	var tries attempts
 	for {
-		if again, err := tries.note(ctx, call(l)); !again {
+		if again, err := tries.note(ctx, l, call(l)); !again {
 			return err
 		}
-		if pace == nil {
-			pace = r.policy()
-		}
-		wait := pace.NextBackOff()
+		wait := pace.next()
 		if wait == backoff.Stop || l.Ended(time.Now().Add(wait)) {
 			return tries.cause
 		}
-		if !sleep.For(ctx, wait) {
+		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries.outageEnd, l) {
 			return ended(ctx, tries.cause)
 		}
 	}
@@ -79,13 +81,14 @@ func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backen
 
 // attempts sums up the attempts for one lease so far.
 type attempts struct {
-	sent  bool  // one of them may have reached the server
-	cause error // the caller's error if no attempt follows
+	sent      bool      // one of them may have reached the server
+	cause     error     // the caller's error if no attempt follows
+	outageEnd time.Time // as the last one has told it; zero if it is unknown
 }
 
-// note takes the outcome of an attempt. It reports whether another may follow, and returns the
+// note takes the outcome of an attempt for l. It reports whether another may follow, and returns the
 // caller's error if none does.
-func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
+func (a *attempts) note(ctx context.Context, l backend.Lease, err error) (again bool, _ error) {
 	if a.sent && errors.Is(err, backend.ErrLost) {
 		return false, backend.Repeated(err)
 	}
@@ -102,7 +105,9 @@ func (a *attempts) note(ctx context.Context, err error) (again bool, _ error) {
 	if ctx.Err() != nil {
 		return false, ended(ctx, a.cause)
 	}
-	return !errors.Is(err, backend.ErrClientClosed), a.cause
+	a.outageEnd = outageEnd(err)
+	futile := errors.Is(err, backend.ErrClientClosed) || tooLate(ctx, l, a.outageEnd)
+	return !futile, a.cause
 }
 
 // ended returns an error that wraps both cause and the error of ctx.

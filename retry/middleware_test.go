@@ -11,6 +11,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/retry"
 )
@@ -54,6 +55,39 @@ var verbs = map[string]func(context.Context, backend.Backend, backend.Lease) err
 		return err
 	},
 	"release": func(ctx context.Context, b backend.Backend, l backend.Lease) error { return b.Release(ctx, l) },
+}
+
+// refusing calls refusal once for each request, and fails all of the request's leases with its error.
+type refusing struct {
+	*memory.Backend
+	refusal func() error
+}
+
+func (r *refusing) Batches(self backend.Backend) bool { return self == r }
+
+func (r *refusing) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
+	return want, r.refusal()
+}
+
+func (r *refusing) Release(context.Context, backend.Lease) error { return r.refusal() }
+
+func (r *refusing) AcquireBatch(_ context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	return slices.Repeat([]backend.Result{{Err: r.refusal()}}, len(wants)), nil
+}
+
+// verbsAndBatch adds a batch of the lease and a second one.
+var verbsAndBatch = map[string]func(context.Context, backend.Backend, backend.Lease) error{
+	"acquire": verbs["acquire"],
+	"release": verbs["release"],
+	"batch": func(ctx context.Context, b backend.Backend, l backend.Lease) error {
+		first := backend.Lease{Key: l.Key, Owner: l.Owner, TTL: l.TTL}
+		second := backend.Lease{Key: "second", Owner: "second", TTL: l.TTL}
+		results, err := backend.Resolve(b).AcquireBatch(ctx, []backend.Lease{first, second})
+		if err != nil {
+			return err
+		}
+		return errors.Join(results[0].Err, results[1].Err)
+	},
 }
 
 // bubble runs f for both verbs in bubbles of their own.
@@ -179,6 +213,95 @@ func TestRepeatsEndWhenThePolicyStops(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+func TestKnownOutage(t *testing.T) {
+	every := retry.Constant(100 * ms)
+	for name, c := range map[string]struct {
+		policy          retry.Policy
+		outage, timeout time.Duration // the term is 1 s
+		attempts        []time.Duration
+		succeeds        bool
+	}{
+		"outlasts the term":       {every, time.Second, time.Hour, []time.Duration{0}, false},
+		"outlasts the deadline":   {every, 500 * ms, 400 * ms, []time.Duration{0}, false},
+		"ends in the first pause": {every, 50 * ms, time.Hour, []time.Duration{0, 100 * ms}, true},
+		"ends in a later pause":   {every, 450 * ms, time.Hour, []time.Duration{0, 500 * ms}, true},
+		"ends in the last pause":  {retry.Limit(every, 3), 250 * ms, time.Hour, []time.Duration{0, 300 * ms}, true},
+		"outlasts the policy":     {retry.Limit(every, 3), 450 * ms, time.Hour, []time.Duration{0, 300 * ms}, false},
+		"meets no retries":        {retry.Limit(every, 0), 450 * ms, time.Hour, []time.Duration{0}, false},
+		"outlasts the last pause": {every, 950 * ms, time.Hour, []time.Duration{0, 900 * ms}, false},
+		"meets no pauses":         {func() backoff.BackOff { return &backoff.ZeroBackOff{} }, 450 * ms, time.Hour, []time.Duration{0, 450 * ms}, true},
+	} {
+		for verbName, verb := range verbsAndBatch {
+			t.Run(name+"/"+verbName, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+					defer cancel()
+					begin := time.Now()
+					var attempts []time.Duration
+					b := &refusing{Backend: memory.New(nil), refusal: func() error {
+						attempts = append(attempts, time.Since(begin))
+						if left := c.outage - time.Since(begin); left > 0 {
+							return &backend.Error{Err: backend.ErrUnavailable, For: left}
+						}
+						return nil
+					}}
+					err := verb(ctx, retry.Middleware(c.policy)(b), lease())
+					took := time.Since(begin)
+					if !slices.Equal(attempts, c.attempts) || took != attempts[len(attempts)-1] {
+						t.Errorf("got attempts at %v and a return at %v; want them at %v and no pause after them", attempts, took, c.attempts)
+					}
+					if left := backend.UnavailableFor(err); (err == nil) != c.succeeds || err != nil && left != c.outage-took {
+						t.Errorf("got %v, for another %v; want success %v, or else the true rest of the outage", err, left, c.succeeds)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
+	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(250*ms, cancel)
+		s := scripted(&backend.Error{Err: backend.ErrUnavailable, For: 900 * ms})
+		begin := time.Now()
+		err := verb(ctx, retry.Middleware(retry.Constant(100*ms))(s), lease())
+		if !errors.Is(err, context.Canceled) || !errors.Is(err, backend.ErrUnavailable) || time.Since(begin) != 250*ms || len(s.Calls()) != 1 {
+			t.Errorf("got %v after %v and %d calls; want both errors after 250ms and 1", err, time.Since(begin), len(s.Calls()))
+		}
+	})
+}
+
+// UnavailableFor has no end for a quorum whose majority fails in another way, but that is no known outage.
+func TestOtherFailureOfAQuorumIsRepeated(t *testing.T) {
+	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Hour}
+		s := scripted(&backend.QuorumError{Need: 2, Nodes: []error{errLink, errLink, quarantined}}, nil)
+		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), lease()); err != nil || len(s.Calls()) != 2 {
+			t.Errorf("got %v in %d calls; want nil in 2", err, len(s.Calls()))
+		}
+	})
+}
+
+// An ExponentialBackOff reads InitialInterval only in Reset.
+func TestBackOffIsReset(t *testing.T) {
+	policy := retry.Limit(func() backoff.BackOff {
+		b := backoff.NewExponentialBackOff()
+		b.InitialInterval, b.Multiplier, b.RandomizationFactor = 10*ms, 2, 0
+		return b
+	}, 3)
+	for name, verb := range verbsAndBatch {
+		synctest.Test(t, func(t *testing.T) {
+			begin := time.Now()
+			b := &refusing{Backend: memory.New(nil), refusal: func() error { return errLink }}
+			err := verb(t.Context(), retry.Middleware(policy)(b), lease())
+			if took := time.Since(begin); !errors.Is(err, errLink) || took != 70*ms {
+				t.Errorf("%s: got %v after %v; want link down after 70ms", name, err, took)
+			}
 		})
 	}
 }

@@ -26,7 +26,8 @@ import (
 // Policy makes a new back-off for each series of attempts. A BackOff has state and belongs to one
 // goroutine. The Policies of this package have none, so any number of goroutines may share them.
 //
-// A back-off ends the attempts by returning backoff.Stop.
+// A back-off gets a call of Reset before its first pause, as in backoff.Retry. It ends the attempts by
+// returning backoff.Stop.
 type Policy func() backoff.BackOff
 
 // Constant waits d each time. It panics if d is not positive.

@@ -253,6 +253,7 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	}
 	if p.pace == nil {
 		p.pace = policy()
+		p.pace.Reset()
 	}
 	return p.pace.NextBackOff() + slowDown
 }

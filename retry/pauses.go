@@ -1,0 +1,65 @@
+package retry
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// pauses are the pauses between the attempts of one call.
+type pauses struct {
+	policy  Policy
+	backOff backoff.BackOff // made by the first pause
+	stopped bool
+}
+
+// next returns the next pause. Once it has returned backoff.Stop, it always does.
+func (p *pauses) next() time.Duration {
+	if p.stopped {
+		return backoff.Stop
+	}
+	if p.backOff == nil {
+		p.backOff = p.policy()
+		p.backOff.Reset()
+	}
+	pause := p.backOff.NextBackOff()
+	p.stopped = pause == backoff.Stop
+	return pause
+}
+
+// skipUntil sleeps further pauses until an outage ends, and so skips the attempts that would fall within it. It returns
+// early if the policy or the term of l leaves no further pause. The attempt that follows then gets a fresh error.
+// It reports false if ctx ends first.
+func (p *pauses) skipUntil(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
+	for time.Now().Before(outageEnd) {
+		pause := p.next()
+		if pause == backoff.Stop || l.Ended(time.Now().Add(pause)) {
+			break
+		}
+		if !sleep.For(ctx, max(pause, time.Millisecond)) { // a policy without pauses must not spin
+			return false
+		}
+	}
+	return true
+}
+
+// outageEnd returns the time before which a call that has just failed with err will fail again. It returns the
+// zero time if that is unknown.
+func outageEnd(err error) time.Time {
+	left := backend.UnavailableFor(err)
+	if left <= 0 || !errors.Is(err, backend.ErrUnavailable) {
+		return time.Time{}
+	}
+	return time.Now().Add(left)
+}
+
+// tooLate reports whether an attempt at t would come after the term of l or the deadline of ctx.
+func tooLate(ctx context.Context, l backend.Lease, t time.Time) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	return l.Ended(t) || hasDeadline && !t.Before(deadline)
+}
