@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 )
 
@@ -133,6 +134,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	defer s.work.End()
 	ctx, cancel := context.WithTimeout(s.open, sizeTimeout)
 	defer cancel()
+	ctx = spanbudget.With(ctx, spanbudget.Empty) // no caller has asked for this work, so it begins no traces
 	if !needed {
 		w.withdraw(ctx)
 		return 0, false

@@ -15,8 +15,8 @@ type lateSpan struct {
 	options []trace.SpanStartOption
 }
 
-// trace starts the span of o if the budget allows it. The context that it returns has the budget for the
-// calls of the backend that o makes.
+// trace starts the span of o if the budget and the sampling of its hold allow it. The context that it returns
+// has the budget for the calls of the backend that o makes.
 func (l *layer) trace(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
 	muted := l.mutedBy(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
@@ -24,7 +24,7 @@ func (l *layer) trace(ctx context.Context, o *operation, e mutex.Event, name str
 		ctx = spanbudget.With(ctx, muted.budget)
 	}
 	ctx, o.budget = spanbudget.Of(ctx)
-	if muted != nil || !o.budget.TakeKey() {
+	if muted != nil || l.followsUnsampledLock(ctx, e) || !o.budget.TakeKey() {
 		o.late = &lateSpan{name, options}
 		return spanbudget.With(ctx, spanbudget.Empty)
 	}
@@ -45,9 +45,28 @@ func (l *layer) mutedBy(e mutex.Event) *operation {
 	return nil
 }
 
+// followsUnsampledLock reports whether e would begin a trace of its own, for a hold of a request that is not
+// sampled. The sampler sees no parent there, so it can't follow the request's decision by itself.
+//
+// A Lock without a parent span belongs to no request. The sampler then decides for each trace, so that one
+// decision does not hide all renewals of a leader.
+func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
+	lock := l.lockOperation(e)
+	if lock == nil {
+		return false
+	}
+	beginsTrace := e.Op == mutex.OpRenew || !trace.SpanContextFromContext(ctx).IsValid()
+	request := lock.lock.hold.parent.SpanContext()
+	sampled := request.IsSampled() || lock.span.SpanContext().IsSampled() // a sampler may overrule the request
+	return beginsTrace && request.IsValid() && !sampled
+}
+
 // earnsLateSpan reports whether an operation without a span gets one after all. Among many keys, the reader
 // of a trace looks for those that have failed or were slow.
-func (o *operation) earnsLateSpan(out outcome) bool {
+func (o *operation) earnsLateSpan(ctx context.Context, out outcome) bool {
+	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
+		return false // Unlock has cut it short, which is no trouble
+	}
 	if out.err != nil {
 		return o.budget.TakeFailure()
 	}

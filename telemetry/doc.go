@@ -37,6 +37,10 @@
 // "acquire lock" of its first key. Each "renew lock" is a trace of its own. Both "renew lock" and
 // "release lock" link to the "acquire lock" of their hold.
 //
+// If the caller of a Lock has a span that is not sampled, the renewals of that hold have spans only if they
+// fail, and those spans have no children. The same goes for "release lock" if the context of Unlock has
+// no span. Metrics don't depend on sampling.
+//
 // The "hold lock" span is a child of the caller's span, or of "acquire lock" if the caller has no span.
 // It is never the parent of the caller's own spans, and it fails if the lock is lost. A leader has no
 // such span. A semaphore has one for all of its slots, and its "acquire lock" shows only the first

@@ -6,10 +6,16 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
+
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/telemetry"
 )
 
 // renewing makes a hold renew at about 3 s, 6 s and so on.
@@ -60,6 +66,130 @@ func TestRenewal(t *testing.T) {
 		}
 		r.wantMetrics(counted(`held{} 1`, `renew.duration{outcome=ok} 1: 0.005s`, `renew.validity{} 1: 0.7`)...)
 	})
+}
+
+// unsampled returns the context of a request that its gateway has not sampled.
+func unsampled(t *testing.T) context.Context {
+	request := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})
+	return trace.ContextWithRemoteSpanContext(t.Context(), request)
+}
+
+func TestUnsampledRequestLeavesNoSpans(t *testing.T) {
+	work := func(context.Context) error {
+		time.Sleep(8 * time.Second)
+		return nil
+	}
+	requests := map[string]func(context.Context, *mutex.Session) error{
+		"Do": func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, work) },
+		"All": func(ctx context.Context, s *mutex.Session) error {
+			return s.All(keysUpTo(fewKeys)...).Do(ctx, func(ctx context.Context, _ *mutex.Holds) error { return work(ctx) })
+		},
+		"Semaphore": func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 3).Do(ctx, 2, work) },
+		"twice in a row": func(ctx context.Context, s *mutex.Session) error {
+			quick := func(context.Context) error { return nil }
+			return errors.Join(s.Mutex("k").Do(ctx, work), s.Mutex("k").Do(ctx, quick))
+		},
+		"Renew without the request's context": func(ctx context.Context, s *mutex.Session) error {
+			h, err := s.Mutex("k").Hold(ctx)
+			if err != nil {
+				return err
+			}
+			return errors.Join(work(ctx), h.Renew(context.Background()), h.Unlock(ctx))
+		},
+	}
+	for how, o := range map[string]mutex.Options{"plain": {}, "MinHold": {MinHold: time.Minute}, "AsyncUnlock": {AsyncUnlock: true}, "Linger": {Linger: 10 * ms}} {
+		for name, request := range requests {
+			t.Run(how+"/"+name, func(t *testing.T) {
+				aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+					c.wantNoErr(request(unsampled(t), c.session))
+					time.Sleep(2 * time.Minute)
+					for _, s := range c.spans.Started() {
+						t.Errorf("got the span %q, want none", s.Name())
+					}
+					if metrics := strings.Join(c.metrics(), "\n"); !strings.Contains(metrics, "renew.duration{outcome=ok}") {
+						t.Errorf("the renewals are not among the metrics:\n%s", metrics)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestReleaseWithoutASpanFollowsTheUnsampledLock(t *testing.T) {
+	aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
+		c.wantNoErr(c.m.Lock(unsampled(t)))
+		c.wantNoErr(c.m.Unlock(context.Background()))
+		c.wantNoErr(c.m.Lock(unsampled(t)))
+		c.wantNoErr(c.session.Close(context.Background()))
+		c.wantSpans()
+	})
+}
+
+func TestTroubleOfAnUnsampledRequestHasSpans(t *testing.T) {
+	bubble(t, renewing, func(t *testing.T, r *rig) {
+		r.wantNoErr(r.m.Lock(unsampled(t)))
+		var want []string
+		for range spanbudget.MaxFailures + 1 { // each has a budget of its own
+			r.server.answers(errLink)
+			_ = r.m.Current().Renew(t.Context())
+			r.server.answers(nil)
+			time.Sleep(ttl / 2)
+			want = append(want, "renew lock ~ : 5ms, !unknown, token 1")
+		}
+		r.server.answers(backend.ErrLost)
+		time.Sleep(ttl / 2)
+		r.wantSpans(append(want, "renew lock ~ : 5ms, !lost, token 1")...)
+	})
+}
+
+func TestUnlockThatCutsAnUnsampledRenewalShortLeavesNoSpan(t *testing.T) {
+	bubble(t, renewing, func(t *testing.T, r *rig) {
+		r.server.OnRenew(func(ctx context.Context, l backend.Lease) error {
+			_, err := silent(ctx, l)
+			return err
+		})
+		r.wantNoErr(r.m.Lock(unsampled(t)))
+		time.Sleep(3500 * ms)
+		r.wantNoErr(r.m.Unlock(unsampled(t)))
+		r.wantSpans()
+	})
+}
+
+// dropLocks is a sampler that ignores parents, and has a decision of its own for the span of a Lock.
+type dropLocks bool
+
+func (dropLocks) Description() string { return "all, or all but Locks" }
+
+func (drop dropLocks) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
+	if bool(drop) && p.Name == "acquire lock" {
+		return sdktrace.SamplingResult{Decision: sdktrace.Drop}
+	}
+	return sdktrace.SamplingResult{Decision: sdktrace.RecordAndSample}
+}
+
+func TestSamplerDecidesOnRenewals(t *testing.T) {
+	for name, c := range map[string]struct {
+		sampler dropLocks
+		ctx     func(*testing.T) context.Context
+	}{
+		"if the Lock has no parent":       {true, (*testing.T).Context},
+		"if it has overruled the request": {false, unsampled},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, nil)
+			tel, err := telemetry.New(&telemetry.Options{
+				TracerProvider: sdktrace.NewTracerProvider(sdktrace.WithSampler(c.sampler), sdktrace.WithSpanProcessor(r.spans)),
+			})
+			r.wantNoErr(err)
+			r.use(tel.Middleware(r.server), renewing)
+			defer r.session.Close(t.Context())
+			r.wantNoErr(r.m.Lock(c.ctx(t)))
+			time.Sleep(4 * time.Second)
+			if n := len(r.ended()["renew lock"]); n != 1 {
+				t.Errorf("%s: got %d spans of renewals, want 1", name, n)
+			}
+		})
+	}
 }
 
 // The store is away for most of a term. Each attempt is quick, so only the validity shows the danger.

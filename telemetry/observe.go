@@ -27,7 +27,7 @@ type operation struct {
 	attempts   atomic.Int64
 
 	budget *spanbudget.Budget // of the program's call that it belongs to; nil unless it is traced
-	late   *lateSpan          // nil unless the budget had no span for it
+	late   *lateSpan          // nil unless it got no span at its start
 }
 
 // operationOf is the context key of a layer's operation. Each layer has its own, so
@@ -166,7 +166,7 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 		}
 	}
 	span := o.span
-	if o.late != nil && o.earnsLateSpan(out) {
+	if o.late != nil && o.earnsLateSpan(ctx, out) {
 		_, span = l.span(ctx, o.late.name, key, append(o.late.options, trace.WithTimestamp(o.begun))...)
 	}
 	if o.op == mutex.OpLock && span.IsRecording() {

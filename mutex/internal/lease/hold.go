@@ -149,4 +149,18 @@ func (h *Hold) end(at time.Duration) {
 }
 
 // background returns the parent context of calls that nobody waits for.
-func (h *Hold) background() context.Context { return cmp.Or(h.link, context.Background()) }
+func (h *Hold) background() context.Context {
+	if h.link != nil {
+		return h.link
+	}
+	return h.manager.background()
+}
+
+// background is Hold.background for a lease without a hold that the observer knows, such as an auxiliary lock or a
+// lease that lingers. Its calls count as the work of the last Lock, so they are traced only if that Lock is.
+func (m *Manager) background() context.Context {
+	if m.lockCtx == nil {
+		return context.Background()
+	}
+	return context.WithoutCancel(m.lockCtx)
+}

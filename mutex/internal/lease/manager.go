@@ -59,6 +59,9 @@ type Manager struct {
 	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It may be nil.
 	unlockBudget *spanbudget.Budget
 
+	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer. See background.
+	lockCtx context.Context
+
 	// News that has to wait until mu is unlocked (report.go).
 	reports     []error     // for Config.Report
 	lostReaders []*Hold     // for the observer
@@ -150,6 +153,9 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	m.enter(held)
 	m.hold = h
 	m.policy = c.Policy
+	if m.pool.cfg.Observe != nil {
+		m.lockCtx = ctx
+	}
 	if m.nextToken > 0 {
 		m.nextToken++
 	}

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"context"
 	"time"
 
 	"github.com/distmutex/distmutex/internal/clock"
@@ -84,7 +83,7 @@ func (m *Manager) runOut(now clock.Moment) {
 	switch m.state {
 	case idle:
 		if m.pool.cfg.EndLinger(m.key, m) {
-			m.discard(context.Background())
+			m.discard(m.background())
 		}
 	case held:
 		m.hold.endIfDue(now)
