@@ -112,7 +112,7 @@ var mutants = map[string]mutant{
 	"a clock that is never set back":        {"lib/readers", " or group.awaited > ms() + silence then", " then", "readers-set-back"},
 	"readers that are not let in again":     {"reopen", "  summon(group)\n", "", "readers-gave-up"},
 	"readers that enter one by one":         {"read", "  summon(group)\n", "", "readers-together"},
-	"readers that pass a queued writer":     {"lib/admission", "if heard and not reader and entry ~= overdue then", "if false then", "readers-order"},
+	"readers that pass a queued writer":     {"lib/admission", "if alive and not reader and entry ~= overdue then", "if false then", "readers-order"},
 	"an invitation that is kept":            {"leave", "free = invited(value) == id", "", "readers-reader-left"},
 	"a free lock for the first reader":      {"read", "if not value and head and", "if false and", "readers-expired"},
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},

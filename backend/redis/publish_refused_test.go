@@ -205,6 +205,28 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	})
 }
 
+// The first reader of a group lets in the readers up to the next writer, which polls without a subscription.
+func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
+	users := map[string][]string{"no channels": hasNoChannels, "can't count": cannotCount}
+	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, rights := range users {
+			t.Run(name, func(t *testing.T) {
+				as := user(t, []*redistest.Server{s}, rights...)
+				l := newLibrary(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
+				queue := redis.TicketQueueKey(l.key)
+				first, last := l.reader(readTerm), l.reader(readTerm)
+				first.Ticket, last.Ticket = "1-first", "3-last"
+				l.raw.ZAdd(t.Context(), queue, goredis.Z{Score: 2, Member: "2-writer inbox2"}, goredis.Z{Score: 3, Member: "3-last reader inbox3"})
+				l.acquire(first)
+				l.refused("the reader behind the writer", last)
+				if n := l.raw.ZCard(t.Context(), queue).Val(); n != 2 {
+					t.Errorf("%d waiters have kept their places, want 2", n)
+				}
+			})
+		}
+	})
+}
+
 // The waiter relies on messages, as the waiters of earlier releases always do, and none comes.
 func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {

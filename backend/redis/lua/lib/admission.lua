@@ -51,10 +51,11 @@ local function readerIn(waiters, entry)
   return string.match(entry, '^%S+ (reader) ')
 end
 
--- nudge makes a waiter ask again, and returns whether its process is known to be subscribed.
+-- nudge makes a waiter ask again, and returns whether its queue counts it as alive. The hand-off queue
+-- grants the lock, so it counts only a process that is known to be subscribed.
 local function nudge(waiters, entry)
   if waiters == tickets then
-    return (tell(entry, readerIn(tickets, entry) and '' or '?') or 0) > 0
+    return (tell(entry, readerIn(tickets, entry) and '' or '?'))
   end
   local address, inbox = string.match(entry, '^(%d+) (%S+)')
   return address ~= nil and (notify(inbox, address) or 0) > 0
@@ -74,9 +75,9 @@ local function summon(group, silent)
     local entry, came = first(waiters)
     local overdue = silent and entry
     while entry do
-      local reader, heard = readerIn(waiters, entry), nudge(waiters, entry)
+      local reader, alive = readerIn(waiters, entry), nudge(waiters, entry)
       group.changed = true
-      if heard and not reader and entry ~= overdue then
+      if alive and not reader and entry ~= overdue then
         group.cut, group.awaited = came - 1, ms() + silence
         break
       end
@@ -84,7 +85,7 @@ local function summon(group, silent)
       if reader then
         group.cut = math.max(group.cut, came)
       end
-      if reader and heard and waiters == handoff then
+      if reader and alive and waiters == handoff then
         admit(group, reader, ARGV[5])
       end
       entry, came = first(waiters)

@@ -15,9 +15,13 @@ local function before(a, b)
   return x ~= nil and (x < y or x == y and a < b)
 end
 
--- tell sends a ticket to its process, and returns the results of notify.
+-- tell sends a ticket to its process, and returns whether that may be alive, followed by the results of
+-- notify. A process is dead only if it is known to have no subscription, and could have one: where the
+-- channel itself is forbidden, a quorum's waiters are alive without a subscription.
 local function tell(ticket, sign)
-  return notify(string.match(ticket, '%S+$'), sign .. ticket)
+  local heard, refused = notify(string.match(ticket, '%S+$'), sign .. ticket)
+  local alive = heard ~= 0 or refused and string.find(refused, 'channel', 1, true) ~= nil
+  return alive, heard, refused
 end
 
 -- offer removes tickets from the queue up to the first whose process is subscribed. Those
@@ -36,9 +40,8 @@ local function offer(queue, turn, ms)
       break
     end
     kept = kept or first
-    local heard, refused = tell(first, '')
-    -- Where the channel itself is forbidden, a quorum's waiters are alive without a subscription.
-    if heard ~= 0 or refused and string.find(refused, 'channel', 1, true) then
+    local alive, heard, refused = tell(first, '')
+    if alive then
       kept, untold = first, refused
       if refused and heard and heard > 0 then
         ms = 2 * ms
