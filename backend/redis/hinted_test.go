@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -150,14 +151,18 @@ func (q queued) joinsWithOneRequest(t *testing.T) {
 
 // watchForScript is a hook that notes whether a script was sent. A Backend sends the text the first time.
 type watchForScript struct {
-	text string
-	sent atomic.Bool
+	text   string // a part of the script
+	before func() // if set, it is called before the script is sent
+	sent   atomic.Bool
 }
 
 func (w *watchForScript) note(cmds ...goredis.Cmder) {
 	for _, cmd := range cmds {
-		if cmd.Name() == "eval" && cmd.Args()[1] == w.text {
+		if cmd.Name() == "eval" && strings.Contains(cmd.Args()[1].(string), w.text) {
 			w.sent.Store(true)
+			if w.before != nil {
+				w.before()
+			}
 		}
 	}
 }

@@ -42,6 +42,9 @@ var readerScenarios = map[string]struct {
 	"reader-left": {waitingReaderLeaves, []string{"handoff", "tickets"}},
 	"expired":     {writerIsNextAfterATerm, []string{"handoff", "tickets"}},
 	"outsider":    {writerWithoutAnEntry, []string{"handoff", "tickets"}},
+	"older":       {olderReaderComesLate, []string{"handoff", "tickets"}},
+	"elsewhere":   {writerIsServedElsewhere, []string{"tickets"}},
+	"crossing":    {writerLeavesWithTheLastReader, []string{"handoff", "tickets"}},
 	"alone":       {readersAloneAreNeverRefused, waitingKinds},
 	"gap":         {readersLeaveAGap, []string{"unordered"}},
 	"subscriber":  {readersLeaveAGapToASubscriber, []string{"unordered"}},
@@ -398,6 +401,55 @@ func writerWithoutAnEntry(l *library) {
 	_, err := l.b.Acquire(l.t.Context(), l.reader(readTerm))
 	l.check(errors.Is(err, backend.ErrHeld) || time.Since(sent) > 400*time.Millisecond, "readers leave no gap for the writer: %v", err)
 	l.soon("the reader enters after the gap", r.done)
+}
+
+// A reader has begun to wait before a writer, but its request arrives after the writer's.
+func olderReaderComesLate(l *library) {
+	held := l.read()
+	older := l.reader(readTerm)
+	older.Ticket = backend.RankTicket(l.raw.Time(l.t.Context()).Val().UnixMicro())
+	if l.kind == "tickets" {
+		older.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
+	}
+	w := l.enter(l.writer())
+	ctx, cancel := context.WithTimeout(l.t.Context(), redistest.Patience)
+	defer cancel()
+	older, err := waitAndAcquire(ctx, l.b, older)
+	l.want("the reader ahead of the writer", err, nil)
+	newer := l.reader(readTerm)
+	newer.Ticket = ticketAt(l.raw.Time(ctx).Val())
+	l.refused("a reader behind the writer", newer)
+	l.release(held, older)
+	w.gets("the writer")
+}
+
+// The other nodes of a quorum grant a writer the lock, while a reader's release is late on this node.
+func writerIsServedElsewhere(l *library) {
+	held := l.read()
+	w := l.enter(l.writer())
+	w.hang()
+	w.lease.Token = held.Token + 1
+	l.want("the writer's release", w.b.Release(l.t.Context(), w.lease), backend.ErrLost)
+	l.check(l.admits(), "readers are refused for a writer that has had the lock")
+	l.release(held)
+	l.check(l.admits(), "readers leave a gap for a writer that has had the lock")
+}
+
+// The last reader leaves between the two scripts of a writer's release.
+func writerLeavesWithTheLastReader(l *library) {
+	held := l.read()
+	hooked := *l
+	hooked.connect = func() *goredis.Client {
+		c := l.connect()
+		c.AddHook(&watchForScript{text: redis.Lua("reopen"), before: func() {
+			_ = l.b.Release(l.t.Context(), held)
+			l.raw.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end it
+		}})
+		return c
+	}
+	hooked.enter(l.writer()).giveUp()
+	l.check(l.admits(), "readers leave a gap for a writer that has left")
+	l.check(!l.inspect().Held, "the last reader has not left")
 }
 
 func readersAloneAreNeverRefused(l *library) {

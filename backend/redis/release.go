@@ -89,9 +89,10 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	}
 	owners.drop(held)
 	r.sentAgain = value.written.Load() > 1
-	// A writer has given up while readers hold the key. Tell the readers, since its wait may have
-	// stopped new readers.
-	if r.shared && held.Token == 0 {
+	// A writer's wait ends here while readers hold the key: it has given up, or has had the lock from the other
+	// nodes of its quorum. Tell the readers, which would otherwise go on leaving the key to that writer.
+	mayHaveWaited := held.Token == 0 || held.Ticket != ""
+	if r.shared && mayHaveWaited {
 		b.readers().reopen(ctx, held.Key)
 	}
 	return r, nil

@@ -129,7 +129,10 @@ for twin in string.gmatch(ARGV[15], '%S+') do -- one server must not give a read
     return refuse(math.max(redis.call('PTTL', KEYS[1]), 0))
   end
 end
-local passes = alone or verb == 'repair' or came > 0 and came <= group.cut or reads(group, id)
+-- A reader must not queue ahead of the writer for which the group is closed. The last reader would find
+-- it there, and conclude that a writer waits without an entry.
+local cameInTime = came > 0 and (came <= group.cut or precedesWriter(came))
+local passes = alone or verb == 'repair' or cameInTime or reads(group, id)
 local closed = not passes and closedFor(group)
 if closed then
   return refuse(math.min(closed, math.max(redis.call('PTTL', KEYS[1]), 0)))

@@ -1,5 +1,5 @@
--- Admits readers again after a writer has stopped waiting for them, up to the next writer. It is
--- appended to lib/admission.lua.
+-- Admits readers again after a writer has stopped waiting for them, up to the next writer. The writer
+-- has given up, or has had the lock from the other nodes of its quorum. It is appended to lib/admission.lua.
 --
 -- KEYS     as in lib/admission.lua
 -- ARGV     as in lib/admission.lua, without an owner or entries
@@ -17,6 +17,8 @@ if group then
     group.awaited = math.min(group.awaited, awaited)
   end
   store(group, ARGV[8], 0)
+  redis.pcall('PUBLISH', ARGV[9], '')
+elseif redis.call('DEL', KEYS[6]) == 1 then -- the last reader has just left a gap for this writer
   redis.pcall('PUBLISH', ARGV[9], '')
 end
 return {1}

@@ -51,6 +51,17 @@ local function readerIn(waiters, entry)
   return string.match(entry, '^%S+ (reader) ')
 end
 
+-- precedesWriter returns whether a writer is the first in a queue, and began to wait after came.
+local function precedesWriter(came)
+  for _, waiters in ipairs({handoff, tickets}) do
+    local entry, writerCame = first(waiters)
+    if entry then
+      return came < writerCame and not readerIn(waiters, entry)
+    end
+  end
+  return false
+end
+
 -- nudge makes a waiter ask again, and returns whether its queue counts it as alive. The hand-off queue
 -- grants the lock, so it counts only a process that is known to be subscribed.
 local function nudge(waiters, entry)
