@@ -74,6 +74,7 @@ func TestClusterAsOneNode(t *testing.T) {
 		t.Run("Wakes", func(t *testing.T) { wakesOnAllNodes(t, c) })
 		t.Run("Open", func(t *testing.T) { opensCluster(t, c) })
 		t.Run("Queue", queuedOnCluster(c).run)
+		t.Run("FarSubscriber", queuedOnCluster(c).wakesASubscriberOfAnotherNode)
 		t.Run("WrappedQueue", queuedOnCluster(c).wrapping().servesInOrder)
 		t.Run("WaiterFollowsItsSlot", func(t *testing.T) { waiterFollowsItsSlot(t, c) })
 		t.Run("NoUncountedGrant", func(t *testing.T) { sendsNoUncountedGrant(t, c) })

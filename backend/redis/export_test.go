@@ -35,6 +35,7 @@ var (
 	CounterKey     = counterKey
 	TombsKey       = tombstonesKey
 	WakeChannel    = wakeChannel
+	OutsideChannel = outsideChannel
 	HandoffKey     = handoffKey
 	TicketQueueKey = ticketQueueKey
 	WaitersKey     = waitersKey

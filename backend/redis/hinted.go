@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/wake"
 )
 
 // hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring and through
@@ -110,15 +111,22 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	if err != nil {
 		return hint, err
 	}
-	w, err := h.server.listenInQueue(ctx, subscriber, want.Key, want.Ticket, wakeChannel(want.Key))
+	channels := []string{wakeChannel(want.Key)}
+	if h.server.subscribers.countable() {
+		channels = append(channels, insideChannel(want.Key))
+	}
+	w, err := h.server.listenInQueue(ctx, subscriber, want.Key, want.Ticket, channels...)
 	if err != nil {
 		return hint, err
 	}
 	defer w.Leave()
 	var last reply
 	for {
-		live := w.Live()
-		r, queued, err := h.pollOnce(ctx, want, live)
+		queued := w.Live()
+		r, err := h.pollOnce(ctx, want, queued)
+		if queued && client.IsReply(err) && !h.server.isTemporary(err) { // the server refuses the queue
+			return h.waitOutside(ctx, subscriber, want)
+		}
 		if err != nil {
 			return hint, last.explainEndless(ctx, err)
 		}
@@ -135,7 +143,7 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 		if queued {
 			try, err = awaitTurn(ctx, w, r)
 		} else {
-			try, err = awaitOutside(ctx, w, r, live)
+			try, err = awaitSubscription(ctx, w, r)
 		}
 		if err != nil {
 			return hint, r.explainEndless(ctx, err)
@@ -146,22 +154,38 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 	}
 }
 
-// pollOnce polls in the queue if the waiter is subscribed and the server allows it, and otherwise outside the queue.
-func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, live bool) (r reply, queued bool, err error) {
-	if live {
-		r, err = h.poller.poll(ctx, want)
-		if !client.IsReply(err) || h.server.isTemporary(err) {
-			return r, true, err
-		}
+// pollOnce polls in the queue or outside it.
+func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) (reply, error) {
+	if queued {
+		return h.poller.poll(ctx, want)
 	}
-	r, err = h.outside.poll(ctx, want)
-	return r, false, err
+	return h.outside.poll(ctx, want)
 }
 
-// awaitOutside waits for a message or the next poll, for a waiter outside the queue, and reports whether the
-// waiter should try for the lock. It returns false if the waiter's subscription has just begun, so that the
-// waiter can join the queue.
-func awaitOutside(ctx context.Context, w listener, r reply, wasLive bool) (bool, error) {
+// awaitSubscription waits until the next poll of a waiter that is not subscribed, and reports whether the waiter
+// should try for the lock. It returns false if the subscription has just begun, so that the waiter can join the queue.
+func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 	_, err := w.Wait(ctx, w.delayOutside(r))
-	return wasLive || !w.Live(), err
+	return !w.Live(), err
+}
+
+// waitOutside returns a hint after a release or at the next poll, for a waiter that may not join the queue. The
+// server counts connections, and this waiter's connection is subscribed to insideChannel too. So the waiter shows
+// itself by outsideChannel.
+func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
+	hint.Ticket = want.Ticket + unqueued
+	w, err := h.server.listenOutside(ctx, at, want.Key, outsideChannel(want.Key))
+	if err != nil {
+		return hint, err
+	}
+	defer w.Leave()
+	r, err := h.outside.poll(ctx, want)
+	if err != nil || r.outcome != lockTaken {
+		return hint, err
+	}
+	hint.Key = want.Key
+	if _, err := w.Wait(ctx, w.delayOutside(r)); err != nil {
+		return hint, r.explainEndless(ctx, err)
+	}
+	return hint, nil
 }

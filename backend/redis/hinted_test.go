@@ -279,6 +279,185 @@ func (q queued) letsOutsidersPass(t *testing.T) {
 	}
 }
 
+// listeners is one key behind sentinels or on a Ring, where a release can count who listens.
+type listeners struct {
+	queued
+	t     *testing.T
+	key   string
+	admin *goredis.Client
+}
+
+func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		sentinels := redistest.StartSentinels(t, f, 0, 1)
+		primary := sentinels.Primary
+		ring := queued{[]*redistest.Server{primary}, func() *redistest.Server { return primary }, func(user, password string) goredis.UniversalClient {
+			return goredis.NewRing(&goredis.RingOptions{
+				Addrs: map[string]string{"only": primary.Addr}, ReadTimeout: redistest.Patience, Username: user, Password: password,
+			})
+		}}
+		for kind, q := range map[string]queued{"sentinels": queuedBehind(sentinels), "ring": ring} {
+			for name, test := range map[string]func(*listeners){
+				"all in the queue":       (*listeners).broadcastsNothing,
+				"an earlier release":     (*listeners).wakesABareSubscriber,
+				"unordered":              (*listeners).wakesAnUnorderedWaiter,
+				"inside and outside":     (*listeners).wakesAProcessThatAlsoWaitsOutside,
+				"no right to count":      (*listeners).broadcastsWithoutTheRightToCount,
+				"no right to give turns": (*listeners).wakesTheQueueWithoutATurn,
+			} {
+				t.Run(kind+"/"+name, func(t *testing.T) { test(&listeners{q, t, "{q}" + kind + name, primary.Look()}) })
+			}
+		}
+	})
+}
+
+// spy subscribes to the lock's channel by a pattern, which no script counts. The function that it returns
+// gives the messages since its last call.
+func (l *listeners) spy() func() []string {
+	ctx, channel := l.t.Context(), redis.WakeChannel(l.key)
+	spy := l.primary().Client().PSubscribe(ctx, "distmutex:1:wake*")
+	l.t.Cleanup(func() { spy.Close() })
+	if _, err := spy.Receive(ctx); err != nil {
+		l.t.Fatal(err)
+	}
+	return func() (texts []string) {
+		l.admin.Publish(ctx, "distmutex:1:wake:end", "")
+		for {
+			m, err := spy.ReceiveMessage(ctx)
+			switch {
+			case err != nil:
+				l.t.Fatal(err)
+			case m.Channel == "distmutex:1:wake:end":
+				return texts
+			case m.Channel == channel:
+				texts = append(texts, m.Payload)
+			}
+		}
+	}
+}
+
+// handOver lets holder release the lock to a waiter of the process b, which releases it to nobody. meanwhile is
+// called while that waiter is in the queue. handOver checks what both releases send on the lock's channel.
+func (l *listeners) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
+	l.t.Helper()
+	ctx, heard := l.t.Context(), l.spy()
+	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
+	granted := make(chan backend.Lease, 1)
+	go func() {
+		if got, err := waitAndAcquire(ctx, b, lease(l.key, held.TTL)); err == nil {
+			granted <- got
+		}
+	}()
+	l.awaitLength(l.t, l.key, 1)
+	meanwhile()
+	mustRelease(l.t, holder, held)
+	eventually(l.t, "the waiter has the lock", func() bool { return len(granted) > 0 })
+	next := <-granted
+	mustRelease(l.t, b, next)
+	if got := heard(); !slices.Equal(got, want) {
+		l.t.Errorf("the releases have sent %q, want %q", got, want)
+	}
+}
+
+// as returns a process of a user with the documented patterns, and these rights beside those for locks and wake-ups.
+func (l *listeners) as(rights ...string) *redis.Backend {
+	patterns := []string{"~*", "&distmutex:1:wake*{q}*", "&distmutex:1:wake:*"}
+	user(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
+	b := over(l.t, l.client("app", "p@ss"))
+	b.SetTurnLife(time.Hour)
+	return b
+}
+
+func (l *listeners) awaitSubscribers(channel string, n int64) {
+	l.t.Helper()
+	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
+}
+
+func (l *listeners) broadcastsNothing() {
+	b := l.as(append(queueRights, "+pubsub|numsub")...)
+	l.handOver(b, l.process(l.t), func() {})
+}
+
+// The waiters of earlier releases subscribe to the lock's channel alone, in the queue or not.
+func (l *listeners) wakesABareSubscriber() {
+	l.handOver(l.process(l.t), l.process(l.t), func() {
+		earlier := l.primary().Client().Subscribe(l.t.Context(), redis.WakeChannel(l.key))
+		l.t.Cleanup(func() { earlier.Close() })
+		l.awaitSubscribers(redis.WakeChannel(l.key), 2)
+	}, "reserved", "")
+}
+
+// keepWaiting lets b wait for the lock until the test ends. It never tries.
+func (l *listeners) keepWaiting(b *redis.Backend) {
+	var running sync.WaitGroup
+	l.t.Cleanup(running.Wait)
+	running.Go(func() {
+		for want := lease(l.key, 30*time.Second); l.t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
+			_, _ = b.Wait(l.t.Context(), want)
+		}
+	})
+}
+
+func (l *listeners) wakesAnUnorderedWaiter() {
+	l.handOver(l.process(l.t), l.process(l.t), func() {
+		l.keepWaiting(overWith(l.t, l.client("", ""), &redis.Options{Unordered: true}))
+		l.awaitSubscribers(redis.WakeChannel(l.key), 2)
+	}, "reserved", "")
+}
+
+// The user loses the rights for the queue while one waiter of its process is in there. The server counts one
+// connection for both waiters.
+func (l *listeners) wakesAProcessThatAlsoWaitsOutside() {
+	ctx, holder, both := l.t.Context(), l.process(l.t), l.as(queueRights...)
+	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
+	inside := l.waitInQueue(ctx, both, lease(l.key, held.TTL))
+	l.awaitLength(l.t, l.key, 1)
+	l.admin.Do(ctx, "acl", "setuser", "app", "-zrank")
+	outside := l.waitInQueue(ctx, both, lease(l.key, held.TTL))
+	l.awaitSubscribers(redis.OutsideChannel(l.key), 1)
+	l.awaitSubscribers(redis.WakeChannel(l.key), 1)
+	heard := l.spy()
+	mustRelease(l.t, holder, held)
+	if got := heard(); !slices.Equal(got, []string{"reserved"}) {
+		l.t.Errorf("the release has sent %q, want an announcement", got)
+	}
+	<-inside
+	<-outside
+}
+
+func (l *listeners) broadcastsWithoutTheRightToCount() {
+	b := l.as(queueRights...)
+	l.admin.ACLLogReset(l.t.Context())
+	l.handOver(b, b, func() {}, "reserved", "")
+	for _, denied := range l.admin.ACLLog(l.t.Context(), 128).Val() {
+		if denied.Context == "lua" || denied.Reason == "channel" {
+			l.t.Errorf("the server has logged that it denied %q", denied.Object)
+		}
+	}
+}
+
+// The first waiter learns of this release only from the lock's channel.
+func (l *listeners) wakesTheQueueWithoutATurn() {
+	l.handOver(l.as("+pubsub|numsub"), l.process(l.t), func() {}, "")
+}
+
+// A client of a cluster may subscribe at any node, where the key's primary does not count it.
+func (q queued) wakesASubscriberOfAnotherNode(t *testing.T) {
+	const key = "{q}far"
+	other := q.servers[slices.IndexFunc(q.servers, func(s *redistest.Server) bool { return s != q.primary() })]
+	outsider := other.Client().Subscribe(t.Context(), redis.WakeChannel(key))
+	defer outsider.Close()
+	if _, err := outsider.Receive(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	q.reserve(t, key)
+	if _, err := outsider.ReceiveTimeout(t.Context(), redistest.Patience); err != nil {
+		t.Errorf("the release was not announced: %v", err)
+	}
+}
+
 // A waiter subscribes at the new primary of its key, where a release counts it.
 func waiterFollowsItsSlot(t *testing.T, c *redistest.Cluster) {
 	q, served := queuedOnCluster(c), make(chan string, 1)

@@ -99,11 +99,11 @@ func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, ad
 	return l, err
 }
 
-// listenOutside subscribes a waiter that joins no queue to the releases of a key.
-func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string) (listener, error) {
+// listenOutside subscribes a waiter that joins no queue to the releases of a key, and to more channels.
+func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string, more ...string) (listener, error) {
 	l := listener{mute: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
 	var err error
-	l.Waiter, err = at.Listen(ctx, "", wakeChannel(key))
+	l.Waiter, err = at.Listen(ctx, "", append(more, wakeChannel(key))...)
 	return l, err
 }
 

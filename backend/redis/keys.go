@@ -48,6 +48,12 @@ func readersKey(key string) string     { return sideKey("holders", key) }
 func gapKey(key string) string         { return sideKey("gap", key) }
 func wakeChannel(key string) string    { return sideKey("wake", key) }
 
+// These two channels have no messages. Waiters subscribe to them beside wakeChannel, so that lua/lib/listeners.lua
+// can count who listens from inside the ticket queue, and who from outside. Their names begin with that of wakeChannel,
+// so a user needs no further channel pattern.
+func insideChannel(key string) string  { return wakeChannel(key) + "\x00inside" }
+func outsideChannel(key string) string { return wakeChannel(key) + "\x00outside" }
+
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"
 

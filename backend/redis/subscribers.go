@@ -17,6 +17,12 @@ func (s *subscribers) of(key string) (*wake.Subscriber, error) {
 	return s.client.Subscriber(key, s.all)
 }
 
+// countable reports whether a script can count all subscribers of a key's channel. It can't on a cluster, where a
+// client may subscribe at any node, and a single address may lead to a cluster.
+func (s *subscribers) countable() bool {
+	return s.client.Below == client.Sentinels || s.client.Below == client.Ring
+}
+
 func (s *subscribers) close() {
 	s.all.Close()
 	s.client.CloseSubscribers()

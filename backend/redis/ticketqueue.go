@@ -54,8 +54,11 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	}
 	waiters, turn := q.ticketQueueKeys(held.Key)
 	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
-	r, err := q.runScript(ctx, reserveScript, keys, value,
-		tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo())
+	args := []any{tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo()}
+	if q.subscribers.countable() {
+		args = append(args, 1) // let the script leave out a message that nobody needs
+	}
+	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
 	if client.IsReply(err) && !q.SlotMoves(err) { // a user without rights for the queue can still release
 		value.answered()
 		return q.releaseByScript(ctx, held, value, tombstone)

@@ -13,6 +13,7 @@
 -- ARGV[5]  how long a turn lasts, in milliseconds
 -- ARGV[6]  how long the counter is kept, as in lib/counter.lua
 -- ARGV[7]  a turn is announced on ARGV[3] if at most so many stay in the queue; -1: never
+-- ARGV[8]  optional: 1 if this server has all subscribers of ARGV[3], so that they can be counted
 --
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
@@ -39,10 +40,21 @@ end
 
 if free then
   local turn, untold = offer(KEYS[3], KEYS[4], ARGV[5])
-  if untold or not turn and (awaited or ARGV[4] ~= '') then -- the first in the queue listens there too
-    redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+  local message -- for the lock's channel, on which the first in the queue listens too
+  if untold or not turn and (awaited or ARGV[4] ~= '') then
+    message = ''
   elseif turn and ARGV[7] ~= '-1' and not redis.pcall('ZRANGE', KEYS[3], ARGV[7], ARGV[7])[1] then
-    redis.pcall('PUBLISH', ARGV[3], 'reserved')
+    message = 'reserved'
+  end
+  if message and ARGV[8] == '1' and not untold then
+    --#include lib/listeners
+    local queueIsServed = turn or redis.call('PTTL', KEYS[3]) == -2 -- a user may lack the right to give turns
+    if queueIsServed and allListenersQueue(ARGV[3]) then
+      message = nil
+    end
+  end
+  if message then
+    redis.pcall('PUBLISH', ARGV[3], message) -- only a hint, which the user may not be allowed to send
   end
 elseif led then
   local first = redis.call('ZRANGE', KEYS[3], 0, 0)[1]
