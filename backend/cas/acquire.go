@@ -47,8 +47,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertaken limits the races that one Acquire loses. A far caller may find a busy key free in
-// each read, and has to get on to Wait.
+// maxOvertaken limits the races that one Acquire loses. A distant caller may find a busy key free in
+// each read and lose each write. It has to be refused, so that it goes on to Wait and joins the queue.
 const maxOvertaken = 3
 
 // overtakings counts the reads of one Acquire before which another owner has taken the key.

@@ -16,8 +16,9 @@ type applicant struct {
 // admit reports whether the applicant may have the key now. It may advance the turn list of s, and the
 // caller has to write that even after a refusal.
 //
-// A writer's refusal that changes nothing never depends on the queue. So no Swap that was based on the
-// same version can grant the key after it. A reader's does, and relies on read to cancel that Swap.
+// After a refusal, a late Swap of the same owner must not grant the key. If a writer is refused without a write, the
+// lock's record alone has decided that, so no Swap for this version can be a grant. A reader may also be refused
+// because of the queue, so it relies on call.read to cancel such a Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isRetired(a.me):
@@ -30,17 +31,18 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 
 	// Nobody holds the key. Find out whose turn it is.
 	switch {
-	case s.isFirst(a.number): // the applicant's, even if it is late
+	case s.isFirst(a.number): // it is the applicant's turn, even if that turn has run out
 	case len(s.TurnList) == 0:
-		// The queue may have waiters although the mark is missing. A caller without a queue entry looks only
-		// once, or it would lose each race against callers that only read and write.
-		looks := !c.looked && lookIsDue(&s.draft, a.ttl)
-		if a.number > 0 || looks {
-			c.looked = true
+		// The queue may have waiters although the mark is missing. A caller without a queue entry checks the
+		// queue only once. With that extra read in each race, it would always lose to the other callers.
+		checkIsDue := !c.checkedQueue && queueCheckIsDue(&s.draft, a.ttl)
+		if a.number > 0 || checkIsDue {
+			c.checkedQueue = true
 			c.callNext(ctx, s)
 		}
 	case !a.waits && s.turnHasJustEnded():
-		// The waiters are about to pass it on. After a hold in between, the next dead one would get a full turn.
+		// Leave the key to the waiters, who are about to begin a short turn. If this caller took the key, its release
+		// would begin a full turn, perhaps for another dead waiter.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
 		s.moveOn()
@@ -62,15 +64,15 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	return len(s.TurnList) == 0
 }
 
-// lookIsDue reports whether the taker of a free key reads the queue although there is no mark. A far
-// waiter can't set one while the record changes in quick succession. So a grant looks if it closely
-// follows the last grant or release, once in each second.
+// queueCheckIsDue reports whether a caller has to read the queue before it takes a free key that has no mark.
+// A distant waiter can't set the mark while the record keeps changing. So on a busy key, the first grant of each
+// second checks the queue. A key is busy if its last grant or release was less than half a second ago.
 //
-// Beside a near process that locks in a loop, a waiter with a round trip of 100 ms then gets the key in 2 s instead
+// Beside a nearby process that locks in a loop, a waiter with a round trip of 100 ms then gets the key in 2 s instead
 // of starving.
-func lookIsDue(d *draft, ttl time.Duration) bool {
+func queueCheckIsDue(d *draft, ttl time.Duration) bool {
 	if d.clockToken <= d.Token {
-		// Tokens don't follow the clock, so one grant in 32 looks. A hash chooses it, since a holder
+		// Tokens don't follow the clock, so one grant in 32 checks. A hash chooses that grant, since a holder
 		// may use up tokens in steps of any size.
 		fiveBits := uint64(d.Token) * 0x9e3779b97f4a7c15 >> 59
 		return d.exists() && fiveBits == 0

@@ -67,6 +67,20 @@ const minRetain = time.Minute
 //
 // Beside them, admit.go, queue.go, member.go, barrier.go and join.go put callers in order, and sweep.go
 // removes unused records.
+//
+// The comments use these words. doc/dev/formats/record.md has the rules behind them.
+//
+//	period     a stored stretch of time, such as a term, whose end any client can tell without a synchronized clock
+//	race       a read and the conditional write that follows it. A caller loses the race if another has written in between
+//	distant    said of a client whose round trip is long. It loses each race for a record that quicker clients keep writing
+//	queue      a second record for each key, in which the waiters have numbered entries
+//	turn       the time for which a free key is reserved for the first waiter. To call a waiter is to begin its turn
+//	turn list  the list in the lock's record that says who gets the next turns. It is usually empty, or has only the mark
+//	mark       the item of the turn list that stands for the whole queue. It tells a holder that somebody waits, and
+//	           which number is next
+//	barrier    a third record for each key. A distant client closes it to make newcomers pause, and so gets to win a race
+//	group      the readers that hold a key together
+//	sweep      the removal of unused records. A pass is one scan of all records, and a shift is one client's part of a pass
 
 // Backend keeps locks in a Store. It is safe for concurrent use.
 type Backend struct {
@@ -118,7 +132,7 @@ func New(s Store, o *Options) (*Backend, error) {
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
-	// A request that got its turn just before its time-out would load the store in vain.
+	// Let a request wait for only three quarters of its time-out. One that is sent later would load the store in vain.
 	requests := limit.Adaptive(limit.MaxPeriod, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
 	return &Backend{store: s, opts: opts, requests: requests, guesser: newGuesser(s), trust: newTrust()}, nil
 }

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// barrier is the record that lets a slow waiter write the queue. A conditional write never succeeds on
-// a record that changes within each of the writer's round trips. So a waiter that is stuck keeps
-// later arrivals from joining. The earlier ones are finitely many, and each writes once.
-// Beside near processes, a waiter with a round trip of 100 ms then gets the key in 3 to 4 s instead of starving.
+// barrier is the record that lets a distant waiter write the queue. A conditional write never succeeds on
+// a record that changes within each of the writer's round trips. So a waiter that keeps losing closes the barrier,
+// and callers that arrive later don't join the queue. Each earlier caller writes once, and then the queue is quiet.
+// Beside nearby processes, a waiter with a round trip of 100 ms then gets the key in 3 to 4 s instead of starving.
 //
-// The barrier does the same for a slow call on the record of a busy group of readers.
+// The barrier does the same for a distant client that has to write the lock's record beside a busy group of readers.
 type barrier struct {
 	since time.Time // it is closed to callers that arrived after this time
 	until time.Time // and opens by itself at this one
@@ -24,8 +24,9 @@ const (
 	stuckAfter    = 250 * time.Millisecond // a caller that loses its races for so long closes the barrier
 )
 
-// passBarrier returns the time for which a caller that arrived at the given time must not join. One that
-// may join and is stuck closes the barrier, or keeps it closed. A barrier that can't be read is open.
+// passBarrier returns how long the barrier stays closed to a caller that arrived at the given time, or zero if
+// the caller may pass. A caller that may pass and is stuck closes the barrier to others, or keeps it closed.
+// A barrier that can't be read counts as open.
 func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (closed time.Duration) {
 	via := c.call(c.op, barrierPrefix+digest(c.key))
 	s, err := via.readOptional(ctx)
@@ -42,7 +43,7 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 		return left
 	}
 
-	// Nobody opens the barrier early, so it is closed only for a few more races, by any client's clock.
+	// Nobody opens the barrier early, so close it only for as long as a few more races take, by any client's clock.
 	race := s.took + c.writes.next(s.took)
 	length := min(minBarrierFor+8*race+s.skew(), maxBarrierFor/2)
 	if stuck && left < length/2 {
@@ -58,8 +59,8 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 	return 0
 }
 
-// closeBarrier is passBarrier for a stuck caller that the barrier does not stop. It sends nothing
-// while the barrier is known to stay closed, since a renewal needs its time for races.
+// closeBarrier closes the barrier for a stuck caller that never waits at it, such as a renewal. It sends nothing
+// while the barrier is known to stay closed, since a renewal needs its time for its own writes.
 func (c *call) closeBarrier(ctx context.Context) {
 	if time.Now().After(c.barrierDue) {
 		c.passBarrier(ctx, time.Time{}, true)

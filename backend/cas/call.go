@@ -24,14 +24,14 @@ type call struct {
 	urgent  bool // see urgentCall
 	sent    bool // a Swap may have taken effect
 
-	// The order of callers.
-	looked     bool      // it has read the queue without a mark
-	queue      *call     // see queueCall
-	joiner     *joiner   // nil unless a reader asks for the key
-	groupRaces races     // for the record while readers held the key
-	barrierDue time.Time // from then on, the barrier that it last saw would have to be closed anew
+	// For putting callers in order.
+	checkedQueue bool      // it has read the queue although there was no mark
+	queue        *call     // see queueCall
+	joiner       *joiner   // nil unless a reader asks for the key
+	groupRaces   races     // lost while readers held the key
+	barrierDue   time.Time // when to check the barrier again, so that it stays closed
 
-	// Its conflicts.
+	// The conflicts of its writes.
 	refused  string // the version of the last Swap that ended in a conflict
 	refusals int    // the number of such Swaps with that version
 	copies   copies // of all Swaps that ended in a conflict
@@ -90,9 +90,11 @@ const maxRefusals = 7
 
 var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write with the version that it returns for the record"))
 
-// swap is write for a caller that reads again after a conflict. A conflict that leaves the version
-// unchanged is no contention. It may pass, as when another write is under way, so it is repeated
-// a few times, with pauses. A turn that the write has begun is confirmed.
+// swap writes s for a caller that reads again after a conflict. If the write begins a turn, swap checks that
+// the waiter is still there.
+//
+// A store may report a conflict although the version is unchanged, as when another write is under way. swap
+// pauses after such a conflict, and fails after maxRefusals of them.
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
 	if err == nil && s.newTurn {
@@ -199,7 +201,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 		}
 		late := c.late.note(&s.draft, answered)
 		if late && err == nil {
-			return ErrConflict // as with a copy of its own, so the caller reads again
+			return ErrConflict // the token may be outdated, so make the caller read again
 		}
 		return err
 	})

@@ -126,7 +126,7 @@ func (c *crowd) serves(roundTrip, limit time.Duration) {
 	c.t.Logf("served after %v", time.Since(began))
 }
 
-// The far waiter can't set the mark. Beside one busy process, it needs the look. Beside several,
+// The distant waiter can't set the mark. Beside one busy process, it needs the check of the queue. Beside several,
 // which write the queue for each hold, it needs the barrier.
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
@@ -232,7 +232,7 @@ func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
 	eachCrowd(t, "a tight loop", func(t *testing.T, c *crowd) {
 		c.busy(1, 2*ms, 5*ms, context.WithCancel)
 		if holds, requests := c.during(3 * time.Second); requests > 3*holds+3+2 {
-			t.Errorf("%d holds took %d requests, want three each and a look in each second", holds, requests)
+			t.Errorf("%d holds took %d requests, want three each and a check of the queue in each second", holds, requests)
 		}
 		if c.server.data(cas.QueueKey("k")) != "" {
 			t.Error("it has a queue")

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	guessFor   = 30 * time.Second       // after a reading of the store's clock
-	guessSlack = 50 * time.Millisecond  // for the request's way to the store
-	slowRead   = 200 * time.Millisecond // such a read says too little about the clock
+	guessFor   = 30 * time.Second       // how long a reading of the store's clock is used for guesses
+	guessSlack = 50 * time.Millisecond  // allows for the request's way to the store
+	slowRead   = 200 * time.Millisecond // a slower read says too little about the store's clock
 	maxFreed   = 1024
 )
 
@@ -40,7 +40,8 @@ func newGuesser(s Store) *guesser {
 	return nil
 }
 
-// guess returns what a read of key would. It returns false if guesses don't pay at present.
+// guess returns what a read of key would. It returns false if the last guess was wrong, or the
+// reading of the store's clock is too old.
 func (g *guesser) guess(key string) (Entry, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -135,16 +136,16 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	s.guessed = true
 	s.asked = time.Now()
 
-	// The store's time is the token that a read would lead to, if it reaches the counter and the floor.
+	// The store fills in its time as the token. That is right only once its time has reached the counter and the floor.
 	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
 	s.earliest = time.UnixMicro(int64(s.clockToken))
 	s.latest = e.Latest
-	if lookIsDue(&s.draft, want.TTL) {
+	if queueCheckIsDue(&s.draft, want.TTL) {
 		return nil
 	}
 
-	// A look may be due in the second after that of the last grant, so a write that arrives then has
-	// to fail.
+	// The first grant of each second may have to read the queue. This write skips that read, so it must fail if
+	// it arrives in the second after the last grant's.
 	nextSecond := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second)
 	if s.exists() && nextSecond.After(s.earliest) && nextSecond.Before(s.latest) {
 		likelyArrival := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2)
@@ -163,9 +164,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	return s
 }
 
-// pendingToken stands for the token until the store has filled it in. An estimate would not do: after
-// a lost record, one that is behind the store's clock is below the last token, and one that is ahead
-// is above the next.
+// pendingToken stands for the token until the store has filled it in. An estimate of the store's clock would break the
+// order of tokens when a record is lost: a low estimate is below the last token, and a high one is above the next.
 const pendingToken = backend.MaxToken
 
 var pendingText = strconv.AppendInt(nil, int64(pendingToken), 10)
@@ -186,6 +186,6 @@ func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, 
 	s.clockToken = written.Token
 	s.Token = written.Token
 	s.First = written.First
-	s.Holder = written.Holder // that of a group has the token too
+	s.Holder = written.Holder // a group's description has the token too
 	return e.Version, e.Data, nil
 }

@@ -38,7 +38,7 @@ func TestFreeCycleWithoutARead(t *testing.T) {
 			for i := range cycles {
 				requests += cycle(t, c, key(i))
 			}
-			if most := 2*cycles + 2*seconds; requests > most { // a look reads the lock and the queue
+			if most := 2*cycles + 2*seconds; requests > most { // a check of the queue reads the lock too
 				t.Errorf("%d cycles took %d requests, want at most %d", cycles, requests, most)
 			}
 		})
@@ -139,7 +139,7 @@ func TestGuessKeepsTheRulesOfARead(t *testing.T) {
 			}
 		})
 	}
-	bubble(t, "a write that arrives in the next second does not skip the look", func(t *testing.T) {
+	bubble(t, "a write that arrives in the next second does not skip the check of the queue", func(t *testing.T) {
 		c := guessing(t, newServer(exact))
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(990 * ms)))
 		cycle(t, c, "k")

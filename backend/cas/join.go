@@ -13,9 +13,9 @@ import (
 const (
 	minCapacity = 4 // of a group, however slow the store is
 
-	joinBeforeWait = 400 * time.Millisecond // a session takes an Acquire of a second for a dead connection
+	joinBeforeWait = 400 * time.Millisecond // short, since a session suspects a dead connection after a second
 	maxTimeToJoin  = 5 * time.Second
-	joinAgainAfter = 30 * time.Second // with the help of the barrier, if maxTimeToJoin was not enough
+	joinAgainAfter = 30 * time.Second // a reader that can't get in closes the barrier again after this time
 )
 
 // joiner is what a reader's Acquire or Wait knows about the others that want the key.
@@ -34,7 +34,7 @@ type joiner struct {
 	stall stall // zero unless the last refusal was only for the readers ahead
 }
 
-// stall is a time in which the mark has not moved.
+// stall records since when the mark has had the same number. A long stall means that the waiter with that number has died.
 type stall struct {
 	since  time.Time
 	number int64 // of the mark
@@ -74,7 +74,8 @@ func (j *joiner) outOfTime(pause time.Duration) bool {
 	return !j.waits && time.Until(j.giveUp) <= pause
 }
 
-// arrival returns the reader's rank at the barrier. A Wait takes the rank of an Acquire that has just run out of time.
+// arrival returns the time at which the reader counts as having come to the barrier. A Wait follows an Acquire that
+// has run out of time, and keeps that Acquire's place.
 func (j *joiner) arrival(s *state) time.Time {
 	if j.waits {
 		return s.now.Add(-joinBeforeWait)
@@ -82,7 +83,7 @@ func (j *joiner) arrival(s *state) time.Time {
 	return s.now
 }
 
-// readAtBarrier is read, but a new reader that finds a group pauses while the barrier is closed.
+// readAtBarrier reads the lock. If the caller is a new reader and finds a group, it first waits until the barrier is open.
 func (c *call) readAtBarrier(ctx context.Context) (*state, error) {
 	j := c.joiner
 	if j == nil || j.passed {
@@ -110,7 +111,8 @@ func (c *call) readAtBarrier(ctx context.Context) (*state, error) {
 // within each round trip of this call, which may be a renewal, so it makes new ones pause.
 func (c *call) loseToGroup(ctx context.Context) {
 	c.groupRaces.lose()
-	// No barrier stops renewals, so a far reader may never get in. It must not keep all others out for good.
+	// No barrier stops renewals, so a distant reader may never get in. It takes breaks, or it would keep
+	// all other readers out for good.
 	rests := c.joiner != nil && time.Since(c.groupRaces.firstLoss)%joinAgainAfter > maxTimeToJoin
 	if c.groupRaces.stuck() && !rests {
 		c.closeBarrier(ctx)
@@ -145,13 +147,13 @@ func (c *call) join(ctx context.Context, s *state) (admitted bool) {
 func (c *call) passQueue(s *state, others int, lastStall stall) bool {
 	j := c.joiner
 
-	// A mark without a number is all that a writer can set if it is refused the queue.
+	// A writer that can't write the queue sets a mark without a number.
 	if j.queue == nil || s.marked() && s.next == 0 {
 		return !s.marked() && others < c.capacity(s.took)
 	}
 
-	// The mark alone would not do to see a writer: a far one can't set it, and it outlasts one that
-	// gives up.
+	// Find waiting writers in the queue, and not by the mark. A distant writer can't set the mark, and the mark
+	// stays when a writer gives up.
 	ahead, own, behind := j.queue.around(j.id, s.next)
 	writerAhead := slices.ContainsFunc(ahead, func(e queueEntry) bool { return !e.isReader() })
 	full := others >= c.capacity(min(s.took, j.queue.took))
@@ -171,7 +173,7 @@ func (c *call) passQueue(s *state, others int, lastStall stall) bool {
 		}
 	}
 
-	// The mark wakes the next waiter, and keeps this entry from being called again.
+	// Move the mark past this entry. That wakes the next waiter, and this entry gets no further turn.
 	next := own + 1
 	if len(behind) > 0 {
 		next = behind[0].number

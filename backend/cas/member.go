@@ -17,8 +17,8 @@ type member struct {
 	*call
 	ticket
 	rank    int64     // the number of a queue entry that its caller has given up; or zero
-	arrived time.Time // by reading.now; zero once it has passed the barrier
-	due     time.Time // of its next attempt to take or renew the entry
+	arrived time.Time // when it began to wait, by reading.now; zero once it has passed the barrier
+	due     time.Time // when it next tries to take or renew the entry
 
 	// The queue as this member last wrote it.
 	ahead int   // the number of entries before its own
@@ -30,7 +30,7 @@ type member struct {
 	hasLeft bool // it has removed its entry
 
 	failures int // requests for the queue that have failed in a row
-	races        // in which others wrote the queue first
+	races        // lost to others who wrote the queue first
 }
 
 // keepEntry takes or renews a queue entry if that is due, and reports whether it has.
@@ -77,7 +77,7 @@ func (m *member) keepEntry(ctx context.Context, lock *state) bool {
 
 // getPastBarrier reports whether the member may write the queue. If not, it sets the next attempt.
 func (m *member) getPastBarrier(ctx context.Context) bool {
-	if m.joiner != nil && m.joiner.passed { // by now its own lost races may have closed the barrier
+	if m.joiner != nil && m.joiner.passed { // a reader passes only once, since it may have closed the barrier itself
 		m.arrived = time.Time{}
 	}
 	if m.arrived.IsZero() && !m.stuck() {
@@ -122,8 +122,8 @@ func (m *member) isCalled(lock *state) bool {
 	return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number)
 }
 
-// leave gives up a queue entry that has not ended by itself, and passes its turn on. It reports whether to
-// read the lock and call it again.
+// leave gives up a queue entry that has not ended by itself, and passes its turn on. It reports whether the
+// caller has to read the lock, and then call leave again.
 func (m *member) leave(ctx context.Context, lock *state) (again bool) {
 	if m.hasLeft && !m.isCalled(lock) {
 		return false
@@ -157,5 +157,5 @@ func (m *member) leave(ctx context.Context, lock *state) (again bool) {
 		return sleep.For(ctx, backOff(lock.took, m.losses))
 	}
 	m.hasLeft = err == nil
-	return m.hasLeft // it may have been called meanwhile
+	return m.hasLeft // check the lock again: this member's turn may have begun meanwhile
 }

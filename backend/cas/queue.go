@@ -39,7 +39,7 @@ func ticketOf(l backend.Lease) ticket {
 // queueEntry is one waiter in the queue.
 type queueEntry struct {
 	ticket
-	until time.Time     // by reading.now: the waiter is not called later
+	until time.Time     // by reading.now: the waiter gets no turn after this time
 	needs time.Duration // see turnNeeded
 }
 
@@ -129,9 +129,9 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 	return c.queueCall().writeOptional(ctx, q.state)
 }
 
-// callNext reads the queue, and points the mark of a key without an owner at the first waiter, whose
-// entry it returns. If there is none, it removes the mark. If the queue can't be read, the number of
-// the mark is called unseen.
+// callNext reads the queue, and gives its first waiter the turn at a key that has no owner. It returns that waiter's
+// entry. If nobody waits, it removes the mark. If the queue can't be read, the mark keeps its number, which
+// gets the turn whether a waiter has that number or not.
 func (c *call) callNext(ctx context.Context, s *state) (called queueEntry, ok bool) {
 	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
 		var cancel context.CancelFunc

@@ -76,8 +76,8 @@ func (r *release) freeUnread(ctx context.Context) (done bool, err error) {
 
 // decide takes the owner out of s, and returns the answer of Release.
 func (r *release) decide(ctx context.Context, s *state) error {
-	// A write cancels every Swap of this owner that is still on its way. It would get in the way of a
-	// holder or of a waiter whose turn it is, so then read says whether there is such a Swap.
+	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But a write would disturb
+	// a holder, or a waiter whose turn it is. So beside those, write only if call.read knows of such a Swap.
 	if !s.held() && !s.reserved() {
 		s.dirty = true
 	}
@@ -111,8 +111,8 @@ func (r *release) decide(ctx context.Context, s *state) error {
 // passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
 // would then block the key for a whole term.
 //
-// The mark has the next number already, so that waiter need not wait for a read of the queue:
-// confirmTurn makes it afterwards. But if the waiter has left, that costs a second write.
+// The mark has the next waiter's number already, so passOn can usually skip the read of the queue, and confirmTurn
+// reads it afterwards. That costs a second write if the waiter has left. So where writes are slow, passOn reads first.
 func (r *release) passOn(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writes.next(s.took) > 4*s.took

@@ -224,7 +224,7 @@ func (s *state) setReaders(g group) {
 func (s *state) marked() bool   { return slices.Contains(s.TurnList, mark) }
 func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
 
-// callsQueue reports whether the record has a turn, and it belongs to the queue entry numbered next.
+// callsQueue reports whether the record has a turn, and that turn belongs to a waiter of the queue.
 func (s *state) callsQueue() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
 // isFirst reports whether the waiter with this number in the queue is the first of all.
@@ -232,7 +232,7 @@ func (s *state) isFirst(number int64) bool {
 	return len(s.TurnList) > 0 && s.TurnList[0] == mark && s.next == number
 }
 
-// setMark makes the mark stand for this number. If it is missing, it is added if there is room.
+// setMark gives the mark this number. It adds a missing mark if the turn list has room.
 func (s *state) setMark(number int64) {
 	if !s.marked() {
 		if len(s.TurnList) >= maxTurnList {
@@ -276,6 +276,6 @@ func (s *state) moveOn() {
 	}
 	s.free()
 	if queueMissed {
-		s.unmark() // or a client that can't read the queue would call numbers for ever
+		s.unmark() // or a client that can't read the queue would give turns to unused numbers for ever
 	}
 }

@@ -7,8 +7,8 @@ import (
 )
 
 // A turn is the time for which a free key is reserved for the first waiter. It is long, because that
-// waiter may be in a pause between two reads. But waiters that see a turn read more often, so the turn
-// after a missed one can be shorter. That way a row of dead waiters costs little more than one.
+// waiter may be in a pause between two reads. But the other waiters read more often once they see a turn, so
+// the turn after a missed turn can be shorter. That way several dead waiters in a row cost little more than one.
 const (
 	turnLength     = 2 * time.Second
 	minPauseInTurn = 40 * time.Millisecond

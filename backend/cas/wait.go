@@ -22,10 +22,10 @@ type waiter struct {
 
 	contended bool          // another owner was seen
 	last      *state        // the result of the last step
-	since     time.Time     // when the lock was last seen to move: see hasMoved
-	lastHold  time.Duration // the time for which the hold before that was seen
+	since     time.Time     // when it last saw a new hold or turn: see hasMoved
+	lastHold  time.Duration // how long the previous hold was seen to last
 	woken     bool          // the last Watch returned nil
-	keyRaces  races         // the last steps, as far as they tried to take the key and ended in a conflict
+	keyRaces  races         // the races for the key that it has lost in a row
 }
 
 // Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
@@ -85,7 +85,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
-	// The step that lost a race has not noted what it saw.
+	// A lost race counts as a move too, since that step has returned before this comparison.
 	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
 		if last != nil && last.held() {
 			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
@@ -97,7 +97,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 
 	err = w.announce(ctx, s)
 	conflict := errors.Is(err, ErrConflict)
-	if err != nil && !conflict && s.newTurn { // only the mark is optional
+	if err != nil && !conflict && s.newTurn { // the waiter can do without the mark, but a new turn has to be written
 		return nil, err
 	}
 	joined := w.keepEntry(ctx, s)
@@ -151,17 +151,17 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	return nil, nil
 }
 
-// needsEntry reports whether lost races alone are a reason to join the queue. A far waiter may never see the key held.
+// needsEntry reports whether lost races alone are a reason to join the queue. A distant waiter may never see the key held.
 func (w *waiter) needsEntry() bool {
-	if w.want.Reader { // its entry puts all later readers in the queue, so the barrier gets a chance first
+	if w.want.Reader { // a reader's entry sends all later readers through the queue, so try the barrier first
 		return time.Since(w.keyRaces.firstLoss) > maxPause
 	}
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
-// announce writes what admit has changed, and the mark if it is missing. The mark is the only write
-// of waiters to a held key, and succeeds once in a hold for all of them. A waiter that is refused the
-// queue sets it too, for Inspect. Such a writer also does so to stop new readers.
+// announce writes what admit has changed, and the mark if it is missing. Waiters write nothing else to the record of
+// a held key, and one mark serves them all. A waiter that can't write the queue sets the mark too, so that
+// Inspect sees it. If that waiter is a writer, its mark also stops new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
 	queued := w.first > 0 && w.number >= max(s.next, 1)
@@ -197,14 +197,14 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	// Nobody announces that a lease or a turn has run out.
 	rest := max(s.left.term, s.left.park, s.left.turn)
-	// A coarse clock shows the same rest until its next tick, which is no reason to read without pause.
+	// A coarse clock shows the same time left until its next tick, so a short rest must not cause a busy loop.
 	rest = max(rest, min(w.opts.Poll, s.tick()))
 
 	limit := min(rest+time.Millisecond, maxPause)
 	if s.reserved() {
 		limit = min(limit, pauseInTurn(s.Turn.length()))
 	}
-	if joined { // the holder may have found the queue empty just before, and remove the mark
+	if joined { // read again soon: the holder may have just found the queue empty, and be removing the mark
 		limit = min(limit, max(w.opts.Poll, 2*s.took))
 	}
 	if w.due.After(s.asked) {
@@ -248,7 +248,7 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	case s.next > 0 && len(s.TurnList) > 0: // others have entries, and all of them go first
 		ahead = maxQueueEntries
 	}
-	const crowd = 50 // more waiters share the reads of so many
+	const crowd = 50 // all waiters of a client together read no more often than this many would
 	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd
 	ofFirst := min(w.opts.Poll+age/8, longest)
 	interval := min(ofFirst*time.Duration(ahead+1), maxPause)

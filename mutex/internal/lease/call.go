@@ -32,7 +32,7 @@ func (m *Manager) awaitTurn(ctx context.Context) error {
 }
 
 // call runs send as the only call in progress, with the context bound and with mu unlocked. If the
-// observer knows h, which may be nil, it sees the call as an op of h.
+// observer knows h, which may be nil, it gets an event for the call.
 func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
 	observed := h != nil && h.link != nil

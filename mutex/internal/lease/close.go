@@ -143,7 +143,7 @@ func (m *Manager) loseByClose() {
 	}
 }
 
-// closeMinHold is close for a lease whose MinHold has not passed.
+// closeMinHold closes a lease whose MinHold has not passed.
 func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
 	err = m.secureMinHold(ctx, bound)
 	if errors.Is(err, backend.ErrLost) {
@@ -158,7 +158,7 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 		if end-m.elapsed() < mayWait {
 			return m.pool.cfg.Clock.Time(end), nil
 		}
-		if m.lastEnd > end+m.policy.TTL { // more than an ordinary term explains
+		if m.lastEnd > end+m.policy.TTL { // a park keeps the key locked, and not only an ordinary term
 			err = fail.WithKey("unlock", m.key, errStrayPark)
 		}
 	}

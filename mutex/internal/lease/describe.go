@@ -61,7 +61,7 @@ func (m *Manager) planMinHoldDescription() {
 // keepsUnparked reports whether the key is kept for MinHold without a park.
 func (m *Manager) keepsUnparked() bool { return m.state == minHolding && !m.wasParked() }
 
-// isHolder reports whether the key is locked for h, and Describe is the way to say so.
+// isHolder reports whether the key is locked for h without a park. A park carries its own description.
 func (m *Manager) isHolder(h *Hold) bool {
 	return m.hold == h && (h.lasts(m.now()) || m.keepsUnparked())
 }
@@ -75,7 +75,7 @@ func (m *Manager) stopDescription() {
 	}
 }
 
-// startDescription has the description that is due sent in the background.
+// startDescription sends a description in the background.
 func (m *Manager) startDescription() {
 	m.describeAt = 0
 	m.described = true
@@ -83,7 +83,7 @@ func (m *Manager) startDescription() {
 	ctx := h.background()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
-		return false // tell the limiter of no answer, since Describe may have sent nothing
+		return false // the limiter must not count this as an answer, since Describe may have sent nothing
 	})
 }
 

@@ -15,6 +15,10 @@
 //
 // A [Pool] has the managers of one backend, bounds their background work, and closes them.
 //
+// A hold is provisional while no caller has got it yet, as when more keys are still being locked. A lease lingers
+// while it waits for another hold after an Unlock. To discard a lease is to have the pool release it in the
+// background. To park a lease is to ask the server to keep the key locked for a given time, without renewals.
+//
 // The user of this package has a local lock for each key, for which its other goroutines wait. This package
 // reaches it through [HoldCallbacks] and [ReaderCallbacks]. The public mutex.Hold wraps a Hold.
 //
@@ -33,8 +37,7 @@
 //
 // state.go lists the states of a lease, and the cause of each transition.
 //
-// [Hold.Export] and [Pool.Close] end a hold too. Export and MinHold park the lease: they ask the
-// server to keep the key locked for a given time, without renewals.
+// [Hold.Export] and [Pool.Close] end a hold too. Export and MinHold park the lease.
 //
 // # Calls without an answer
 //

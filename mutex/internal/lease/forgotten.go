@@ -28,7 +28,7 @@ type unlockWatch struct {
 	overdue *time.Timer // runs from the end of the hold
 }
 
-// Watch has Config.Report told if the program drops handle while the hold lasts. The caller of Unlock has
+// Watch tells Config.Report if the program drops handle while the hold lasts. The caller of Unlock has
 // to keep handle alive during that call.
 func (h *Hold) Watch(handle *Handle) {
 	h.manager.mu.Lock()
@@ -66,7 +66,7 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// expectUnlock has a missing Unlock reported after unlockWithin. It is called when the hold has ended in another
+// expectUnlock reports a missing Unlock after unlockWithin. It is called when the hold has ended in another
 // way than by Unlock.
 func (h *Hold) expectUnlock() {
 	m := h.manager

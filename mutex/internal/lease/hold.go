@@ -30,7 +30,7 @@ type Hold struct {
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	link     context.Context // for the observer; nil if the observer does not know the hold
+	link     context.Context // the context of the hold's Lock, for the observer; nil if the observer does not know the hold
 	busy     int32           // calls in progress; the observer learns of the end only after them
 	reported bool            // the observer knows of the end
 
@@ -96,7 +96,7 @@ type Listener struct {
 	Ended func(why error)
 }
 
-// Listen has l told when the hold ends, or at once if it has ended.
+// Listen tells l when the hold ends, or at once if it has ended.
 func (h *Hold) Listen(l *Listener) {
 	m := h.manager
 	m.mu.Lock()

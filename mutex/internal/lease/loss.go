@@ -29,7 +29,7 @@ func (h *Hold) Lost() <-chan struct{} {
 	return h.lostCh
 }
 
-// ReportLoss has Config.Report told once if the hold is lost, or has been.
+// ReportLoss tells Config.Report once if the hold is lost, now or later.
 func (h *Hold) ReportLoss() {
 	m := h.manager
 	m.mu.Lock()

@@ -62,7 +62,7 @@ type Manager struct {
 	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer. See background.
 	lockCtx context.Context
 
-	// News that has to wait until mu is unlocked (report.go).
+	// Reports and events that have to wait until mu is unlocked (report.go).
 	reports     []error     // for Config.Report
 	lostReaders []*Hold     // for the observer
 	minHoldNews fail.Series // what Config.Report was told about MinHold

@@ -14,7 +14,7 @@ import (
 // manager parks the lease for the rest of MinHold, so that the process may end. Usually it then forgets
 // the lease; afterRenewal has the exceptions.
 
-// maxTopUps limits the renewals of topUp. A slow renewal leaves too little of its term as well.
+// maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its term.
 const maxTopUps = 3
 
 // topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so the errors
@@ -37,7 +37,7 @@ func (m *Manager) topUp(ctx context.Context) error {
 	return nil
 }
 
-// beginMinHold is secureMinHold for Unlock. It returns only a loss, since the timer goes on trying after
+// beginMinHold keeps the key locked after an Unlock, by secureMinHold. It returns only a loss, since the timer goes on trying after
 // any other failure.
 func (m *Manager) beginMinHold(ctx, bound context.Context) error {
 	err := m.secureMinHold(ctx, bound)
@@ -87,7 +87,7 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 	}
 }
 
-// endMinHold has the lease released if MinHold has passed. Otherwise the server may have freed the key early, and
+// endMinHold releases the lease in the background if MinHold has passed. Otherwise the server may have freed the key early, and
 // endMinHold reports that.
 func (m *Manager) endMinHold(now clock.Moment) {
 	if now.At >= m.hold.minHoldEnd {

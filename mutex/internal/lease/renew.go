@@ -18,7 +18,7 @@ import (
 // noPark asks newRenewal for an ordinary renewal.
 const noPark time.Duration = 0
 
-// startRenewal has the renewal that is due made in the background.
+// startRenewal starts a renewal in the background.
 func (m *Manager) startRenewal(now clock.Moment) {
 	m.renewAt = 0
 	repeatsPark := m.state == minHolding && m.parkedUntil(now) >= m.hold.minHoldEnd
@@ -75,7 +75,7 @@ func (h *Hold) Renew(ctx context.Context) error {
 	return cmp.Or(h.checkLasts("renew"), err)
 }
 
-// awaitRenewal joins the demand that has not begun yet, or makes one.
+// awaitRenewal waits for a renewal on demand. It shares one that has not begun yet, or else asks for a new one.
 func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return fail.WithKey("renew", m.key, err)
@@ -210,7 +210,7 @@ func (p *Pool) sendRenew(ctx context.Context, r *renewal) error {
 	return err
 }
 
-// sendPark is sendRenew for Park. It falls back on Renew if the backend can't park, or if the park fails
+// sendPark calls Park, and notes the outcome in r. It falls back on Renew if the backend can't park, or if the park fails
 // and bridge is set.
 func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, bridge bool) error {
 	var asked repair.Request

@@ -30,7 +30,7 @@ func newLink(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
 
-// event describes an op of the hold.
+// event returns the observer's event for an operation of the hold.
 func (h *Hold) event(op Op) Event {
 	m := h.manager
 	e := Event{Op: op, Key: m.key, Link: h.link, Reader: m.policy.Reader}
