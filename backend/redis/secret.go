@@ -18,11 +18,14 @@ const unawaited = "\x00unawaited\x00"
 type secret struct {
 	mark, owner string
 	written     atomic.Int32
+	room        [44]byte // for the text of the first write, so that an owner of package mutex allocates nothing
 }
 
 func (s *secret) MarshalBinary() ([]byte, error) {
-	s.written.Add(1)
-	text := make([]byte, 0, len(s.mark)+len(s.owner))
+	var text []byte
+	if s.written.Add(1) == 1 {
+		text = s.room[:0]
+	}
 	return append(append(text, s.mark...), s.owner...), nil
 }
 
