@@ -7,8 +7,9 @@
 //
 // # MinHold
 //
-// Without a MinHold, a short job runs again on each host that is late. The cookbook explains how to
-// choose it for a schedule that names times of day, under "Choosing MinHold".
+// Without a MinHold, a short job runs again on each host that is late. A host that waits for the
+// store can be late by the session's Patience, so MinHold has to be longer than that: a minute by default.
+// See "Choosing MinHold" in the cookbook.
 //
 // An interval such as "@every 10m" counts from the start of each host, so the hosts try at
 // unrelated times. Set MinHold to the interval less a few seconds.

@@ -11,8 +11,9 @@
 //
 // # MinHold
 //
-// A [Locker] needs a MinHold, or a short job runs again on each host that is late. The cookbook
-// explains how to choose it for a schedule that names times of day, under "Choosing MinHold".
+// A [Locker] needs a MinHold, or a short job runs again on each host that is late. A host that
+// waits out a quarantine can be late by the session's Patience, so MinHold has to be longer than that:
+// a minute by default. See "Choosing MinHold" in the cookbook.
 //
 // A gocron.DurationJob counts from the start of each host, so the hosts try at unrelated times.
 // Set MinHold to its interval less a few seconds. gocron.WithDistributedJobLocker gives a job a
@@ -68,7 +69,8 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 }
 
 // Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It waits out a
-// quarantine as mutex.Leased.TryDo does, but no other outage. After any error gocron skips this run.
+// quarantine as mutex.Leased.TryDo does, and any outage that follows it. If it meets another outage first,
+// it fails. After any error gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.faults, m}

@@ -113,6 +113,57 @@ func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
 	})
 }
 
+// A host that waits can get to the job long after another has run it. The manual says what to set against that.
+func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
+	const clockError = 2 * time.Second
+	// Each fault returns the store as the late host sees it.
+	faults := map[string]func(store backend.Backend) backend.Backend{
+		"a quarantine that the other host does not see": quarantined,
+		"an outage after a quarantine": func(store backend.Backend) backend.Backend {
+			back := time.Now().Add(44 * time.Second) // just within the default Patience
+			return quarantined(backend.Wrap(store, downUntil(back)))
+		},
+	}
+	settings := []struct {
+		o    mutex.Options
+		runs int32
+	}{
+		{mutex.Options{MinHold: 10 * time.Second}, 2},
+		{mutex.Options{MinHold: time.Minute}, 1},
+		{mutex.Options{MinHold: 30 * time.Second, Patience: 10 * time.Second}, 1},
+	}
+	for _, adapter := range []string{"Locker", "cronlock"} {
+		for name, fault := range faults {
+			for _, set := range settings {
+				synctest.Test(t, func(t *testing.T) {
+					store := memory.New(nil)
+					var runs atomic.Int32
+					run := func() { runs.Add(1) }
+					late := newHost(t, fault(store), set.o)
+					var hosts sync.WaitGroup
+					hosts.Go(func() { schedulers[adapter](t.Context(), late, run) })
+					time.Sleep(clockError) // the late host has begun first, so it has seen no holder
+					schedulers[adapter](t.Context(), newHost(t, store, set.o), run)
+					hosts.Wait()
+					if got := runs.Load(); got != set.runs {
+						t.Errorf("%s, %s, MinHold %v, Patience %v: got %d runs, want %d", adapter, name, set.o.MinHold, set.o.Patience, got, set.runs)
+					}
+				})
+			}
+		}
+	}
+}
+
+// downUntil returns a layer that fails each acquisition before end, and does not say for how long.
+func downUntil(end time.Time) backend.Middleware {
+	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		if c.Op == backend.OpAcquire && time.Now().Before(end) {
+			return backend.Reply{}, backend.ErrUnavailable
+		}
+		return c.Next(ctx)
+	}})
+}
+
 func TestRunsOfOneJobDoNotPileUpInAQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHost(t, quarantined(memory.New(nil)), mutex.Options{})
