@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-const fencedUpdate = `UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2`
+const fencedUpdate = `UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2 AND $2 > 0`
 
 // setBalance writes a balance unless a later holder of the account's lock has
 // written one. The database compares and writes in one step, and keeps the token

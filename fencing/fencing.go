@@ -8,16 +8,17 @@
 //		return save(ctx, balance, token)
 //	})
 //
-// After Hold, the handle's method Token returns the token. After Lock, call m.Current().Token().
+// After Hold, the handle's method Token returns the token. After Lock, call m.Current().Token(). Each
+// way gives 0 for a lock that was taken in another, so the resource has to refuse 0.
 //
 // The resource stores the largest token as durably as its data, and refuses a write with a smaller
 // token. It must compare and write in one atomic step. In SQL:
 //
-//	UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2
+//	UPDATE account SET balance = $1, token = $2 WHERE id = $3 AND token <= $2 AND $2 > 0
 //
-// If no row matches, a later holder has already written. MySQL counts changed rows instead of
-// matching rows; doc/fencing.md has a statement for it. For a resource within one process, a [Gate]
-// applies the rule and returns [ErrStale].
+// If no row matches, a later holder has already written, or the token is 0. MySQL counts changed rows
+// instead of matching rows; doc/fencing.md has a statement for it. For a resource within one process,
+// a [Gate] applies the rule and returns [ErrStale].
 //
 // # Why a lock is not enough
 //

@@ -35,7 +35,7 @@ func (c conn) ExecContext(_ context.Context, query string, args []driver.NamedVa
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	balance, token, id := args[0].Value.(int64), args[1].Value.(int64), args[2].Value.(string)
-	if id != c.id || c.token > token {
+	if id != c.id || c.token > token || token <= 0 {
 		return driver.RowsAffected(0), nil
 	}
 	c.balance, c.token = balance, token

@@ -23,6 +23,9 @@ type object struct {
 }
 
 func putFenced(ctx context.Context, b bucket, name string, token fencing.Token, body []byte) error {
+	if token <= 0 {
+		return errors.New("the writer has no fencing token")
+	}
 	for {
 		stored, version, err := b.get(ctx, name) // both are zero if there is no such object
 		if err != nil {
@@ -166,6 +169,14 @@ func TestFencedObjectRefusesAPausedWriter(t *testing.T) {
 			}
 			put(34, "revised") // a holder may write again
 		})
+	}
+}
+
+func TestFencedObjectRefusesAWriterWithoutAToken(t *testing.T) {
+	b := startBucket(t, new(fakeS3))
+	err := putFenced(t.Context(), b, "report", 0, []byte("text"))
+	if _, version, _ := b.get(t.Context(), "report"); err == nil || version != "" {
+		t.Errorf("got %v and the version %q; want an error and no object", err, version)
 	}
 }
 

@@ -12,7 +12,11 @@ import (
 
 // KEYS: the value, and the largest token that wrote it. ARGV: a value, and its writer's token.
 var setFenced = goredis.NewScript(`
-if tonumber(redis.call('GET', KEYS[2]) or 0) > tonumber(ARGV[2]) then
+local token = tonumber(ARGV[2])
+if token <= 0 then
+	return redis.error_reply('ERR the writer has no fencing token')
+end
+if tonumber(redis.call('GET', KEYS[2]) or 0) > token then
 	return 0
 end
 redis.call('MSET', KEYS[1], ARGV[1], KEYS[2], ARGV[2])
@@ -25,6 +29,9 @@ func setReport(ctx context.Context, client *goredis.Client, text string, token b
 func TestFenceInRedis(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		client := redistest.Start(t, f, 1)[0].Client()
+		if written, err := setReport(t.Context(), client, "without a token", 0); written || !goredis.HasErrorPrefix(err, "the writer has no") {
+			t.Errorf("token 0: written: %v, %v; want the script's error", written, err)
+		}
 		for _, w := range []struct {
 			text  string
 			token backend.Token

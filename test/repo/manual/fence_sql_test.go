@@ -7,21 +7,24 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// The statements of doc/fencing.md update no row if the token is stale, and one row otherwise,
+// The statements of doc/fencing.md update no row if the token is stale or 0, and one row otherwise,
 // even if the write changes neither the body nor the token.
 func TestFencedUpdate(t *testing.T) {
 	statements := blocks(pages(t)["doc/fencing.md"], "sql")
-	if len(statements) != 4 {
-		t.Fatalf("%d blocks of SQL, want a column and an update, each for PostgreSQL and for MySQL", len(statements))
+	if len(statements) != 5 {
+		t.Fatalf("%d blocks of SQL, want a column and an update, each for PostgreSQL and for MySQL, and a read", len(statements))
 	}
 	t.Run("PostgreSQL", func(t *testing.T) {
 		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[1], func(token int64) []any { return []any{"text", token, 1} })
+	})
+	t.Run("PostgreSQL read", func(t *testing.T) {
+		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[2], func(token int64) []any { return []any{token, 1} })
 	})
 	t.Run("MySQL", func(t *testing.T) {
 		if testing.Short() {
 			t.Skip("it takes long, and make check runs it")
 		}
-		fencedUpdates(t, sqltest.MySQL(t), statements[2], statements[3], func(token int64) []any { return []any{"text", token, 1, token} })
+		fencedUpdates(t, sqltest.MySQL(t), statements[3], statements[4], func(token int64) []any { return []any{"text", token, 1, token, token} })
 	})
 }
 
@@ -33,7 +36,7 @@ func fencedUpdates(t *testing.T, server *sqltest.Server, alter, update string, a
 		}
 	}
 	const token = int64(backend.MaxToken) - 1
-	for i, write := range []struct{ token, rows int64 }{{token, 1}, {token, 1}, {token + 1, 1}, {token, 0}} {
+	for i, write := range []struct{ token, rows int64 }{{0, 0}, {token, 1}, {token, 1}, {token + 1, 1}, {token, 0}} {
 		result, err := db.ExecContext(t.Context(), update, args(write.token)...)
 		if err != nil {
 			t.Fatal(err)

@@ -2,10 +2,13 @@ package manual_test
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/distmutex/distmutex/adapters/gocronlock"
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/redis"
@@ -38,5 +41,52 @@ func TestFenced(t *testing.T) {
 	second, err2 := tokenOf(t.Context(), memory.New(nil), client)
 	if err != nil || err2 != nil || first <= 0 || second <= first {
 		t.Errorf("tokens %d, %v and %d, %v; want them to rise from one backend to the next", first, err, second, err2)
+	}
+}
+
+// The table in doc/fencing.md says where each way of locking gets its token, and which calls give 0.
+func TestWhereTheTokenComesFrom(t *testing.T) {
+	ctx := t.Context()
+	s, err := mutex.NewSession(memory.New(nil), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close(ctx)
+	check := func(way string, right fencing.Token, wrong ...fencing.Token) {
+		t.Helper()
+		if right <= 0 || slices.ContainsFunc(wrong, func(token fencing.Token) bool { return token != 0 }) {
+			t.Errorf("%s: got the token %d, and %d in other ways; want a token, and 0", way, right, wrong)
+		}
+	}
+	fromContext := func(ctx context.Context) fencing.Token {
+		token, _ := fencing.FromContext(ctx)
+		return token
+	}
+	m := s.Mutex("report")
+	within := func(ctx context.Context) error {
+		check("Do", fromContext(ctx), m.Current().Token())
+		return nil
+	}
+	err = errors.Join(m.Do(ctx, within), m.TryDo(ctx, within), m.Lead(ctx, within))
+
+	err = errors.Join(err, m.Lock(ctx))
+	check("Lock", m.Current().Token(), fromContext(ctx))
+
+	h, holdErr := s.Mutex("held").Hold(ctx)
+	check("Hold", h.Token(), s.Mutex("held").Current().Token())
+
+	groupErr := s.All("a", "b").Do(ctx, func(ctx context.Context, hs *mutex.Holds) error {
+		check("All", hs.Token("b"), fromContext(ctx))
+		return nil
+	})
+	slotErr := s.Semaphore("pool", 1).Do(ctx, 1, func(ctx context.Context) error {
+		check("Semaphore", mutex.HoldsFromContext(ctx).Token("pool#0"), fromContext(ctx))
+		return nil
+	})
+
+	_, jobErr := gocronlock.NewLocker[gocronlock.Lock](s).Lock(ctx, "job")
+	check("gocron", s.Mutex("job").Current().Token())
+	if err := errors.Join(err, holdErr, groupErr, slotErr, jobErr); err != nil {
+		t.Error(err)
 	}
 }

@@ -84,7 +84,10 @@ func listening(db *sql.DB, directURL string) (*cas.Backend, error) {
 
 // fenced runs write in a transaction, unless a later holder of the lock has already written.
 func fenced(ctx context.Context, db *sql.DB, lock string, write func(*sql.Tx) error) error {
-	token, _ := fencing.FromContext(ctx)
+	token, ok := fencing.FromContext(ctx)
+	if !ok {
+		return errors.New("no fencing token: pass the context that Do gives you")
+	}
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -160,7 +163,7 @@ func handOver(b backend.Backend) error {
 	return <-waited
 }
 
-// refusesALateWrite has an old holder write after its successor.
+// refusesALateWrite has a caller without a token write first, and an old holder after its successor.
 func refusesALateWrite(t *testing.T, db *sql.DB, schema string, b backend.Backend) {
 	for statement := range strings.SplitSeq(schema+"; CREATE TABLE invoices (token bigint)", ";") {
 		_, err := db.Exec(statement)
@@ -170,6 +173,9 @@ func refusesALateWrite(t *testing.T, db *sql.DB, schema string, b backend.Backen
 	must(t, err)
 	defer locks.Close(t.Context())
 	write := func(tx *sql.Tx) error { _, err := tx.Exec("INSERT INTO invoices VALUES (1)"); return err }
+	if err := fenced(t.Context(), db, "billing", write); err == nil {
+		t.Error("a write without a token has passed")
+	}
 	var holders []context.Context
 	for range 2 {
 		must(t, locks.Mutex("billing").Do(t.Context(), func(ctx context.Context) error {
