@@ -4,8 +4,10 @@ import (
 	"context"
 	crand "crypto/rand"
 	"errors"
+	"flag"
 	"log/slog"
 	"net"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
@@ -20,6 +22,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
+
+// These tests mostly wait for servers, so eight run at a time, as in the Makefile, unless -parallel says otherwise.
+// By default go test runs one for each core, which on two cores takes most of its time-out.
+func TestMain(m *testing.M) {
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
 
 // everywhere runs a test on the servers of redistest.Each, and in make long on miniredis too.
 func everywhere(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
