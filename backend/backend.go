@@ -150,5 +150,9 @@ type Waiter interface {
 	//
 	// A caller that gives up must release want, even after an error. With an error, Wait may return a
 	// [RankTicket], so that a caller with short deadlines does not start at the end of the queue each time.
+	//
+	// A client may have hundreds of Waits at once. They should not keep its other calls from the
+	// store, as they do if each takes a connection from the pool that Renew needs: the process would
+	// lose the locks that it holds.
 	Wait(ctx context.Context, want Lease) (Lease, error)
 }

@@ -42,6 +42,9 @@ type Faults struct {
 	// Delay keeps b's next request for the lease from the store until deliver is called. b gets
 	// no answer to it, and its later requests arrive, as if on another connection. deliver reports
 	// whether there was such a request; a case in which there was none fails. Delay requires a Peer.
+	//
+	// A case may call Delay several times for one client, each time for another lease, before it
+	// calls any deliver. Each call keeps one more request back.
 	Delay func(t testing.TB, b backend.Backend, l backend.Lease) (deliver func() bool)
 
 	// CutOff stops b in the middle of a verb, as if its machine lost power. b gets that many more
