@@ -48,7 +48,8 @@ import (
 //
 // It ends with a one-page report to publish with a release, which -v prints and Harness.Dir stores.
 // The report says of each law whether it is kept, broken, not offered by the backend, or not checked,
-// and has a badge for a README. With go test -buildvcs=true it names the commit.
+// and which mistakes against it would have passed. It has a badge for a README. With
+// go test -buildvcs=true it names the commit.
 //
 // The test fails if a rule is broken. It also fails, with the verdict "incomplete", if the harness
 // does not fit its backend, fails, or skips some cases, and if go test's time-out cuts the run off.

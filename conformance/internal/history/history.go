@@ -71,7 +71,8 @@ func (h *History) End(c *Call, got backend.Lease, err error) {
 	}
 }
 
-// Fault records what the harness was asked to do. owner is empty unless the fault hits one lease.
+// Fault records what the harness was asked to do, or a call of an optional interface. With an empty key, it is
+// in the history of every key. owner is empty unless it concerns one lease.
 func (h *History) Fault(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.End(c, backend.Lease{}, nil)
@@ -86,7 +87,7 @@ func (h *History) Of(key string) *History {
 	defer h.mu.Unlock()
 	part := &History{at: h.at}
 	for _, c := range h.calls {
-		if c.asked.Key == key || c.verb == "fault" {
+		if c.asked.Key == key || c.verb == "fault" && c.asked.Key == "" {
 			copied := *c
 			part.calls = append(part.calls, &copied)
 		}
@@ -110,6 +111,19 @@ func (h *History) PendingVerb() string {
 	defer h.mu.Unlock()
 	for _, c := range slices.Backward(h.calls) {
 		if c.ended == 0 {
+			return c.verb
+		}
+	}
+	return ""
+}
+
+// CutOffVerb returns the verb of the latest call that ended with its context, or "". It passes over a Wait,
+// for which that is usual.
+func (h *History) CutOffVerb() string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, c := range slices.Backward(h.calls[:max(len(h.calls)-1, 0)]) { // the last call is the one that failed
+		if c.verb != "wait" && (errors.Is(c.err, context.Canceled) || errors.Is(c.err, context.DeadlineExceeded)) {
 			return c.verb
 		}
 	}

@@ -1,6 +1,8 @@
 package history
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,5 +41,19 @@ func TestGrantAfterALapseBeginsANewHold(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestLongTimelineShowsARefusalForEachTerm(t *testing.T) {
+	var h History
+	holder := backend.Lease{Key: "k", Owner: "holder", TTL: time.Minute}
+	h.End(h.Begin("client", "acquire", holder), holder, nil)
+	for i := range 2 * shown {
+		want := backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: time.Duration(1+i/shown) * time.Second}
+		h.End(h.Begin("peer", "acquire", want), backend.Lease{}, backend.ErrHeld)
+	}
+	text := h.Of("k").Timeline(nil)
+	if strings.Count(text, "acquire for 1s") != 1 || strings.Count(text, "acquire for 2s") != 1 {
+		t.Errorf("want one refusal for 1s and one for 2s, got\n%s", text)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // shown is how many calls a timeline has at most.
@@ -12,17 +13,23 @@ const shown = 50
 
 // window returns the calls that a timeline shows, and how many it leaves out. It shows a short
 // history whole, since the harmful call may come from an owner that never held the key. Of a long
-// one it shows the last calls, or those up to shortly after a violation, without the attempts that
-// had no effect.
+// one it shows the last calls, or those up to shortly after a violation, and of the attempts that
+// should have had no effect only the first for each term after a call that had one.
 func (h *History) window(v *Violation) (calls []*Call, out int) {
 	if len(h.calls) <= shown {
 		return h.calls, 0
 	}
 	telling := h.telling(v)
 	last := 0
+	tried := make(map[time.Duration]bool) // the terms of such attempts
 	for _, c := range h.calls {
-		if c.asked.Owner != "" && !telling[c.asked.Owner] {
+		switch {
+		case c.asked.Owner == "" || telling[c.asked.Owner]:
+			clear(tried)
+		case !c.asks() || tried[c.asked.TTL]:
 			continue
+		default:
+			tried[c.asked.TTL] = true
 		}
 		calls = append(calls, c)
 		if v == nil || v.call == nil && slices.Contains(v.owners, c.asked.Owner) || v.is(c) {

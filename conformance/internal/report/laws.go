@@ -10,6 +10,9 @@ type law struct {
 
 	// feature is the optional feature without which a backend does not offer the law.
 	feature string
+
+	// unseen is a mistake against the law that passes with every harness.
+	unseen string
 }
 
 // The features on which a whole law depends.
@@ -37,13 +40,49 @@ var laws = [...]law{
 	{name: "no orphans", text: "A key that nobody holds is free, at the latest when its term ends.", feature: ExpiryFeature},
 	{name: "sick minority", text: "A minority of nodes, however sick, changes nothing."},
 	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid are different answers."},
-	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature},
+	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature, unseen: "a waiter that hangs if the network loses its wake-up"},
 	{name: "endings", text: "What a client starts ends with the client."},
-	{name: "input", text: "Good input is taken as it is, and bad input refused before anything is sent."},
+	{name: "input", text: "Good input is taken as it is, and bad input refused before anything is sent.", unseen: "bad input that only the store refuses"},
 	{name: "sharing", text: "Readers hold a key together, each for its own term, and keep no writer out for ever.", feature: ReadersFeature},
 	{name: "no idle lock", text: "A lock for which a live caller waits is free only briefly.", beyond: measuredOnly},
 	{name: "turns", text: "Where waiters have an order, every process gets its turn.", beyond: measuredOnly},
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", beyond: measuredOnly},
+}
+
+// OnlyFoundBy names the mistake that passes if a case is not checked. Most of these cases need a fault.
+var OnlyFoundBy = map[string]string{
+	"late/own-reply": "a late reply that answers the next call",
+	"slow/repeat":    "a slow reply that shortens a lease",
+	"crash/holds":    "a lease that a restart loses",
+	"clock/back":     "expiry by a client's clock",
+	"expiry/retaken": "a cleaner that frees a new holder",
+
+	"late/grant":   "a term that counts from a late reply",
+	"longest/term": "a store that ends long terms early",
+
+	"expiry/calls": "a Release or Renew that reads the owner and then writes",
+	"late/release": "a late request that hits the next holder",
+	"forget/loss":  "a Renew that brings back a lease which the store has lost",
+
+	"lost/acquire": "a retry after a lost reply that gives another answer",
+
+	"crash/tokens":  "tokens that go back at a restart",
+	"forget/tokens": "tokens that go back when data is lost",
+	"clock/tokens":  "tokens that go back with the store's clock",
+
+	"late/prompt": "a call that outlasts its context when the store is silent",
+
+	"late/overtaken": "an Acquire that arrives after its Release and locks the key",
+	"crash/client":   "a key left without an expiry by a client that dies",
+
+	"minority/verbs": "a call that waits for a failed node",
+
+	"lost/unavailable": "an outage that is not marked as ErrUnavailable",
+	"denied/unmarked":  "a missing right that is marked as an outage",
+
+	"endings/cut-off": "a goroutine that waits for ever for a reply",
+
+	"share/lost": "a reader that stays after its grant was lost",
 }
 
 const measuredOnly = "it depends on sessions too; with Harness.Progress the report has figures, but no verdict"

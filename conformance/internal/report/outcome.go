@@ -67,6 +67,14 @@ func (f Finding) String() string {
 	return string(f.Result) + ": " + f.Why
 }
 
+// InReport reports whether the report gives the whole reason why the case was not judged.
+func (f Finding) InReport() bool {
+	if f.Lacks != "" {
+		return f == NotOffered(f.Lacks)
+	}
+	return !f.Aborted
+}
+
 // Outcome is all that a case has found.
 type Outcome struct {
 	ID   string `json:"id"`
@@ -83,6 +91,8 @@ type Outcome struct {
 type Observations struct {
 	Works      string        // a feature that the harness does not claim
 	Advice     string        // a likely mistake of the harness
+	Warning    string        // what the contract advises against
+	WouldPass  string        // a mistake against the case's law that the case could not have found, and why
 	HandOver   time.Duration // from a Release to the waiter's grant, if measured
 	Progress   *LoadFigures
 	Term, Park time.Duration // the longest that were seen to last

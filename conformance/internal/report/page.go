@@ -23,6 +23,12 @@ func (r *Report) String() string {
 	for _, s := range r.Unclaimed {
 		fmt.Fprintf(&b, "\n  not claimed, and seen to work: %s", s)
 	}
+	for _, s := range r.Warnings {
+		fmt.Fprintf(&b, "\n  WARNING: %s", s)
+	}
+	if i := slices.IndexFunc(r.runs, func(o *Outcome) bool { return o.Result == Broken }); r.Broken > 1 {
+		fmt.Fprintf(&b, "\n  begin with %s, the simplest case that failed: the other failures may follow from it", r.runs[i].ID)
+	}
 	fmt.Fprintf(&b, "\n  %d cases kept, %d broken, %d not checked", r.Held, r.Broken, r.NotChecked)
 	if r.NotOffered > 0 {
 		fmt.Fprintf(&b, ", %d not offered", r.NotOffered)
@@ -86,6 +92,7 @@ func (r *Report) origin(b *strings.Builder) {
 		{"size", r.Size.String()},
 		{"lost key", cmp.Or(r.LostKey, saysNotChecked)},
 		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
+		{"can't happen", strings.Join(r.Impossible, ", ")},
 		{"hand-over", handOver},
 	} {
 		if line[1] != "" {
@@ -148,6 +155,18 @@ func (v *verdict) print(b *strings.Builder, inHeadline string) {
 	default:
 		detail(v.coverage() + "; for the rest: " + v.Why)
 	}
+	if len(v.WouldPass) > 0 {
+		detail("would pass: " + strings.Join(v.WouldPass, "; "))
+	}
+}
+
+// Pointer is one line that gives the verdict, and says where the report is.
+func (r *Report) Pointer() string {
+	text := r.headline()
+	if len(r.Warnings) > 0 {
+		text += ", with a WARNING"
+	}
+	return text + "; the report is above this list"
 }
 
 func (r *Report) headline() string {

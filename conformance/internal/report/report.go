@@ -43,6 +43,7 @@ type Report struct {
 	Needs      []string  `json:"harness_needs"` // the fields with which more would be checked
 	Laws       []verdict `json:"laws"`
 	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
+	Warnings   []string  `json:"warnings"`  // of what the contract advises against
 	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
 	LongestTerm float64 `json:"longest_term"` // seconds that a lease was seen to last; zero: not checked beyond Term
@@ -136,6 +137,7 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 		r.Laws = append(r.Laws, r.verdictOf(i+1, all))
 	}
 	r.Unclaimed = distinct(r.runs, func(o *Outcome) string { return o.Seen.Works })
+	r.Warnings = distinct(r.runs, func(o *Outcome) string { return o.Seen.Warning })
 	r.Lacks = distinct(r.runs, func(o *Outcome) string { return o.Lacks })
 	r.Needs = distinct(r.runs, func(o *Outcome) string { return o.Needs })
 	r.Incomplete = r.shortfall()

@@ -13,9 +13,11 @@ type Size struct {
 	Renewals int  `json:"renewals"`               // of one lease
 	Writes   int  `json:"store_writes,omitempty"` // of one record of a cas.Store
 	Reads    int  `json:"reads_during_writes"`
-	Untried  int  `json:"untried_values"` // collisions of hashes and long terms, for which a slow store left no time
-	MaxToken bool `json:"max_token"`      // a key has reached the largest token
-	Refused  bool `json:"refused"`        // a load ended early at an error of the store
+	Waits    int  `json:"waits"`           // of one client at once, while it renewed a lease
+	Cancels  int  `json:"cancelled_calls"` // of one client
+	Untried  int  `json:"untried_values"`  // collisions of hashes and long terms, for which a slow store left no time
+	MaxToken bool `json:"max_token"`       // a key has reached the largest token
+	Refused  bool `json:"refused"`         // a load ended early at an error of the store
 }
 
 // add includes what another case has reached.
@@ -25,6 +27,8 @@ func (s *Size) add(other Size) {
 	s.Renewals += other.Renewals
 	s.Writes += other.Writes
 	s.Reads += other.Reads
+	s.Waits += other.Waits
+	s.Cancels += other.Cancels
 	s.Untried += other.Untried
 	s.MaxToken = s.MaxToken || other.MaxToken
 	s.Refused = s.Refused || other.Refused
@@ -36,6 +40,8 @@ func (s Size) String() string {
 		n    int
 		what string
 	}{
+		{s.Waits, "Waits at once"},
+		{s.Cancels, "cancelled calls"},
 		{s.Keys, "keys held at once"},
 		{s.Holds, "holds of one key"},
 		{s.Renewals, "renewals of one lease"},

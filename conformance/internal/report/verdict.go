@@ -55,13 +55,14 @@ func (n tally) coverage() string {
 
 // verdict is what was found of one law.
 type verdict struct {
-	Law    int        `json:"law"`
-	Name   string     `json:"name"`
-	Text   string     `json:"text"`
-	Says   string     `json:"verdict"`
-	Result Result     `json:"result"`
-	Why    string     `json:"why,omitempty"` // not all of it was checked
-	Cases  []*Outcome `json:"cases"`
+	Law       int        `json:"law"`
+	Name      string     `json:"name"`
+	Text      string     `json:"text"`
+	Says      string     `json:"verdict"`
+	Result    Result     `json:"result"`
+	Why       string     `json:"why,omitempty"`        // not all of it was checked
+	WouldPass []string   `json:"would_pass,omitempty"` // mistakes against the law that this run could not have found
+	Cases     []*Outcome `json:"cases"`
 	tally
 }
 
@@ -88,6 +89,23 @@ func (v *verdict) sum(l law) {
 	default:
 		v.Says = saysKept
 	}
+	if v.Says == saysKept || v.Says == saysNotChecked && v.NotRun == 0 {
+		v.WouldPass = v.blindSpots(l)
+	}
+}
+
+// blindSpots returns the mistakes that the cases could not have found.
+func (v *verdict) blindSpots(l law) []string {
+	all := distinct(v.Cases, func(o *Outcome) string {
+		if o.Result == NotChecked && !o.Aborted {
+			return OnlyFoundBy[o.ID]
+		}
+		return o.Seen.WouldPass
+	})
+	if l.unseen != "" {
+		all = append(all, l.unseen)
+	}
+	return all
 }
 
 func (v *verdict) result(l law) Result {

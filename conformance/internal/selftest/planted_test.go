@@ -43,7 +43,7 @@ func (p planted) harness() suite.Harness {
 func faults() []planted {
 	return slices.Concat(holdFaults, termFaults, endFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
 		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults,
-		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults, modelFaults, loadFaults, edgeFaults)
+		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults, modelFaults, loadFaults, edgeFaults, expiryFaults)
 }
 
 func harness(fault func(*faulty)) suite.Harness {

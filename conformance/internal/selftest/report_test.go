@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -16,6 +18,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/conformance/internal/report"
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
@@ -172,7 +175,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
 			"KEPT          1 exclusion        No two holds of one key overlap",
-			"18 of 24 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
+			"19 of 25 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
 			"ELSEWHERE     6 loss in time",
@@ -191,7 +194,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"NOT OFFERED  16 sharing",
 			"NOT OFFERED  11 sick minority",
 			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 60 not offered, 2 not applicable; ",
+			"0 broken, 0 not checked, 61 not offered, 2 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
@@ -220,7 +223,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
 		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
 		"bad cleanup": {false, []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
-		"cut off":     {false, []string{"INCOMPLETE, 16 of ", "cases checked: go test's -timeout left no time", "incomplete, 16 of ", "-orange)", "a longer -timeout"}},
+		"cut off":     {false, []string{"INCOMPLETE, 17 of ", "cases checked: go test's -timeout left no time", "incomplete, 17 of ", "-orange)", "a longer -timeout"}},
 		"frank":       {true, []string{"kept, without expiry, ", " 0 broken, "}},
 		"skips some":  {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
 		"skips all":   {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
@@ -250,6 +253,34 @@ func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
+		}
+	}
+}
+
+func TestOutputEndsWithTheVerdict(t *testing.T) {
+	effort.Full(t, "the suite's report")
+	out, _ := guest(t, "sound")
+	if last := regexp.MustCompile(`--- PASS: TestGuest/the_contract_is_kept.*report_is_above.*\nPASS\n`); !last.MatchString(out) {
+		t.Errorf("want the verdict as the last subtest\n%s", out)
+	}
+	if before, _, _ := strings.Cut(out, "conformance of "); strings.Contains(before, "set Faults.") {
+		t.Errorf("a skipped case repeats the report's reason\n%s", out)
+	}
+}
+
+// With -json, a tool shows each case alone, and test/repo/testrun sorts skips by their reasons.
+func TestSkippedCaseGivesItsReasonInJSON(t *testing.T) {
+	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$/^crash$/^holds$", "-test.v=test2json")
+	cmd.Env = append(os.Environ(), guestEnv+"=sound")
+	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "not checked: set Faults.Crash") {
+		t.Errorf("got the error %v, want the reason\n%s", err, out)
+	}
+}
+
+func TestMistakesThatWouldPassBelongToCases(t *testing.T) {
+	for id := range report.OnlyFoundBy {
+		if !slices.Contains(suite.IDs(), id) {
+			t.Errorf("there is no case %s", id)
 		}
 	}
 }

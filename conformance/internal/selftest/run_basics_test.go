@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/conformance/internal/suite"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
 // slips are the mistakes of a first backend, in the order in which the suite should name them.
@@ -166,5 +168,76 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 	}
 	if out, passed := guest(t, hastyGuest(len(slips))); !passed {
 		t.Errorf("the mended backend fails\n%s", out)
+	}
+}
+
+// renewsOnlyToAnotherSecond counts changed rows, in a store that keeps whole seconds.
+func renewsOnlyToAnotherSecond(f *faulty) {
+	var ends sync.Map
+	f.renew = func(ctx context.Context, held backend.Lease) error {
+		err := f.Backend.Renew(ctx, held)
+		end := time.Now().Add(held.TTL).Unix()
+		if before, _ := ends.Swap(held.Owner, end); err == nil && before == end {
+			return backend.ErrLost
+		}
+		return err
+	}
+}
+
+// leavesReplyUnread gives each call the reply to the one before, once an Acquire was cancelled in flight.
+func leavesReplyUnread(f *faulty) {
+	var outOfStep atomic.Bool
+	f.remote()
+	acquire := f.acquire
+	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+		sent := ctx.Err() == nil
+		got, err := acquire(ctx, l)
+		switch {
+		case sent && ctx.Err() != nil:
+			outOfStep.Store(true)
+			return backend.Lease{}, ctx.Err()
+		case outOfStep.Load():
+			return backend.Lease{}, backend.ErrHeld // the reply to a Release has no token
+		}
+		return got, err
+	}
+}
+
+// queuesReadersAsWriters lets a reader that has to wait in only when the key is free.
+func queuesReadersAsWriters(f *faulty) {
+	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+		reader := want.Reader
+		want.Reader = false
+		got, err := f.Backend.Wait(ctx, want)
+		got.Reader, got.Shared = reader, reader && err == nil
+		return got, err
+	}
+}
+
+// subtleMistakes fail several cases, of which only one explains them.
+var subtleMistakes = map[string]struct {
+	plant     func(*faulty)
+	run, says string
+}{
+	"arms a timer on refusal":   {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
+	"counts changed rows":       {renewsOnlyToAnotherSecond, "", `"0 rows changed"`},
+	"leaves a reply unread":     {leavesReplyUnread, "/^cancel$", "an earlier acquire was cancelled. If that left its reply unread"},
+	"queues readers as writers": {queuesReadersAsWriters, "/^share$", "broken rule share/after-writer"},
+}
+
+func init() {
+	for name, m := range subtleMistakes {
+		guests[name] = harness(m.plant)
+	}
+}
+
+func TestSimplestFailureComesFirst(t *testing.T) {
+	effort.Full(t, "the suite on backends with planted faults")
+	for name, m := range subtleMistakes {
+		out, _ := guestCases(t, m.run, name)
+		failure := out[max(strings.Index(out, "broken rule "), 0):]
+		if failure, _, _ = strings.Cut(failure, "=== RUN"); !strings.Contains(failure, m.says) {
+			t.Errorf("the first failure of a backend that %s does not say %q\n%s", name, m.says, failure)
+		}
 	}
 }

@@ -12,7 +12,7 @@ func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
 	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // or a line about a picture follows the history
 	for id, harm := range map[string]string{
 		"release/foreign": `client B +release +nil +A\n.*client C`,
-		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *$`,
+		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *\n.*acquire for 20s +held by another *$`,
 	} {
 		all := faults()
 		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]

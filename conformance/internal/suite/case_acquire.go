@@ -16,6 +16,7 @@ var acquireChecks = []check{
 	{"acquire/refusal-is-prompt", 12, "Acquire never waits for a holder.", 0, acquireRefusalIsPrompt},
 	{"acquire/refusal-leaves-nothing", 10, "An attempt that was refused never gets the key later.", 0, acquireRefusalLeavesNothing},
 	{"acquire/refusal-changes-nothing", 3, "A refused attempt changes neither the holder's lease nor its token.", 0, acquireRefusalChangesNothing},
+	{"acquire/refused-term", 3, "The holder's lease outlasts the term that a refused attempt asked for.", expiry, acquireRefusedTerm},
 }
 
 func acquireGrant(t *trial) {
@@ -145,5 +146,21 @@ func acquireRefusalChangesNothing(t *trial) {
 			t.Errorf("after the refusal of another the holder's token is %d, want %d as before", again.Token, held.Token)
 		}
 	}
+	t.release(t.b, held)
+}
+
+func acquireRefusedTerm(t *trial) {
+	held := t.acquire(t.b, t.lease(long))
+	t.relyOn(held)
+	for _, b := range []backend.Backend{t.peer, t.b} {
+		if _, err := take(t, b, t.key, t.short); err == nil { // so short a term may end in any error
+			t.Fatalf("Acquire of a key that another holds: granted, want ErrHeld")
+		}
+	}
+	sleepUntil(surelyOver(time.Now(), t.short).Add(t.late))
+	if time.Until(held.Until()) < soon {
+		t.notChecked("the backend's largest term does not outlast Harness.Term")
+	}
+	t.holds(held)
 	t.release(t.b, held)
 }

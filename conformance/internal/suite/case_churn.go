@@ -1,17 +1,19 @@
 package suite
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
 )
 
-// These cases find a counter that wraps, a record that grows with each write, and a log whose
-// compaction loses a lease.
+// These cases find a counter that wraps, a record that grows with each write, a log whose
+// compaction loses a lease, and a pool that loses its connections.
 var churnChecks = []check{
 	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", rationed, churnHolds},
 	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", rationed, churnRenewals},
+	{"churn/cancels", 8, "A client still works after hundreds of its calls were cancelled in flight.", 0, churnCancels},
 }
 
 // churnTime limits the writes to one key.
@@ -74,4 +76,55 @@ func churnRenewals(t *trial) {
 			t.seen.Size.Renewals, next, err, held.Token)
 	}
 	t.allReleased()
+}
+
+func churnCancels(t *trial) {
+	trip := roundTrip(t)
+	cancelled := 0
+	cutOff := func(call func(context.Context) error) {
+		ctx, cancel := context.WithTimeout(t.ctx, upTo(trip))
+		defer cancel()
+		if err := call(ctx); err != nil && !backend.IsDefinite(err) {
+			cancelled++
+		}
+	}
+	answers := func(call func(context.Context) error) bool {
+		ctx, cancel := context.WithTimeout(t.ctx, soon+20*trip)
+		defer cancel()
+		err := call(ctx)
+		return err == nil || backend.IsDefinite(err)
+	}
+	// cancelsIn cuts off each call of a hold, and reports whether the client still answers.
+	cancelsIn := func(key string) bool {
+		held := t.lease(long)
+		held.Key = key
+		acquire := func(ctx context.Context) error {
+			got, err := t.b.Acquire(ctx, held)
+			if err == nil {
+				held = got
+			}
+			return err
+		}
+		release := func(ctx context.Context) error { return t.b.Release(ctx, held) }
+		cutOff(acquire)
+		if !answers(acquire) {
+			t.note(held)
+			return false
+		}
+		cutOff(func(ctx context.Context) error { return t.b.Renew(ctx, held) })
+		cutOff(release)
+		return answers(release)
+	}
+
+	l := newLoad(t, hundreds/2, churnTime)
+	for _, ok := l.next(); ok; _, ok = l.next() {
+		if !cancelsIn(newKey(t)) {
+			break
+		}
+	}
+	t.seen.Size.Cancels = cancelled
+	// A client may need a while, as after an outage: a circuit breaker takes time-outs for one.
+	if err := t.faults.recovers(t.b); err != nil {
+		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
+	}
 }

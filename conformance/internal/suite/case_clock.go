@@ -18,6 +18,9 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
+	if c := (movedClock{t: t}); !c.endsTerms() {
+		t.seen.WouldPass = "expiry by a client's clock, since leases did not follow the clock that Faults.MoveClock moves"
+	}
 	held := t.acquire(t.b, t.lease(long))
 	t.faults.moveClock(-time.Hour)
 	defer t.faults.moveClock(time.Hour)

@@ -15,6 +15,7 @@ import (
 
 // A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
 var sizeChecks = []check{
+	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", waiting | alone, sizeWaits},
 	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone | rationed, sizeKeys},
 }
 
@@ -26,7 +27,7 @@ const sampled = 3
 
 func sizeKeys(t *trial) {
 	c := &crowd{t: t}
-	defer c.blame()
+	defer c.blame(t)
 	idle := c.idleKeys()
 	defer c.release() // also after a failure
 	c.fill()
@@ -40,6 +41,7 @@ func sizeKeys(t *trial) {
 
 // crowd is the many leases of one client.
 type crowd struct {
+	suspects
 	t       *trial
 	filling *load // the acquiring of the keys
 
@@ -48,22 +50,6 @@ type crowd struct {
 
 	verified atomic.Int64
 	released bool
-	suspect  atomic.Pointer[string] // the key of the first failure
-}
-
-// about runs a step, and remembers its key if the step ends the case.
-func (c *crowd) about(key string, step func()) {
-	suspect := &key
-	defer func() { c.suspect.CompareAndSwap(nil, suspect) }()
-	step()
-	suspect = nil
-}
-
-// blame makes a failed trial show the history of the key that failed.
-func (c *crowd) blame() {
-	if key := c.suspect.Load(); key != nil {
-		c.t.key = *key
-	}
 }
 
 // idleKeys returns the released leases of a few keys.
@@ -172,7 +158,7 @@ func (c *crowd) release() {
 		})
 	}
 	wg.Wait()
-	if held := lost.Load(); held != nil && c.suspect.Load() == nil {
+	if held := lost.Load(); held != nil && c.first.Load() == nil {
 		c.about(held.Key, func() { t.Fatalf("Release of one of %d held keys by its holder: ErrLost, want nil", len(c.held)) })
 	}
 }

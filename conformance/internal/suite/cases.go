@@ -2,15 +2,17 @@ package suite
 
 import "slices"
 
-// checks returns the cases of every backend, in the order in which they run.
+// checks returns the cases of every backend, in the order in which they run. Cases with a few calls on one key come
+// before those with many keys, callers or faults, so that the simplest failure is printed first.
 func checks() []check {
 	return slices.Concat(
 		termChecks, // first: if no term ends, the other cases that need that are skipped
-		exclusionChecks, keysChecks, ownersChecks, acquireChecks, renewChecks, releaseChecks, tokensChecks,
-		raiseChecks, inputChecks, edgeChecks, errorsChecks, cancelChecks, waitChecks, queueChecks, historyChecks, inspectChecks,
+		acquireChecks, renewChecks, releaseChecks, tokensChecks, raiseChecks, inputChecks, errorsChecks, cancelChecks,
+		exclusionChecks, keysChecks, ownersChecks, edgeChecks, waitChecks, queueChecks, inspectChecks, historyChecks,
 		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
-		minorityChecks, forgetChecks, clockChecks, busyChecks, churnChecks,
+		minorityChecks, forgetChecks, clockChecks,
+		expiryChecks, busyChecks, churnChecks, // beside each other, since only these expect an overloaded store
 		longestChecks, // late: a clock that is weeks ahead ends all other leases
 		sizeChecks,    // last: it may fill the store
 	)

@@ -35,13 +35,14 @@ const (
 	listing
 	batching
 	sharing
-	counting // it uses CutOff if the harness has that
-	skipping // it lets days pass, in virtual time or by MoveClock
-	lengthy  // it waits for many seconds, so in real time it runs beside the following groups
-	alone    // it loads the store so much that no other case runs beside it
-	rationed // it adds depth to the other cases, so in real time it shares an allowance with its like
-	storing  // the backend is one of package cas; the next ones are of its store
-	basic    // all later cases rely on the rule
+	counting   // it uses CutOff if the harness has that
+	skipping   // it lets days pass, in virtual time or by MoveClock
+	simulating // it runs only in virtual time
+	lengthy    // it waits for many seconds, so in real time it runs beside the following groups
+	alone      // it loads the store so much that no other case runs beside it
+	rationed   // it adds depth to the other cases, so in real time it shares an allowance with its like
+	storing    // the backend is one of package cas; the next ones are of its store
+	basic      // all later cases rely on the rule
 	storeClock
 	watching
 	scanning

@@ -27,6 +27,7 @@ type Harness struct {
 	ObservedExpiry bool
 	Progress       bool
 
+	terse    bool                 // a skipped case leaves its reason to the report
 	endless  bool                 // an earlier group has seen leases that do not end with their terms
 	deadline time.Time            // no case is judged after it; zero: none
 	stall    func() time.Duration // replaces the measurement of stalls, in tests

@@ -15,6 +15,7 @@ var basics = []string{
 	"exclusion/one-holder",
 	"acquire/repeat",
 	"acquire/start",
+	"renew/repeat",
 	"renew/foreign",
 	"release/foreign",
 	"release/repeat",

@@ -34,8 +34,8 @@ func measurePace(t *trial) {
 }
 
 func lackedFeatures(t *trial) (lacks needs) {
-	for _, n := range []needs{fencing, expiry, waiting, inspecting, describing, revoking, transferring, parking, listing, batching, skipping} {
-		if n.missing(t) != (report.Finding{}) {
+	for _, n := range []needs{fencing, expiry, waiting, inspecting, describing, revoking, transferring, parking, listing, batching, skipping, simulating} {
+		if !n.met(t) {
 			lacks |= n
 		}
 	}
@@ -134,6 +134,8 @@ var loads = map[string]struct {
 	"busy/list":         {busyRounds, busyTime},
 	"churn/holds":       {3 * thousands / 2, churnTime},
 	"churn/renewals":    {thousands, churnTime},
+	"churn/cancels":     {2 * hundreds, churnTime},
+	"size/waits":        {2 * hundreds / writers, 2 * waitsTime},
 	"longest/hold":      {500, longestHoldTime},
 	"size/keys":         {3 * thousands / writers, 3 * fillTime},
 }
@@ -145,6 +147,8 @@ var longWaits = map[string]time.Duration{
 	"term/default":        defaultTerm,
 	"term/lasts":          2 * time.Second,
 	"model/leases":        6 * time.Second,
+	"expiry/calls":        3 * time.Second,
+	"size/waits":          3 * waitsPause,
 	"history/lapses":      3 * time.Second,
 	"history/long":        2 * time.Second,
 	"share/writer-waits":  2 * time.Second,
@@ -168,6 +172,7 @@ var manyCalls = map[string]int{
 	"list/many":             300,
 	"lost/every-request":    150,
 	"late/every-request":    300,
+	"expiry/calls":          250,
 	"crash/client":          200,
 	"endings/nothing-stays": 120,
 }

@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"flag"
 	"strings"
 	"testing"
 
@@ -42,6 +43,16 @@ func (r *runner) end(t *testing.T) {
 		r.report.Write(t, r.h.Dir)
 	}
 	r.report.End(t)
+	if testing.Verbose() && !writesJSON() && !t.Failed() {
+		// go test -v lists all subtests after the report, so only a name can come last.
+		t.Run(r.report.Pointer(), func(*testing.T) {})
+	}
+}
+
+// writesJSON reports whether go test has -json. The tools that read it show each case apart from the report.
+func writesJSON() bool {
+	f := flag.Lookup("test.v")
+	return f != nil && f.Value.String() == "test2json"
 }
 
 // sum gives the report the outcomes, and the cases that a whole run would have.

@@ -55,6 +55,9 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	o.endless = t.endless
 	o.pace = t.pace
 	if o.Result != report.Held && !tb.Failed() && !tb.Skipped() {
+		if h.terse && o.InReport() {
+			tb.SkipNow()
+		}
 		tb.Skip(o.Finding)
 	}
 }
@@ -72,6 +75,7 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		unfenced: h.Unfenced,
 		late:     h.Late,
 	}
+	t.calls = &t.history
 	t.terms = termSteps{t}
 	t.faults = &faultSteps{trial: t}
 	t.waiters = waiterSteps{t}

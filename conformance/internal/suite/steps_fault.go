@@ -26,7 +26,7 @@ type faultSteps struct {
 func (t *faultSteps) record(what string) { t.recordOf(what, "") }
 
 func (t *faultSteps) recordOf(what, owner string) {
-	t.history.Fault(what, t.key, owner)
+	t.history.Fault(what, "", owner)
 }
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {

@@ -1,8 +1,10 @@
 package suite
 
 import (
+	crand "crypto/rand"
 	"errors"
 	"iter"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"sync"
@@ -206,3 +208,54 @@ func (l *load) finish() {
 		l.t.faults.recovered()
 	}
 }
+
+// suspects remembers the key at which a case with many keys has failed first.
+type suspects struct{ first atomic.Pointer[string] }
+
+// about runs a step, and remembers its key if the step ends the case.
+func (s *suspects) about(key string, step func()) {
+	suspect := &key
+	defer func() { s.first.CompareAndSwap(nil, suspect) }()
+	step()
+	suspect = nil
+}
+
+// blame makes a failed trial show the history of the key that failed.
+func (s *suspects) blame(t *trial) {
+	if key := s.first.Load(); key != nil {
+		t.key = *key
+	}
+}
+
+// newKey returns a key that was never used.
+func newKey(t *trial) string { return t.key + ":" + crand.Text()[:12] }
+
+// take makes one attempt for a new owner, and undoes it if its outcome is unknown. The caller releases a grant, or
+// lets it expire.
+func take(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
+	want := t.lease(ttl)
+	want.Key = key
+	got, err := b.Acquire(t.ctx, want)
+	if err != nil && !backend.IsDefinite(err) {
+		giveUp(t.ctx, b, want)
+	}
+	return got, err
+}
+
+// roundTrip returns the usual time of a call. In virtual time it is zero, unless the harness delays requests.
+func roundTrip(t *trial) time.Duration {
+	if t.h.pace.call > 0 {
+		return t.h.pace.call
+	}
+	var cycles []time.Duration
+	for range 3 {
+		began := time.Now()
+		_ = t.faults.cycle(t.ctx, t.b) // other cases judge these answers
+		cycles = append(cycles, time.Since(began))
+	}
+	slices.Sort(cycles)
+	return cycles[1] / callsInCycle
+}
+
+// upTo returns a random time from zero to d.
+func upTo(d time.Duration) time.Duration { return rand.N(d + 1) }

@@ -39,12 +39,17 @@ func (n needs) missing(t *trial) report.Finding {
 		return report.NotOffered(report.ExpiryFeature)
 	case n&expiry != 0 && t.h.endless:
 		return report.Unchecked("leases do not end with their terms")
+	case n&simulating != 0 && !t.virtual:
+		return report.Unchecked("set Harness.Around, if the backend can run in virtual time")
 	}
 	if n&skipping != 0 && !t.virtual {
 		n |= clock
 	}
 	return t.h.Faults.missing(n, t.h.Peer != nil)
 }
+
+// met reports whether the backend and the harness have all that is needed.
+func (n needs) met(t *trial) bool { return n.missing(t) == report.Finding{} }
 
 // missingInStore returns the feature that a case needs and the store lacks, or "".
 func (n needs) missingInStore(t *trial) string {

@@ -26,23 +26,33 @@ func (t *faultSteps) worksAgain() {
 	for _, end := range t.ends {
 		end()
 	}
-	limit := recovery
-	if t.virtual {
-		limit = virtualRecovery
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), limit) // the case may have used up its budget
-	defer cancel()
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		err := t.cycle(ctx, b)
-		first := err
-		for pause := 10 * time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
-			if ctx.Err() != nil || !t.virtual && t.h.pastDeadline() {
-				t.Fatalf("a client does not work again within %v after the fault: %v", limit, first)
-			}
-			time.Sleep(pause)
-			err = t.cycle(ctx, b)
+		if err := t.recovers(b); err != nil {
+			t.Fatalf("a client does not work again within %v after the fault: %v", t.recoveryLimit(), err)
 		}
 	}
+}
+
+func (t *faultSteps) recoveryLimit() time.Duration {
+	if t.virtual {
+		return virtualRecovery
+	}
+	return recovery
+}
+
+// recovers waits until a client gives the right answers. If it never does, recovers returns the first wrong one.
+func (t *faultSteps) recovers(b backend.Backend) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // the case may have used up its budget
+	defer cancel()
+	first := t.cycle(ctx, b)
+	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
+		if ctx.Err() != nil || !t.virtual && t.h.pastDeadline() {
+			return first
+		}
+		time.Sleep(pause)
+		err = t.cycle(ctx, b)
+	}
+	return nil
 }
 
 const callsInCycle = 4

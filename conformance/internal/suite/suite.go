@@ -27,6 +27,7 @@ func Run(t *testing.T, h Harness) {
 	}
 	h = h.withDefaults()
 	h.deadline = deadlineOf(t)
+	h.terse = !writesJSON()
 	if h.Dir != "" {
 		writeUnfinished(t, h)
 	}

@@ -24,6 +24,9 @@ const (
 // returnWant mends an Acquire that builds its result from nothing.
 const returnWant = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
+// readersTogether mends a queue that lets one reader in at a time.
+const readersTogether = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
+
 // hints say how a case's rule is usually mended.
 var hints = map[string]string{
 	"acquire/grant": returnWant,
@@ -33,8 +36,10 @@ var hints = map[string]string{
 		"If want.Owner holds the key already, grant the key again, with the token that it has",
 	"exclusion/one-holder": "while another owner holds the key, Acquire has to return an error that wraps backend.ErrHeld",
 	"renew/foreign":        "unless held.Owner holds the key, Renew has to change nothing and return an error that wraps backend.ErrLost",
-	"tokens/over-release":  "keep a key's last token when its lease ends, or take all tokens from one counter",
-	"cancel/dead-context":  "check ctx.Err() before doing anything, and " + useWrapError,
+	"renew/repeat": "a Renew may write the very values that the store has. Don't take \"0 rows changed\" for a loss: " +
+		"count the rows that match",
+	"tokens/over-release": "keep a key's last token when its lease ends, or take all tokens from one counter",
+	"cancel/dead-context": "check ctx.Err() before doing anything, and " + useWrapError,
 
 	"release/foreign":       useReleaseAnswer,
 	"release/repeat":        useReleaseAnswer,
@@ -43,6 +48,16 @@ var hints = map[string]string{
 	"release/after-expiry":  useReleaseAnswer,
 	"release/after-renewal": useReleaseAnswer,
 	"release/taken":         useReleaseAnswer,
+
+	"acquire/refused-term": "a refused Acquire must start no timer and set no expiry",
+	"expiry/calls":         "compare the owner and write in one atomic step: a script, a transaction or a conditional write",
+	"expiry/retaken":       "whatever removes expired leases has to check the expiry again, in the step in which it removes one",
+	"churn/cancels":        "a call that is cancelled has to give its connection back to the pool, or close it and make room for another",
+
+	"share/after-writer":  readersTogether,
+	"share/writer-leaves": "if share/after-writer fails too, the writer is not to blame: " + readersTogether,
+
+	"cancel/race": "an Acquire that is still on its way must not lock the key after its owner's Release",
 
 	"keys/collisions": "if the store needs short names, use all of SHA-256, or store the key too and compare it",
 	"edge/token":      "if a free key's last token is backend.MaxToken, Acquire has to return an error",
@@ -58,7 +73,17 @@ var hints = map[string]string{
 	"lost/unavailable": useWrapError,
 }
 
-// hintFor returns advice on a failure of a case, or "". args are those of the failure's message.
+// hint returns advice on a failure, or "". args are those of the failure's message.
+func (r *referee) hint(args []any) string {
+	advice := hintFor(r.id, args)
+	verb := r.calls.CutOffVerb()
+	if verb == "" || r.needs&faults != 0 { // the rule of such a case names what it cuts off
+		return advice
+	}
+	return strings.TrimPrefix(advice+"\n", "\n") + "an earlier " + verb + " was cancelled. If that left its reply unread, " +
+		"the next call on the connection takes it for its own. Close such a connection, or read the reply first"
+}
+
 func hintFor(id string, args []any) string {
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && flattened(err) != "" {

@@ -22,7 +22,8 @@ type referee struct {
 	check
 	h       Harness
 	out     *output
-	virtual bool // waiting costs no time
+	calls   *history.History // those of the trial
+	virtual bool             // waiting costs no time
 
 	number       int                  // counts the trials of the case, from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
@@ -49,7 +50,7 @@ func (r *referee) Errorf(format string, args ...any) {
 	if r.forgives(format, args...) {
 		return
 	}
-	r.out.fail(r.heading(r.breaks(), r.h.Seed), hintFor(r.id, args), format, args...)
+	r.out.fail(r.heading(r.breaks(), r.h.Seed), r.hint(args), format, args...)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {

@@ -1,0 +1,125 @@
+package suite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
+)
+
+// hundreds exceeds the usual sizes of pools. That of go-redis has ten connections for each core.
+const hundreds = 300
+
+// waitsTime limits the acquiring of the keys for which size/waits waits.
+const waitsTime = time.Second
+
+// waitsPause is the time before each renewal, and between two Waits for a key.
+const waitsPause = 200 * time.Millisecond
+
+// sizeWaits only warns if Waits keep a renewal from the store, since the contract allows that.
+func sizeWaits(t *trial) {
+	trip := roundTrip(t)
+	mine := t.acquire(t.b, t.lease(long))
+	l := newLoad(t, hundreds, waitsTime)
+	theirs := takeMany(l, t.peer)
+	defer releaseMany(t, t.peer, theirs)
+
+	var s suspects
+	defer s.blame(t)
+	ctx, stopWaiting := context.WithCancel(t.ctx)
+	defer stopWaiting()
+	patience := min(soon+20*trip, t.long/2)
+	answered := true
+	all := []func(){func() {
+		defer stopWaiting()
+		for n := 0; n < 3 && answered; n++ {
+			time.Sleep(waitsPause)
+			answered = renewsWithin(t, &mine, patience)
+		}
+	}}
+	for _, held := range theirs {
+		all = append(all, func() { s.about(held.Key, func() { waitInVain(ctx, t, held) }) })
+	}
+	l.together(all...)
+	t.seen.Size.Waits = len(theirs)
+
+	// The Waits are not to blame if the machine stalled, or if the store does not answer without them either.
+	if !answered && t.stall() < patience/10 && renewsWithin(t, &mine, patience/3) {
+		t.seen.Warning = fmt.Sprintf("%d calls of Wait kept their client's Renew from the store for %v, so a process that waits for many locks "+
+			"can lose those that it holds. Let no Wait keep a connection that Renew needs", len(theirs), patience.Round(time.Second))
+	}
+	l.finish()
+}
+
+// takeMany acquires a new key in each round of a load.
+func takeMany(l *load, b backend.Backend) (all []backend.Lease) {
+	var mu sync.Mutex
+	l.each(func(int) {
+		got, err := take(l.t, b, newKey(l.t), long)
+		switch {
+		case err == nil:
+			mu.Lock()
+			defer mu.Unlock()
+			all = append(all, got)
+		case !errors.Is(err, backend.ErrHeld):
+			l.stopAt(err)
+		}
+	})
+	return all
+}
+
+func releaseMany(t *trial, b backend.Backend, all []backend.Lease) {
+	var wg sync.WaitGroup
+	for w := range writers {
+		wg.Go(func() {
+			for i := w; i < len(all); i += writers {
+				giveUp(t.ctx, b, all[i])
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// renewsWithin repeats a Renew until it succeeds, and reports whether it did so in time.
+func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(t.ctx, limit)
+	defer cancel()
+	for ; ctx.Err() == nil; time.Sleep(briefly) {
+		renewed := *held
+		renewed.Start = time.Now()
+		switch err := t.b.Renew(ctx, renewed); {
+		case err == nil:
+			*held = renewed
+			return true
+		case errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()):
+			t.Fatalf("Renew by a holder whose client waits for many other keys: %v, want nil", err)
+		}
+	}
+	return false
+}
+
+// waitInVain waits for the key of another's lease until ctx ends, or a call fails.
+func waitInVain(ctx context.Context, t *trial, held backend.Lease) {
+	want := t.batches.rival(held)
+	defer func() { giveUp(t.ctx, t.b, want) }()
+	for {
+		got, err := waiterOf(t.b).Wait(ctx, want)
+		if err == nil && got.TTL == 0 { // a hint
+			want.Ticket, want.Start = got.Ticket, time.Now()
+			_, err = t.b.Acquire(ctx, want)
+		}
+		if err == nil && time.Now().Before(held.Until()) {
+			t.Fatalf("one of many waiters got a key that another holds")
+		}
+		if !errors.Is(err, backend.ErrHeld) || !sleep.For(ctx, waitsPause) {
+			return
+		}
+		ticket := want.Ticket
+		want = t.batches.rival(held)
+		want.Ticket = ticket
+	}
+}

@@ -1,0 +1,93 @@
+package suite
+
+import (
+	"errors"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// leaseCall is a call that changes a lease.
+type leaseCall struct {
+	verb string
+
+	// make returns the lease that keeps others out if the call succeeds, or the zero lease.
+	make func(t *trial, held backend.Lease) (kept backend.Lease, err error)
+}
+
+// leaseCalls returns those that the backend offers.
+func leaseCalls(t *trial) (offered []leaseCall) {
+	for _, c := range []struct {
+		needs
+		leaseCall
+	}{
+		{0, leaseCall{"Release", callRelease}},
+		{0, leaseCall{"Renew", callRenew}},
+		{0, leaseCall{"Acquire", callAcquire}},
+		{batching, leaseCall{"AcquireBatch", callAcquireBatch}},
+		{transferring, leaseCall{"Transfer", callTransfer}},
+		{parking, leaseCall{"Park", callPark}},
+		{revoking | fencing, leaseCall{"Revoke", callRevoke}},
+		{describing, leaseCall{"Describe", callDescribe}},
+	} {
+		if c.needs.met(t) {
+			offered = append(offered, c.leaseCall)
+		}
+	}
+	return offered
+}
+
+func callRelease(t *trial, held backend.Lease) (backend.Lease, error) {
+	return backend.Lease{}, t.b.Release(t.ctx, held)
+}
+
+func callRenew(t *trial, held backend.Lease) (backend.Lease, error) {
+	held.Start, held.TTL = time.Now(), t.long
+	return held, t.b.Renew(t.ctx, held)
+}
+
+// askAgain is the holder's Acquire, for a long term.
+func askAgain(t *trial, held backend.Lease) backend.Lease {
+	return backend.Lease{Key: held.Key, Owner: held.Owner, Start: held.Start, TTL: t.long}
+}
+
+func callAcquire(t *trial, held backend.Lease) (backend.Lease, error) {
+	return t.b.Acquire(t.ctx, askAgain(t, held))
+}
+
+func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
+	results, err := backend.Resolve(raw(t.b)).AcquireBatch(t.ctx, []backend.Lease{askAgain(t, held)})
+	if err != nil || len(results) != 1 { // the cases of batches judge that
+		return backend.Lease{}, errors.ErrUnsupported
+	}
+	return results[0].Lease, results[0].Err
+}
+
+func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
+	to := t.batches.rival(held)
+	t.history.Fault("a Transfer is asked for by", held.Key, held.Owner)
+	got, err := backend.Resolve(raw(t.b)).Transfer(t.ctx, held, to)
+	if err != nil {
+		return to, err
+	}
+	return got, nil
+}
+
+func callPark(t *trial, held backend.Lease) (backend.Lease, error) {
+	held.Start = time.Now()
+	t.history.Fault("a park is asked for by", held.Key, held.Owner)
+	err := backend.Resolve(raw(t.b)).Park(t.ctx, held, t.long, parker)
+	held.TTL = t.long
+	return held, err
+}
+
+func callRevoke(t *trial, held backend.Lease) (backend.Lease, error) {
+	t.history.Fault("a Revoke is asked for, of", held.Key, held.Owner)
+	_, err := backend.Resolve(raw(t.b)).Revoke(t.ctx, held.Key, held.Token)
+	return backend.Lease{}, err
+}
+
+func callDescribe(t *trial, held backend.Lease) (backend.Lease, error) {
+	t.history.Fault("a Describe is asked for by", held.Key, held.Owner)
+	return backend.Lease{}, backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker)
+}
