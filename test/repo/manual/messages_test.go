@@ -23,7 +23,7 @@ var needNoRow = []string{
 	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "collecting starts again",
 	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
-	"it is time for another attempt", "the caller can't use the grant yet", "the lease was granted for other options",
+	"the lease was granted for other options",
 	// They say what to do.
 	"a quarantine ",
 	"the database is in memory", "notifications do not arrive", "the connection does not commit",
