@@ -12,14 +12,18 @@ import (
 // maxFailures is the number of failures in a row after which a node is set aside.
 const maxFailures = 3
 
+// longestPingPause is the time between the pings of a node that has been failing for long. Each ping may cost a dial,
+// and a line in the log of a client library.
+const longestPingPause = time.Second
+
 // health tracks whether a node answers, and whether it is quarantined.
 //
-// A node that does not answer is set aside. It gets one request per interval, the ping, and all
+// A node that does not answer is set aside. It gets one request now and then, the ping, and all
 // other requests fail without being sent. So a frozen node costs no time, goroutines or
 // connections.
 type health struct {
 	name     string
-	interval time.Duration // the least silence after which the node is set aside, and the time between pings
+	interval time.Duration // the least silence after which the node is set aside, and the least time between pings
 	timeout  time.Duration // the longest silence that even a far node is allowed
 	onNode   func(backend.NodeState)
 	guarded  bool // the node is a Guard
@@ -27,6 +31,7 @@ type health struct {
 	mu          sync.Mutex
 	inFlight    int
 	failures    int           // the number of failures since the last answer
+	failedAt    time.Time     // when the first of those failures came
 	silentSince time.Time     // the start of the current wait for any answer; zero if no request waits
 	answeredAt  time.Time     // when the last answer came
 	latency     time.Duration // what that answer took, or half of the previous value if that is more
@@ -134,12 +139,38 @@ func (h *health) mayAsk(now time.Time) bool {
 func (h *health) startPing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.pinging || now.Sub(h.pingedAt) < h.interval {
+	if h.pinging || h.untilPingLocked(now) > 0 {
 		return false
 	}
 	h.pinging = true
 	h.pingedAt = now
 	return true
+}
+
+// untilPingLocked returns how long it is until the next ping is due. The pause is a quarter of the time for which
+// the node had been failing at the last ping. So a restart is noticed quickly, and a long outage costs little.
+func (h *health) untilPingLocked(now time.Time) time.Duration {
+	pause := h.interval
+	if h.failures > 0 {
+		failing := h.pingedAt.Sub(h.failedAt)
+		pause = max(pause, min(failing/4, longestPingPause))
+	}
+	return h.pingedAt.Add(pause).Sub(now)
+}
+
+// paceResend returns how long requests that are sent again have to wait. If that is zero, they go now, and take the
+// place of the next ping of a node that is set aside.
+func (h *health) paceResend(now time.Time) time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.asideLocked(now) {
+		return 0
+	}
+	if left := h.untilPingLocked(now); left > 0 {
+		return left
+	}
+	h.pingedAt = now
+	return 0
 }
 
 func (h *health) endPing() {
@@ -190,6 +221,9 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.inFlight--
+	if h.failures == 0 {
+		h.failedAt = time.Now()
+	}
 	h.failures++
 	h.lastErr = err
 	h.unchecked = h.guarded

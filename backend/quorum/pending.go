@@ -150,9 +150,14 @@ func (p *pendingReleases) onTimer() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timer = nil
-	if !p.closed {
-		p.startLocked()
+	if p.closed {
+		return
 	}
+	if left := p.node.health.paceResend(time.Now()); left > 0 {
+		p.armLocked(left)
+		return
+	}
+	p.startLocked()
 }
 
 func (p *pendingReleases) startLocked() {

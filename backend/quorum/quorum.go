@@ -43,7 +43,8 @@ import (
 type Options struct {
 	// NodeTimeout limits one request to one node. It does not delay the caller while a majority answers. A node is
 	// set aside, which means that most requests skip it, when it has been silent for an eighth of NodeTimeout and
-	// for four times as long as its answers take. The default is 1 s.
+	// for four times as long as its answers take. It is then tried again after each eighth of NodeTimeout at first,
+	// and about once a second when it has been failing for four seconds. The default is 1 s.
 	NodeTimeout time.Duration
 
 	// MaxInFlight limits the requests in flight to one node. A further request waits for

@@ -152,7 +152,7 @@ func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
 			time.Sleep(time.Second)
 			before := nodes[0].requests.Load()
 			nodes[2].set(present)
-			time.Sleep(300 * ms)
+			time.Sleep(1150 * ms) // until the next ping has found the node
 
 			if left := nodes[2].sees(t, "k").Left; left < held.TTL/3 {
 				t.Errorf("%d missed renewals: the node has the lease for %v, which is not until the next one", missed, left)
@@ -248,13 +248,13 @@ func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 		pings := nodes[2].requests.Load()
 		time.Sleep(2 * time.Second)
 		pings = nodes[2].requests.Load() - pings
-		if early := nodes[0].requests.Load() - leases; early != 0 || pings > 17 {
-			t.Errorf("got %d early renewals and %d pings while the node was away, want none and eight a second", early, pings)
+		if early := nodes[0].requests.Load() - leases; early != 0 || pings > 8 {
+			t.Errorf("got %d early renewals and %d pings while the node was away, want none and at most 8", early, pings)
 		}
 
 		nodes[0].takePeak()
 		nodes[2].set(present)
-		time.Sleep(300 * ms)
+		time.Sleep(time.Second)
 		if early, peak := nodes[0].requests.Load()-leases, nodes[0].takePeak(); early != leases || peak > 32 {
 			t.Errorf("got %d early renewals, %d at a time; want %d, and at most 32", early, peak, leases)
 		}
@@ -300,4 +300,60 @@ func TestRepairsThatWaitEndWithTheirLeases(t *testing.T) {
 			t.Errorf("got %d requests and %d things remembered, want none", sent, kept)
 		}
 	})
+}
+
+// Each request to a node that is down costs a dial, and a line in the log of go-redis.
+func TestNodeThatStaysDownIsAskedOnceASecond(t *testing.T) {
+	for _, busy := range []bool{false, true} {
+		t.Run(fmt.Sprint("busy ", busy), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				q, nodes := newAwayQuorum(t)
+				s, err := mutex.NewSession(q, nil)
+				wantOutcome(t, err, nil)
+				defer s.Close(t.Context())
+				spend := func(d time.Duration) {
+					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * ms) {
+						if busy {
+							wantOutcome(t, s.Mutex("other").Do(t.Context(), func(context.Context) error { return nil }), nil)
+						}
+					}
+				}
+				wantOutcome(t, s.Mutex("k").Lock(t.Context()), nil)
+				time.Sleep(10 * ms)
+
+				nodes[2].set(refusing)
+				spend(20 * time.Second)
+				before := nodes[2].requests.Load()
+				spend(30 * time.Second)
+				if got := nodes[2].requests.Load() - before; got > 31 {
+					t.Errorf("got %d requests in 30 s, want one a second", got)
+				}
+			})
+		})
+	}
+}
+
+func TestRepairComesSoonerAfterAShortAbsence(t *testing.T) {
+	for away, within := range map[time.Duration]time.Duration{
+		400 * ms:        150 * ms,
+		2 * time.Second: 650 * ms,
+		time.Minute:     1150 * ms,
+	} {
+		for phase := time.Duration(0); phase < away/4 && phase < 4*time.Second; phase += 70 * ms {
+			synctest.Test(t, func(t *testing.T) {
+				q, nodes := newAwayQuorum(t)
+				s, err := mutex.NewSession(q, nil)
+				wantOutcome(t, err, nil)
+				defer s.Close(t.Context())
+				nodes[2].set(refusing)
+				wantOutcome(t, s.Mutex("k").Lock(t.Context()), nil)
+				time.Sleep(away - phase)
+				nodes[2].set(present)
+				time.Sleep(within)
+				if !nodes[2].sees(t, "k").Held {
+					t.Errorf("after an absence of %v, the node still lacks the key %v later", away-phase, within)
+				}
+			})
+		}
+	}
 }

@@ -150,9 +150,9 @@ type Options struct {
 	// locks, a subscription that fails, a node of a quorum that is set aside or in use
 	// again. Nil means slog.Default().
 	//
-	// go-redis itself writes a line to stderr for each connection that fails, several a second
-	// while a server is unavailable. The function Disable in its package logging turns that off for
-	// all clients in the process.
+	// go-redis itself writes a line to stderr for each connection that fails: several a second while a
+	// server is unavailable, and about one a second while a node of a quorum stays down. The function
+	// Disable in its package logging turns that off for all clients in the process.
 	Logger *slog.Logger
 
 	// TLS configures the connections that Open and OpenQuorum make: RootCAs for a private
