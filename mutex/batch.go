@@ -56,6 +56,7 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 	}
 	untilClosed := s.locals.untilClosed(ctx, anyLock)
 	defer untilClosed.Cancel(nil)
+	untilClosed.MakeOrdinary() // a semaphore cancels its tries when it gets the queue lock
 	request.Send(ctx, untilClosed)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/bypass"
+	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -57,10 +58,10 @@ func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, e
 	case of.Batch:
 		v = batch
 	}
-	ctx, c := l.call(ctx, v, of)
+	traced, c := l.call(ctx, v, of)
 	err = errPanicked
-	defer func() { c.end(ctx, of.Token(), r, err) }()
-	return of.Next(ctx)
+	defer func() { c.end(traced, of.Token(), r, err) }()
+	return of.Next(lazy.Keep(ctx, traced))
 }
 
 // verb is a method of the backend.

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -57,7 +58,9 @@ func (l *layer) Observe(ctx context.Context, e mutex.Event) (context.Context, fu
 		// The trace of the Lock may have ended long ago.
 		ctx, end = l.begin(ctx, e, "renew lock", trace.WithNewRoot())
 	case mutex.OpUnlock:
-		ctx, end = l.begin(ctx, e, "release lock")
+		var traced context.Context
+		traced, end = l.begin(ctx, e, "release lock")
+		ctx = lazy.Keep(ctx, traced)
 	case mutex.OpRevoke:
 		ctx, end = l.begin(ctx, e, "revoke lock")
 	case mutex.OpAcquired:

@@ -274,3 +274,54 @@ func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
 		}
 	})
 }
+
+// A wait on a quorum ends while its poll of one node is on its way. The poll arrives only after the caller has had
+// the lock and released it.
+func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
+	trio(t, func(t *testing.T, s []*redistest.Server) {
+		p := redistest.NewProxy(t, s[0].Addr)
+		b, err := open(t, nil, "redis://"+p.Addr, "redis://"+s[1].Addr, "redis://"+s[2].Addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		q := b.(*redis.Quorum)
+		declare(t, q)
+		warm(t, q)
+		late, direct := q.FirstNode(), s[0].Client()
+
+		latePolls := 0
+		eventually(t, "five polls were late", func() bool {
+			// Let the node test its inbox first, or that request would be the late one.
+			if _, err := late.Wait(t.Context(), lease("k", 20*time.Second)); err != nil {
+				t.Fatal(err)
+			}
+			begun, closed := time.Now(), late.ClosedConns()
+			p.Hold(true, false)
+			want := lease("k", 20*time.Second)
+			hint, err := q.Wait(t.Context(), want)
+			if err != nil {
+				t.Fatal(err)
+			}
+			polled := late.OwnerStates() > 0 // otherwise the wait has ended before its poll was sent
+			want.Ticket = hint.Ticket
+			mustRelease(t, q, mustInsist(t, q, want))
+			p.Hold(false, false)
+			eventually(t, "nothing is left on its way", func() bool { return late.OwnerStates() == 0 })
+			if !polled {
+				return false
+			}
+
+			if n := direct.Exists(t.Context(), "k", redis.TicketQueueKey("k"), redis.TurnKey("k")).Val(); n != 0 {
+				t.Fatalf("the late node has %d of the lock, the queue and the turn, want none", n)
+			}
+			// Don't judge a round in which the machine has stalled. A poll is not left to finish for ever.
+			if time.Since(begun) < 400*time.Millisecond {
+				latePolls++
+				if got := late.ClosedConns() - closed; got != 0 {
+					t.Fatalf("got %d closed connections, want none", got)
+				}
+			}
+			return latePolls == 5
+		})
+	})
+}

@@ -44,7 +44,7 @@ func (leaver) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-// A call whose context ended before it had a connection is not sent when it gets one,
+// A call that has no connection when its time to finish is over is not sent when it gets one,
 // whatever hooks a client of New has.
 func TestHookMayDeriveItsContext(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -69,11 +69,15 @@ func TestHookMayDeriveItsContext(t *testing.T) {
 		if _, err := b.Acquire(ctx, lease("k", 20*time.Second)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		time.Sleep(200 * time.Millisecond)
+		closing, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := b.Close(closing); err != nil { // waits until the request has given up
+			t.Error(err)
+		}
 		close(open)
 		time.Sleep(200 * time.Millisecond)
 		if s.Client().Exists(t.Context(), "k").Val() != 0 {
-			t.Error("the call was sent 200 ms after its context had ended, and took the key")
+			t.Error("the call was sent after it had given up, and took the key")
 		}
 	})
 }

@@ -82,7 +82,11 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 // and leaves nothing that a shared pipeline or Close would wait for.
 func (s *server) runDetached(ctx context.Context, script script, key string, args ...any) (reply, error) {
 	answer := make(chan *goredis.Cmd, 1)
-	go func() { answer <- s.Redis.Eval(ctx, script.text, []string{key}, append([]any{""}, args...)...) }()
+	go func() {
+		ctx, cancel := client.Outlast(ctx)
+		defer cancel()
+		answer <- s.Redis.Eval(ctx, script.text, []string{key}, append([]any{""}, args...)...)
+	}()
 	select {
 	case <-ctx.Done():
 		return reply{}, ctx.Err()

@@ -1,6 +1,10 @@
 // Package lazy provides a context that costs little until somebody waits for its end. Most calls of
 // a lock server are answered before that happens. An ordinary context for each call, with its
 // channel, its timer and its entry in the parent, takes a quarter of the client's processor time.
+//
+// A lazy context also tells a store that its request is wanted to the end: the context ends earlier only if the
+// program gives up or closes the session, or a time limit passes. The store may then take a faster way, on which
+// stopping a request is costly. Code that cancels requests as a matter of course must pass an ordinary context.
 package lazy
 
 import (
@@ -29,6 +33,24 @@ func WithCancel(parent context.Context) *Context { return &Context{parent: paren
 // WithDeadline is like context.WithDeadline. The caller must call Cancel.
 func WithDeadline(parent context.Context, deadline time.Time) *Context {
 	return &Context{parent: parent, deadline: deadline}
+}
+
+// Is reports whether ctx is a Context that has not become an ordinary context yet, or only adds values to one.
+func Is(ctx context.Context) bool {
+	c, ok := withoutValues(ctx).(*Context)
+	if !ok {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.made == nil
+}
+
+// MakeOrdinary makes c an ordinary context, for requests that may be cancelled as a matter of course.
+func (c *Context) MakeOrdinary() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.make()
 }
 
 // Cancel ends the context, as a context.CancelCauseFunc does.

@@ -85,3 +85,19 @@ func TestPrintingReadsNoField(t *testing.T) {
 		t.Errorf("it is printed as %s", got)
 	}
 }
+
+func TestIsSeesThroughKeptValuesOnly(t *testing.T) {
+	type key struct{}
+	c := WithCancel(t.Context())
+	defer c.Cancel(nil)
+	hidden := context.WithValue(c, key{}, 1)
+	once := Keep(c, hidden)
+	twice := Keep(once, context.WithValue(once, key{}, 2))
+	if !Is(c) || !Is(twice) || Is(hidden) || Is(t.Context()) || twice.Value(key{}) != 2 {
+		t.Errorf("lazy %v, kept %v, hidden %v, ordinary %v, value %v", Is(c), Is(twice), Is(hidden), Is(t.Context()), twice.Value(key{}))
+	}
+	c.MakeOrdinary()
+	if Is(c) || Is(twice) || c.Err() != nil {
+		t.Errorf("after MakeOrdinary: lazy %v, kept %v, error %v", Is(c), Is(twice), c.Err())
+	}
+}

@@ -12,16 +12,11 @@ type Watch struct {
 	timer *time.Timer // nil: there is no deadline but the parent's
 }
 
-// valuesOnly is a context that only adds values to its parent.
-type valuesOnly interface{ EndsWith() context.Context }
-
 // AfterFunc is like context.AfterFunc, and just as prompt. But it watches each reason for the end of
 // a lazy context by itself, so the ordinary context is not created. It may call f once for each reason.
 // The caller must call Stop once.
 func AfterFunc(ctx context.Context, f func()) Watch {
-	if child, ok := ctx.(valuesOnly); ok {
-		ctx = child.EndsWith()
-	}
+	ctx = withoutValues(ctx)
 	c, ok := ctx.(*Context)
 	if !ok {
 		return Watch{stop: context.AfterFunc(ctx, f)}

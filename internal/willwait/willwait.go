@@ -5,12 +5,18 @@
 // and is not taken for an outage. Backends use backend.WillWait.
 package willwait
 
-import "context"
+import (
+	"context"
+
+	"github.com/distmutex/distmutex/internal/lazy"
+)
 
 type key struct{}
 
 // Mark returns the context for such an Acquire.
-func Mark(ctx context.Context) context.Context { return context.WithValue(ctx, key{}, true) }
+func Mark(ctx context.Context) context.Context {
+	return lazy.Keep(ctx, context.WithValue(ctx, key{}, true))
+}
 
 // IsMarked reports whether ctx comes from Mark.
 func IsMarked(ctx context.Context) bool { return ctx.Value(key{}) != nil }

@@ -65,7 +65,7 @@ func (c *Client) Own() {
 }
 
 // DedicateConn adds a connection for uncontended calls, if url leads to one server. The
-// connection is closed when the context of its call ends, so a request that was sent on it
+// connection may be closed when the context of its call ends, so a request that was sent on it
 // may arrive later than the next one.
 func (c *Client) DedicateConn(url string, base TLSSource) {
 	if c.Single() {
@@ -94,7 +94,7 @@ func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
 
 // Do sends commands in order, and returns when each has its reply or an error of its own.
 // When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
-// read any more. On the dedicated connection it gives the error of ctx to each command instead.
+// read any more. If no request is left in progress, it may give the error of ctx to each command instead.
 // Commands that have their replies or errors may be sent again.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if m := c.memberOf(ctx); m != nil {
@@ -143,13 +143,19 @@ func hasProvider(client goredis.UniversalClient) bool {
 
 // doAlone is like Do, but shares no pipeline with other calls.
 func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
-	_, err := Await(ctx, c, func(ctx context.Context) (none struct{}, err error) {
+	send := func(ctx context.Context) {
 		defer c.flushIfSlow(cmds).Stop()
 		c.execute(ctx, cmds, false)
 		c.reloadSlots(cmds)
-		return none, nil
-	})
-	return err
+	}
+	switch {
+	case cancelled(ctx, cmds):
+	case ctx.Done() == nil:
+		send(ctx)
+	default:
+		return leaveToFinish(ctx, &c.calls, send)
+	}
+	return nil
 }
 
 // EachPrimary calls f for each server that takes writes, concurrently if there are several, and

@@ -9,6 +9,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
+	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
@@ -52,7 +53,7 @@ func TestCallsOfOneGoroutineTravelAlone(t *testing.T) {
 	}
 }
 
-// The connection ends with the context of its call, and nobody else notices.
+// The connection ends with the lazy context of its call, and nobody else notices.
 func TestContextEndsACallThatTravelsAlone(t *testing.T) {
 	t.Parallel()
 	p := redistest.NewProxy(t, server(t).Addr)
@@ -71,7 +72,7 @@ func TestContextEndsACallThatTravelsAlone(t *testing.T) {
 		case <-ctx.Done():
 		}
 	}()
-	if err := incr(t, c, ctx, "k"); !errors.Is(err, context.Canceled) {
+	if err := incr(t, c, lazy.WithCancel(ctx), "k"); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want context.Canceled", err)
 	}
 	if c.ClosedConns() == ended {

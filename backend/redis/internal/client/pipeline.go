@@ -7,6 +7,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // pipeline is some requests that are sent together.
@@ -15,18 +17,20 @@ type pipeline struct {
 	done       chan struct{} // closed when each command has its reply
 	doneOrSlow chan struct{} // closed with done, or after watchAfter if that is earlier
 	slow       *time.Timer
-	left       chan struct{} // closed when a caller has stopped waiting
+	left       chan struct{} // closed finishWithin after a caller has stopped waiting
 	leave      sync.Once
 }
 
-// watchAfter is how long a reply may take before its callers watch their contexts.
+// watchAfter is how long a reply may take before its callers watch their lazy contexts.
 const watchAfter = 10 * time.Millisecond
 
-// wait returns when the pipeline has ended, or ctx has. It watches ctx only once the reply is late, so
-// most contexts of package lazy never have to make their Done channel. That saves a sixth of a busy
+// wait returns when the pipeline has ended, or ctx has. It watches a lazy context only once the reply is
+// late, so most of them never have to make their Done channel. That saves a sixth of a busy
 // client's processor time.
 func (p *pipeline) wait(ctx context.Context) {
-	<-p.doneOrSlow
+	if lazy.Is(ctx) {
+		<-p.doneOrSlow
+	}
 	select {
 	case <-p.done:
 		return
@@ -35,13 +39,16 @@ func (p *pipeline) wait(ctx context.Context) {
 	select {
 	case <-p.done:
 	case <-ctx.Done():
-		p.leave.Do(func() { close(p.left) })
+		p.leave.Do(p.endLater)
 	}
 }
 
-// loneContext is the context of a pipeline with one request. It has the values of the caller's
-// context, and ends when the caller leaves. go-redis asks for Done in every call, which would give a
-// lazy context its channel. There is no deadline, since go-redis would close the connection at it.
+// endLater ends the pipeline's loneContext once its request has had time to finish.
+func (p *pipeline) endLater() { time.AfterFunc(finishWithin, func() { close(p.left) }) }
+
+// loneContext is the context of a pipeline with one request. It is like the result of Outlast, but counts
+// from when the caller leaves, and does not watch the caller's context. go-redis asks for Done in every call, which
+// would give a lazy context its channel. There is no deadline, since go-redis would close the connection at it.
 type loneContext struct{ p *pipeline }
 
 func (c loneContext) Deadline() (time.Time, bool) { return time.Time{}, false }

@@ -233,7 +233,7 @@ func (h ownContext) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredi
 	}
 }
 
-// A request that travels alone has the values and the end of its caller's context, but not its
+// A request that travels alone has the values of its caller's context and ends after it, but has not its
 // channel, which a lazy context would have to create.
 func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 	t.Parallel()

@@ -9,13 +9,14 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // pipeliner sends the requests of many goroutines to one server in shared pipelines: while one pipeline is in
 // progress, new requests are collected for the next.
 //
 // A pipeline has a goroutine of its own, so that callers can return when their contexts end, which go-redis does
-// not allow. Uncontended calls use the dedicated connection, which needs no further goroutine.
+// not allow. Uncontended calls use the dedicated connection, where most need no further goroutine.
 type pipeliner struct {
 	redis     *goredis.Client
 	execute   executor
@@ -46,17 +47,37 @@ const (
 
 // do implements Client.Do for one server. It uses the dedicated connection if takeDedicated allows that, and
 // otherwise a shared pipeline.
+//
+// A caller that reads the reply itself can return early only by closing the connection. So it does that only with a
+// lazy context, which ends early only when the program gives up or a time limit has passed.
 func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
-	if client := p.takeDedicated(); client != nil {
-		defer p.releaseDedicated()
-		began := time.Now()
-		intact := p.dedicated.do(ctx, client, cmds)
-		if !intact && time.Since(began) >= suspectAfter {
-			p.flushIdle()
-		}
+	client := p.takeDedicated()
+	switch {
+	case client == nil:
+		return p.share(request{ctx: ctx, cmds: cmds})
+	case lazy.Is(ctx) || ctx.Done() == nil || ctx.Err() != nil:
+		p.sendDedicated(ctx, client, cmds)
 		return nil
 	}
-	return p.share(request{ctx: ctx, cmds: cmds})
+	return leaveToFinish(ctx, p.calls, func(longer context.Context) {
+		// Keep the deadline. The connection may be dead, and the owner's next attempt waits for this request.
+		if deadline, ok := ctx.Deadline(); ok {
+			var cancel context.CancelFunc
+			longer, cancel = context.WithDeadline(longer, deadline)
+			defer cancel()
+		}
+		p.sendDedicated(longer, client, cmds)
+	})
+}
+
+// sendDedicated sends commands through the client that takeDedicated has returned, and gives it back.
+func (p *pipeliner) sendDedicated(ctx context.Context, client *dedicatedClient, cmds []goredis.Cmder) {
+	defer p.releaseDedicated()
+	began := time.Now()
+	intact := p.dedicated.do(ctx, client, cmds)
+	if !intact && time.Since(began) >= suspectAfter {
+		p.flushIdle()
+	}
 }
 
 // share sends a request in a pipeline.

@@ -1,0 +1,206 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/internal/lazy"
+)
+
+// lateServer is a server in a bubble. It answers "after D" with D, once that time has passed.
+type lateServer struct {
+	dialTime             time.Duration
+	dials, dialsCutShort atomic.Int32
+	hungUp               atomic.Int32 // connections that the client has closed
+}
+
+func (s *lateServer) options() *goredis.Options {
+	return &goredis.Options{
+		Dialer: s.dial, Protocol: 2, DisableIdentity: true, MaintNotificationsConfig: noNotices(),
+		MaxRetries: -1, DialerRetries: 1, DialTimeout: time.Hour, ReadTimeout: time.Hour, PipelinePoolSize: -1,
+	}
+}
+
+func (s *lateServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	s.dials.Add(1)
+	select {
+	case <-time.After(s.dialTime):
+	case <-ctx.Done():
+		s.dialsCutShort.Add(1)
+		return nil, ctx.Err()
+	}
+	near, far := net.Pipe()
+	go s.serve(far)
+	return near, nil
+}
+
+func (s *lateServer) serve(conn net.Conn) {
+	defer s.hungUp.Add(1)
+	for lines := bufio.NewScanner(conn); lines.Scan(); {
+		line := lines.Text()
+		if d, err := time.ParseDuration(line); err == nil {
+			time.AfterFunc(d, func() { fmt.Fprintf(conn, "+%s\r\n", line) })
+		} else if strings.EqualFold(line, "hello") {
+			fmt.Fprint(conn, "-ERR unknown command\r\n")
+		}
+	}
+}
+
+// ways are the ways in which a request can travel.
+var ways = map[string]func(*lateServer) *Client{
+	"dedicated": func(s *lateServer) *Client {
+		c := New(goredis.NewClient(s.options()))
+		c.pipelines.dedicated = &dedicatedConn{options: s.options}
+		return c
+	},
+	"pipeline": func(s *lateServer) *Client { return New(goredis.NewClient(s.options())) },
+	"alone": func(s *lateServer) *Client {
+		return New(struct{ goredis.UniversalClient }{goredis.NewClient(s.options())})
+	},
+}
+
+func inBubble(t *testing.T, way string, test func(t *testing.T, s *lateServer, c *Client)) {
+	t.Run(way, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := new(lateServer)
+			c := ways[way](s)
+			c.Own()
+			defer time.Sleep(2 * time.Hour) // until the server has sent its last replies
+			defer c.Close()
+			test(t, s, c)
+		})
+	})
+}
+
+// ask sends a request that is answered after d, and checks that the reply is its own.
+func ask(t *testing.T, ctx context.Context, c *Client, d time.Duration) error {
+	t.Helper()
+	cmd := goredis.NewCmd(ctx, "after", d.String())
+	if err := c.Do(ctx, cmd); err != nil {
+		return err
+	}
+	if cmd.Err() == nil && cmd.Val() != d.String() {
+		t.Errorf("got the reply %v, want %v", cmd.Val(), d)
+	}
+	return cmd.Err()
+}
+
+// cancelInFlight sends a request that is answered after d, and cancels it after a millisecond.
+func cancelInFlight(t *testing.T, ctx context.Context, cancel func(), c *Client, d time.Duration) error {
+	t.Helper()
+	begun := time.Now()
+	time.AfterFunc(time.Millisecond, cancel)
+	err := ask(t, ctx, c, d)
+	if took := time.Since(begun); !errors.Is(err, context.Canceled) || took != time.Millisecond {
+		t.Errorf("got %v after %v, want context.Canceled after 1ms", err, took)
+	}
+	return err
+}
+
+func TestCancelledRequestIsLeftToFinish(t *testing.T) {
+	for way := range ways {
+		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+			s.dialTime = 20 * time.Millisecond // the first request is cancelled while it connects
+			for range 3 {
+				ctx, cancel := context.WithCancel(t.Context())
+				err := cancelInFlight(t, ctx, cancel, c, 300*time.Millisecond)
+				if err := WaitFor(t.Context(), Abandoned(err)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+				t.Error(err)
+			}
+			if s.dials.Load() != 1 || s.dialsCutShort.Load() != 0 || s.hungUp.Load() != 0 {
+				t.Errorf("got %d dials, %d cut short, and %d closed connections; want one dial", s.dials.Load(), s.dialsCutShort.Load(), s.hungUp.Load())
+			}
+		})
+	}
+}
+
+func TestDrainWaitsForARequestThatIsLeftToFinish(t *testing.T) {
+	for way := range ways {
+		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+			begun := time.Now()
+			ctx, cancel := context.WithCancel(t.Context())
+			_ = cancelInFlight(t, ctx, cancel, c, 300*time.Millisecond)
+			if err := c.Drain(t.Context()); err != nil || time.Since(begun) != 300*time.Millisecond {
+				t.Errorf("got %v after %v, want nil after 300ms", err, time.Since(begun))
+			}
+		})
+	}
+}
+
+func TestRequestThatIsLeftToFinishStopsConnecting(t *testing.T) {
+	for way := range ways {
+		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+			s.dialTime = time.Minute
+			ctx, cancel := context.WithCancel(t.Context())
+			_ = cancelInFlight(t, ctx, cancel, c, time.Millisecond)
+			begun := time.Now()
+			if err := c.Drain(t.Context()); err != nil || time.Since(begun) != finishWithin {
+				t.Errorf("got %v after %v, want nil after %v", err, time.Since(begun), finishWithin)
+			}
+		})
+	}
+}
+
+// The reply that comes later must not be taken for the next request's.
+func TestDedicatedConnectionIsClosedWithItsReplyUnread(t *testing.T) {
+	inBubble(t, "dedicated", func(t *testing.T, s *lateServer, c *Client) {
+		cancelled, cancel := context.WithCancel(t.Context())
+		err := cancelInFlight(t, cancelled, cancel, c, 2*finishWithin)
+		_ = WaitFor(t.Context(), Abandoned(err))
+		synctest.Wait()
+		if got := s.hungUp.Load(); got != 1 {
+			t.Errorf("got %d closed connections, want 1", got)
+		}
+
+		time.Sleep(cancelPause)
+		timed, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		_ = ask(t, timed, c, finishWithin/2)
+		synctest.Wait()
+		if got := s.hungUp.Load(); got != 2 {
+			t.Errorf("after a deadline: got %d closed connections, want 2", got)
+		}
+
+		time.Sleep(cancelPause)
+		if err := ask(t, t.Context(), c, time.Second); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// go-redis logs a dial that is cancelled, and a connection that comes back to a client that was closed meanwhile.
+func TestCallerThatGivesUpOnlyClosesItsSocket(t *testing.T) {
+	inBubble(t, "dedicated", func(t *testing.T, s *lateServer, c *Client) {
+		s.dialTime = 20 * time.Millisecond
+		ctx := lazy.WithCancel(t.Context())
+		_ = cancelInFlight(t, ctx, func() { ctx.Cancel(nil) }, c, time.Millisecond)
+		time.Sleep(time.Second)
+		if s.dialsCutShort.Load() != 0 || s.hungUp.Load() != 1 {
+			t.Errorf("got %d dials cut short and %d closed connections, want 0 and 1", s.dialsCutShort.Load(), s.hungUp.Load())
+		}
+
+		client := c.pipelines.dedicated.take()
+		if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+			t.Error(err)
+		}
+		client.interrupt()
+		synctest.Wait()
+		if pooled := client.PoolStats().TotalConns; pooled != 1 || s.hungUp.Load() != 2 {
+			t.Errorf("the pool has %d connections, and %d were closed; want 1 and 2", pooled, s.hungUp.Load())
+		}
+	})
+}

@@ -1,0 +1,36 @@
+package lazy
+
+import "context"
+
+// valuesOnly is a context that only adds values to its parent.
+type valuesOnly interface{ EndsWith() context.Context }
+
+// withoutValues returns the context with which ctx ends, as far as its type shows that.
+func withoutValues(ctx context.Context) context.Context {
+	for {
+		child, ok := ctx.(valuesOnly)
+		if !ok {
+			return ctx
+		}
+		ctx = child.EndsWith()
+	}
+}
+
+// Keep returns a context like child that is lazy if parent is. child must be parent with more values, and nothing
+// else. Without Keep, context.WithValue hides that a context is lazy, which costs some speed.
+func Keep(parent, child context.Context) context.Context {
+	if !Is(parent) || child == parent {
+		return child
+	}
+	return &kept{Context: child, parent: parent}
+}
+
+type kept struct {
+	context.Context
+	parent context.Context
+}
+
+func (k *kept) EndsWith() context.Context { return k.parent }
+
+// String keeps loggers and mocks that print a context from reading its fields.
+func (k *kept) String() string { return "lazy.Context" }
