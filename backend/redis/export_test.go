@@ -98,8 +98,12 @@ func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend
 	return l.note, l.close
 }
 
-// Lua is the text of files in the folder lua.
-var Lua = lua
+// The files in the folder lua: with what they include, as they are written, and the step between.
+var (
+	Lua          = lua
+	LuaFile      = luaFile
+	WithIncludes = withIncludes
+)
 
 // ValuesOf returns the status and the fields of a script's reply.
 var ValuesOf = valuesOf

@@ -27,81 +27,81 @@ type mutant struct {
 }
 
 var mutants = map[string]mutant{
-	"a grant whoever holds":             {"acquire", "if holder and holder ~= ARGV[1] then", "if false then", "exclusion/one-holder"},
-	"no expiry":                         {"acquire", "ARGV[1], 'PX', ARGV[2])", "ARGV[1])", "term/ends"},
-	"milliseconds taken for seconds":    {"acquire", "ARGV[1], 'PX', ARGV[2])", "ARGV[1], 'EX', ARGV[2])", "term/ends"},
+	"a grant whoever holds":             {"acquire", "if holder and holder ~= owner then", "if false then", "exclusion/one-holder"},
+	"no expiry":                         {"acquire", "owner, 'PX', term)", "owner)", "term/ends"},
+	"milliseconds taken for seconds":    {"acquire", "owner, 'PX', term)", "owner, 'EX', term)", "term/ends"},
 	"tokens from clocks alone":          {"acquire", "math.max(last + 1, hint, token)", "math.max(hint, token)", "tokens/fast-clock"},
-	"a counter that is not stored":      {"acquire", "redis.call('SET', KEYS[2], token, 'PX', ARGV[6])", "", "tokens/exact"},
+	"a counter that is not stored":      {"acquire", "redis.call('SET', counterKey, token, 'PX', counterTerm)", "", "tokens/exact"},
 	"tokens of fourteen digits":         {"acquire", "token = string.format('%.0f', token)", "token = token .. ''", "tokens/exact"},
 	"a token for each repeat":           {"acquire", "if not holder or last == 0 then", "if true then", "acquire/repeat"},
-	"a repeat that shortens":            {"lib/park", "if redis.call('PTTL', KEYS[1]) < term + 0 then", "if true then", "acquire/repeat-never-shortens"},
-	"a repeat that does not renew":      {"acquire", "extend(KEYS[4], ARGV[2], ARGV[6])", "", "acquire/repeat-renews"},
-	"a floor that is ignored":           {"acquire", "math.max(last, tonumber(ARGV[4]))", "last", "raise/larger"},
-	"tombstones that are ignored":       {"acquire", "if redis.call('ZSCORE', KEYS[3], ARGV[1]) then", "if false then", "tombstone"},
+	"a repeat that shortens":            {"lib/park", "if redis.call('PTTL', lockKey) < term + 0 then", "if true then", "acquire/repeat-never-shortens"},
+	"a repeat that does not renew":      {"acquire", "extend(parkKey, term, counterTerm)", "", "acquire/repeat-renews"},
+	"a floor that is ignored":           {"acquire", "math.max(last, tonumber(floor))", "last", "raise/larger"},
+	"tombstones that are ignored":       {"acquire", "if redis.call('ZSCORE', tombstonesKey, owner) then", "if false then", "tombstone"},
 	"a client's clock that is believed": {"acquire", "math.min(math.max(clock, now - reach), now + reach)", "clock", "clamp"},
 	"a proposal below the last token":   {"acquire", " and last < clock", "", "tokens/fast-clock"},
 	"a proposal out of reach":           {"acquire", " and clock <= now + reach", "", "clamp"},
-	"a Renew of whoever holds":          {"renew", "if holder ~= ARGV[1] then", "if false then", "renew/foreign"},
-	"a Renew that re-creates":           {"renew", "return {0}", "redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2]) return {1}", "renew/after-release"},
-	"a Renew that is not done":          {"renew", "extend(KEYS[3], ARGV[2], ARGV[4])", "", "renew/extends"},
-	"a Release of whoever holds":        {"release", "if holder == ARGV[1] then", "if holder then", "release/foreign"},
-	"a Release that is not done":        {"release", "redis.call('DEL', KEYS[1])", "", "release/frees"},
+	"a Renew of whoever holds":          {"renew", "if holder ~= owner then", "if false then", "renew/foreign"},
+	"a Renew that re-creates":           {"renew", "return {0}", "redis.call('SET', lockKey, owner, 'PX', term) return {1}", "renew/after-release"},
+	"a Renew that is not done":          {"renew", "extend(parkKey, term, counterTerm)", "", "renew/extends"},
+	"a Release of whoever holds":        {"release", "if holder == owner then", "if holder then", "release/foreign"},
+	"a Release that is not done":        {"release", "redis.call('DEL', lockKey)", "", "release/frees"},
 	"a loss that is not told":           {"release", "status = -1", "status = 0", "release/spares-next"},
-	"no tombstones":                     {"release", "addTombstone(KEYS[2], ARGV[1], ARGV[2])", "", "tombstone"},
+	"no tombstones":                     {"release", "addTombstone(tombstonesKey, owner, tombstoneLife)", "", "tombstone"},
 
-	"an owner who is not known once awaited": {"lib/holder", "if value and mark .. value == ARGV[1] then", "if false then", "wait/grant"},
-	"a waiter whose Acquire is not known":    {"acquire", ".. holder == ARGV[1] then", "== holder then", "wait/grant"},
+	"an owner who is not known once awaited": {"lib/holder", "if value and mark .. value == owner then", "if false then", "wait/grant"},
+	"a waiter whose Acquire is not known":    {"acquire", ".. holder == owner then", "== holder then", "wait/grant"},
 
-	"passed on by whoever releases":          {"pass", "if holder == ARGV[1] then", "if holder then", "release/foreign"},
-	"nobody waits, and it is not released":   {"lib/free", "redis.call('DEL', KEYS[1])", "", "release/frees"},
-	"freed by whoever releases":              {"lib/free", "if holder == ARGV[1] and", "if holder and", "release/foreign"},
+	"passed on by whoever releases":          {"pass", "if holder == owner then", "if holder then", "release/foreign"},
+	"nobody waits, and it is not released":   {"pass", "== '0' then\n    redis.call('DEL', lockKey)", "== '0' then", "release/frees"},
+	"freed by whoever releases":              {"pass", "if holder == owner and", "if holder and", "release/foreign"},
 	"a loss that is not told, in a hand-off": {"pass", "status = -1", "status = 0", "release/spares-next"},
 	"no tombstones, in a hand-off":           {"lib/tombstone", "redis.call('ZADD', tombs, string.format('%.0f', now + ms), owner)", "", "tombstone"},
-	"an entry that is kept after all":        {"pass", "redis.call('ZREM', KEYS[4], ARGV[4])", "", "entry"},
+	"an entry that is kept after all":        {"pass", "redis.call('ZREM', handoffKey, entry)", "", "entry"},
 	"passed on without a token":              {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last, floor)", "wait/grant"},
 	"a waiter's floor that is ignored":       {"lib/handoff", "math.max(last + 1, now, floor)", "math.max(last + 1, now)", "floor"},
-	"passed on for ever":                     {"lib/handoff", "redis.pcall('SET', KEYS[1], owner, 'PX', term)", "redis.pcall('SET', KEYS[1], owner)", "line/dead-head"},
+	"passed on for ever":                     {"lib/handoff", "redis.pcall('SET', lockKey, owner, 'PX', term)", "redis.pcall('SET', lockKey, owner)", "line/dead-head"},
 	"told for longer than it is":             {"lib/handoff", "{id, token, term, stamp}", "{id, token, term + 1500, stamp}", "wait/term"},
 	"had by whoever joins the queue":         {"join", "if not holder then\n  local token,", "if true then\n  local token,", "wait/grant"},
 
-	"described by whoever asks":      {"describe", "if holder ~= ARGV[1] then", "if not holder then", "inspect/holder"},
+	"described by whoever asks":      {"describe", "if holder ~= owner then", "if not holder then", "inspect/holder"},
 	"described as the holder before": {"lib/description", "if hash == redis.sha1hex(bare(value)) then", "if hash then", "inspect/holder"},
 	"revoked for ever":               {"revoke", ", 'KEEPTTL')\n  addTombstone", ")\n  addTombstone", "revoke/term"},
-	"revoked by a DEL":               {"revoke", "'SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')\n  addTombstone", "'DEL', KEYS[1])\n  addTombstone", "revoke/term"},
-	"revoked without a tombstone":    {"revoke", "addTombstone(KEYS[4], mark .. bare(value), ARGV[4])", "", "revoke/term"},
-	"revoked, whoever holds":         {"revoke", "if known(value, KEYS[2], KEYS[3], tonumber(ARGV[2])) ~= ARGV[3] then", "if false then", "revoke/other"},
+	"revoked by a DEL":               {"revoke", "'SET', lockKey, nobody .. token, 'KEEPTTL')\n  addTombstone", "'DEL', lockKey)\n  addTombstone", "revoke/term"},
+	"revoked without a tombstone":    {"revoke", "addTombstone(tombstonesKey, mark .. bare(value), tombstoneLife)", "", "revoke/term"},
+	"revoked, whoever holds":         {"revoke", "if known(value, counterKey, descriptionKey, tonumber(counterLife)) ~= token then", "if false then", "revoke/other"},
 
-	"transferred, whoever holds":          {"transfer", "elseif value and mark .. bare(value) == ARGV[2] and", "elseif value and", "transfer/once"},
-	"transferred without a tombstone":     {"transfer", "addTombstone(KEYS[3], ARGV[2], ARGV[6])", "", "transfer/holder"},
-	"transferred with the token before":   {"transfer", "math.max(last + 1, time[1] * 1000000 + time[2], tonumber(ARGV[4]))", "last", "transfer/holder"},
-	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', KEYS[3], ARGV[1])", "", "moved"},
+	"transferred, whoever holds":          {"transfer", "elseif value and mark .. bare(value) == oldOwner and", "elseif value and", "transfer/once"},
+	"transferred without a tombstone":     {"transfer", "addTombstone(tombstonesKey, oldOwner, tombstoneLife)", "", "transfer/holder"},
+	"transferred with the token before":   {"transfer", "math.max(last + 1, time[1] * 1000000 + time[2], tonumber(floor))", "last", "transfer/holder"},
+	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', tombstonesKey, newOwner)", "", "moved"},
 
-	"a queue by the text of tickets":  {"enqueue", "string.match(ARGV[2], '^%d+'), ARGV[2])", "0, ARGV[2])", "turns"},
-	"an entry that is not added":      {"enqueue", "redis.call('ZADD', KEYS[2], string.match(ARGV[2], '^%d+'), ARGV[2])", "", "turns"},
-	"whoever looks is the first":      {"enqueue", "if not turn or not before(turn, ARGV[2]) then", "if true then", "turns"},
+	"a queue by the text of tickets":  {"enqueue", "string.match(ticket, '^%d+'), ticket)", "0, ticket)", "turns"},
+	"an entry that is not added":      {"enqueue", "redis.call('ZADD', queueKey, string.match(ticket, '^%d+'), ticket)", "", "turns"},
+	"whoever looks is the first":      {"enqueue", "if not turn or not before(turn, ticket) then", "if true then", "turns"},
 	"one who was told stays in front": {"lib/turn", "redis.pcall('ZPOPMIN', queue)[1]", "redis.call('ZRANGE', queue, 0, 0)[1]", "turns"},
 	"a turn that is not kept":         {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "", "turns"},
 	"a turn that is kept for ever":    {"lib/turn", "redis.pcall('SET', turn, kept, 'PX', ms)", "redis.pcall('SET', turn, kept)", "turns"},
 	"a turn that is not told":         {"lib/turn", "tell(first, '')", "1", "turns"},
-	"reserved, and not released":      {"reserve", "redis.call('DEL', KEYS[1])", "", "turns"},
-	"reserved by whoever releases":    {"reserve", "if holder == ARGV[1] then", "if holder then", "turns"},
-	"a turn that is kept after all":   {"reserve", "redis.call('DEL', KEYS[4])\n  free = true", "", "turns"},
-	"a ticket that is kept":           {"reserve", "redis.call('ZREM', KEYS[3], ARGV[4])", "", "turns"},
+	"reserved, and not released":      {"reserve", "redis.call('DEL', lockKey)", "", "turns"},
+	"reserved by whoever releases":    {"reserve", "if holder == owner then", "if holder then", "turns"},
+	"a turn that is kept after all":   {"reserve", "redis.call('DEL', turnKey)\n  free = true", "", "turns"},
+	"a ticket that is kept":           {"reserve", "redis.call('ZREM', queueKey, ticket)", "", "turns"},
 
 	"a reader beside a writer":              {"read", "if value and not group and not invited(value) then", "if false then", "readers-share"},
-	"readers with the token before":         {"read", "math.max(text + 1, hint, ARGV[13] + 0)", "math.max(text + 0, hint)", "readers-share"},
+	"readers with the token before":         {"read", "math.max(text + 1, hint, floor + 0)", "math.max(text + 0, hint)", "readers-share"},
 	"a reader's token that is not asserted": {"lib/readers", "if last and last < least then", "if false then", "readers-share"},
-	"freed by the first reader that leaves": {"leave", "free = not store(group, ARGV[8], 0)", "free = true", "readers-share"},
+	"freed by the first reader that leaves": {"leave", "free = not store(group, counterLife, 0)", "free = true", "readers-share"},
 	"a reader's term that is shortened":     {"lib/readers", "math.max(ends + 0, ms() + term)", "ms() + term", "readers-terms"},
 	"a dead reader that is renewed":         {"lib/readers", "return ends and ends + 0 >= ms()", "return ends", "readers-terms"},
 	"a placeholder for the shortest term":   {"lib/readers", "group.set, -1, -1,", "group.set, 0, 0,", "readers-terms"},
-	"a reader's tombstone that is ignored":  {"read", "if redis.call('ZSCORE', KEYS[3], id) then", "if false then", "readers-late"},
-	"readers of a deleted lock that stay":   {"read", "redis.call('DEL', KEYS[5], KEYS[8])", "redis.call('DEL', KEYS[8])", "readers-deleted"},
+	"a reader's tombstone that is ignored":  {"read", "if redis.call('ZSCORE', tombstonesKey, id) then", "if false then", "readers-late"},
+	"readers of a deleted lock that stay":   {"read", "redis.call('DEL', readersKey, turnKey)", "redis.call('DEL', turnKey)", "readers-deleted"},
 	"a placeholder that needs no set":       {"lib/readers", " or redis.call('PTTL', set) == -2", "", "readers-deleted"},
-	"readers revoked by any token":          {"revoke", "if group.token ~= ARGV[3] then", "if false then", "readers-operator"},
+	"readers revoked by any token":          {"revoke", "if group.token ~= token then", "if false then", "readers-operator"},
 	"readers revoked for ever":              {"revoke", ", 'KEEPTTL')\n  for", ")\n  for", "readers-operator"},
-	"readers revoked by a DEL":              {"revoke", "'SET', KEYS[1], nobody .. ARGV[3], 'KEEPTTL')\n  for", "'DEL', KEYS[1])\n  for", "readers-operator"},
-	"readers revoked without tombstones":    {"revoke", "addTombstone(KEYS[4], id, ARGV[4])", "", "readers-operator"},
+	"readers revoked by a DEL":              {"revoke", "'SET', lockKey, nobody .. token, 'KEEPTTL')\n  for", "'DEL', lockKey)\n  for", "readers-operator"},
+	"readers revoked without tombstones":    {"revoke", "addTombstone(tombstonesKey, id, tombstoneLife)", "", "readers-operator"},
 	"described by a reader that has left":   {"lib/reading", "not (group and reads(group, id))", "not group", "readers-operator"},
 	"no renewal on a full server":           {"renew_reader", "prune(group) --", "--", "readers-full"},
 	"a waiting writer that is not noticed":  {"lib/readers", "if text == value or ", "if ", "readers-writer"},
@@ -118,7 +118,7 @@ var mutants = map[string]mutant{
 	"two votes of one server":               {"read", "if reads(group, twin) then", "if false then", "readers-twins"},
 	"an older reader behind a writer":       {"read", " or precedesWriter(came)", "", "readers-older"},
 	"a newer reader ahead of a writer":      {"lib/admission", "came < writerCame and ", "", "readers-older"},
-	"a gap for a writer that has left":      {"reopen", "redis.call('DEL', KEYS[6]) == 1", "false", "readers-crossing"},
+	"a gap for a writer that has left":      {"reopen", "redis.call('DEL', gapKey) == 1", "false", "readers-crossing"},
 	"no gap":                                {"leave", "if closed then", "if false then", "readers-outsider"},
 	"timed gaps for all readers":            {"lib/admission", "listeners > 0", "true", "readers-alone"},
 	"a subscriber that is not noticed":      {"lib/admission", "due and writerMayListen()", "false", "readers-subscriber"},
@@ -199,9 +199,10 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	t.Helper()
 	texts := make(map[string]string)
 	file := redis.Lua(m.script)
+	mutated := redis.WithIncludes(strings.Replace(redis.LuaFile(m.script), m.text, m.with, 1))
 	for _, sound := range redis.Scripts() {
 		if strings.Contains(sound, file) {
-			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, strings.Replace(file, m.text, m.with, 1), 1)
+			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, mutated, 1)
 		}
 	}
 	c := goredis.NewClient(patientOptions(addr))
@@ -213,7 +214,7 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 // or has added a second place, where it would be another fault.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	check := func(name, file, text string) {
-		if n := strings.Count(redis.Lua(file), text); n != 1 {
+		if n := strings.Count(redis.LuaFile(file), text); n != 1 {
 			t.Errorf("%s: %s.lua has %q %d times, want once: plant the fault anew", name, file, text, n)
 		}
 	}

@@ -69,22 +69,22 @@ func (m *modelled) step() (step, got, want string) {
 		m.model.Counter = 0
 		return "the counter is evicted", fmt.Sprint(m.c.Del(m.t.Context(), "counter").Err()), "<nil>"
 	case 2, 3:
-		r := m.run(redis.Lua("lib/holder", "lib/park", "renew"), []string{"lock", "counter", "park"}, owner, ttl, int64(token), life)
+		r := m.run(redis.Lua("renew"), []string{"lock", "counter", "park"}, owner, ttl, int64(token), life)
 		return fmt.Sprint("renew ", owner, term, token), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Renew(owner, term, token)])
 	case 6, 7:
 		term.TTL *= 2
-		r := m.run(redis.Lua("lib/holder", "lib/park", "park"), []string{"lock", "counter", "holder", "park"},
+		r := m.run(redis.Lua("park"), []string{"lock", "counter", "holder", "park"},
 			owner, term.TTL.Milliseconds(), int64(token), "{}", term.CounterLife.Milliseconds(), 0)
 		return fmt.Sprint("park ", owner, term, token), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.ParkFor(owner, term, token)])
 	case 4, 5:
 		keep := []time.Duration{0, 0, 0, time.Hour}[m.dice.IntN(4)]
 		m.model.AddTombstone(owner, keep)
 		if keep == 0 && m.dice.IntN(2) == 0 {
-			if r := m.runMany(redis.Lua("lib/many", "lib/counter", "release_many"), []string{"lock"}, 0, owner); r != nil {
+			if r := m.runMany(redis.Lua("release_many"), []string{"lock"}, 0, owner); r != nil {
 				return "release in a batch " + owner, fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Release(owner)])
 			}
 		}
-		r := m.run(redis.Lua("lib/holder", "lib/counter", "lib/tombstone", "release"), []string{"lock", "tombstones", "counter"}, owner, keep.Milliseconds(), "channel", 0)
+		r := m.run(redis.Lua("release"), []string{"lock", "tombstones", "counter"}, owner, keep.Milliseconds(), "channel", 0)
 		return fmt.Sprint("release ", owner, keep), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Release(owner)])
 	}
 	proposed := m.nearClock()
@@ -97,7 +97,7 @@ func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed b
 	keys, ttl, life := []string{"lock", "counter", "tombstones", "park"}, term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
 	var r []any
 	if floor == 0 && m.dice.IntN(2) == 0 {
-		many := strings.Replace(redis.Lua("lib/many", "acquire_many"), "call('TIME')", "{1800000000, 0}", 1)
+		many := strings.Replace(redis.Lua("acquire_many"), "call('TIME')", "{1800000000, 0}", 1)
 		r = m.runMany(many, keys[:3], ttl, modelReach.Microseconds(), life, "", owner, int64(proposed))
 	}
 	if r == nil {
@@ -158,7 +158,7 @@ func TestReleaseShortensTheCounterAsInTheModel(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		const life, keep = 24 * time.Hour, 2 * time.Hour
 		m := &modelled{t: t, c: s.Client()}
-		script := redis.Lua("lib/holder", "lib/counter", "lib/tombstone", "release")
+		script := redis.Lua("release")
 		for _, ahead := range []time.Duration{-30 * time.Hour, 0, 5 * time.Hour, 23 * time.Hour, 1000 * time.Hour} {
 			clock := backend.Token(time.Now().UnixMicro())
 			m.model.Counter, m.model.CounterEnds = clock+backend.Token(ahead.Microseconds()), life

@@ -1,6 +1,5 @@
--- Reads the clock by which the waiters of a lock are ordered.
---
--- KEYS[1]  the lock, which only leads the script to its server
+-- Reads the clock by which the waiters of a lock are ordered. The key is the lock, which only leads the
+-- script to its server.
 --
 -- Returns  {0, time}  in microseconds
 

@@ -1,14 +1,18 @@
--- Notes who one of the readers is, in place of any other. It is appended to lib/reading.lua.
---
--- KEYS[1]  the lock
--- KEYS[2]  the holder's description: the reader's ID, 0, and a text. With the group's token in place
---          of the 0, earlier releases would take that token for another holder's.
--- KEYS[3]  the set of the readers
--- ARGV[1]  the reader's owner
--- ARGV[2]  the text
--- ARGV[3]  how long the description is kept, in milliseconds
---
+-- Notes who one of the readers is, in place of any other. The description is the reader's ID, 0, and a
+-- text. With the group's token in place of the 0, earlier releases would take that token for another holder's.
+
+local lockKey = KEYS[1]
+local descriptionKey = KEYS[2]
+local readersKey = KEYS[3]   -- the set of the readers
+local owner = ARGV[1]        -- the reader's, without the mark
+local description = ARGV[2]  -- the text
+local describedFor = ARGV[3] -- how long the description is kept, in milliseconds
+
 -- Returns  as renew_reader.lua
 
-redis.call('SET', KEYS[2], id .. ' 0 ' .. ARGV[2], 'PX', ARGV[3])
+--#include lib/holder
+--#include lib/readers
+--#include lib/reading
+
+redis.call('SET', descriptionKey, id .. ' 0 ' .. description, 'PX', describedFor)
 return {1}

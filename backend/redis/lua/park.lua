@@ -1,34 +1,37 @@
--- Parks the caller's lock. It is appended to lib/holder.lua and lib/park.lua.
---
--- KEYS[1]  the lock
--- KEYS[2]  the token counter
--- KEYS[3]  the holder's description
--- KEYS[4]  the record of the park
--- ARGV[1]  the owner
--- ARGV[2]  the length of the park in milliseconds
--- ARGV[3]  the token, 0 for none
--- ARGV[4]  the text of the description
--- ARGV[5]  how long the counter outlives the lock, in milliseconds
--- ARGV[6]  how long the description outlives the park, in milliseconds
---
+-- Parks the caller's lock.
+
+local lockKey = KEYS[1]
+local counterKey = KEYS[2]
+local descriptionKey = KEYS[3]
+local parkKey = KEYS[4]      -- the record of the park
+local owner = ARGV[1]        -- with the mark of lib/holder.lua
+local length = ARGV[2]       -- of the park, in milliseconds
+local token = ARGV[3]        -- 0: none
+local description = ARGV[4]  -- the text, as in describe.lua
+local counterLife = ARGV[5]  -- how long the counter outlives the lock, in milliseconds
+local describedFor = ARGV[6] -- how long the description outlives the park, in milliseconds
+
 -- Returns  {1} parked, {0} the lock is free, {-1} it is another's
 
-local holder = whose()
-if holder ~= ARGV[1] then
+--#include lib/holder
+--#include lib/park
+
+local holder = whose(owner)
+if holder ~= owner then
   return {holder and -1 or 0}
 end
-local text = redis.call('GET', KEYS[2]) or '0'
+local text = redis.call('GET', counterKey) or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer up to 2^53')
 end
 
-local owner = bare(holder)
-local hash = redis.sha1hex(owner)
-local parkedBy, _, termEnd = readPark(KEYS[4])
-local left = redis.call('PTTL', parkedBy == hash and KEYS[4] or KEYS[1])
+local unmarked = bare(holder)
+local hash = redis.sha1hex(unmarked)
+local parkedBy, _, termEnd = readPark(parkKey)
+local left = redis.call('PTTL', parkedBy == hash and parkKey or lockKey)
 local now = millis()
-local parkEnd = now + ARGV[2]
+local parkEnd = now + length
 if parkedBy == hash then
   parkEnd = math.max(parkEnd, now + left)
 else
@@ -39,10 +42,10 @@ local lockEnd = math.max(parkEnd, termEnd)
 local function set(key, value, ends)
   redis.call('SET', key, value, 'PXAT', string.format('%.0f', ends))
 end
-set(KEYS[2], last < tonumber(ARGV[3]) and ARGV[3] or text, lockEnd + ARGV[5])
-set(KEYS[3], hash .. ' ' .. ARGV[3] .. ' ' .. ARGV[4], parkEnd + ARGV[6])
-set(KEYS[4], string.format('%s %s %.0f', hash, ARGV[3], termEnd), parkEnd)
+set(counterKey, last < tonumber(token) and token or text, lockEnd + counterLife)
+set(descriptionKey, hash .. ' ' .. token .. ' ' .. description, parkEnd + describedFor)
+set(parkKey, string.format('%s %s %.0f', hash, token, termEnd), parkEnd)
 -- The lock comes last, so that an error leaves it as it was. It loses the mark, since earlier
 -- releases renew a marked lock on Valkey by a command that would shorten the park.
-set(KEYS[1], owner, lockEnd)
+set(lockKey, unmarked, lockEnd)
 return {1}

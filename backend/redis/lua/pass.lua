@@ -1,27 +1,52 @@
--- Releases a lease, and passes the lock to the first waiter of the hand-off queue. It is appended to
--- lib/free.lua, which has read the holder and perhaps the queue, lib/tombstone.lua and lib/handoff.lua.
---
--- KEYS     as in lib/handoff.lua
--- ARGV[1]  the owner
--- ARGV[2]  how long a tombstone is kept, in milliseconds; 0: none is needed
--- ARGV[3]  the channel of the waiters that are not in the queue
--- ARGV[4]  the owner's own entry in the queue; empty: none
--- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
--- ARGV[6]  how long the counter outlives this call, in milliseconds
--- ARGV[7]  how long the queue does, if an entry is put back
--- ARGV[8]  how long the counter is kept if nobody gets the lock, as in lib/counter.lua
---
+-- Releases a lease, and passes the lock to the first waiter of the hand-off queue.
+
+local KEYS, ARGV = KEYS, ARGV
+
+local lockKey = KEYS[1]
+local counterKey = KEYS[2]
+local tombstonesKey = KEYS[3]
+local handoffKey = KEYS[4]    -- the hand-off queue
+local owner = ARGV[1]         -- with the mark of lib/holder.lua
+local tombstoneLife = ARGV[2] -- how long a tombstone is kept, in milliseconds; 0: none is needed
+local wakeChannel = ARGV[3]   -- of the waiters that are not in the queue
+local entry = ARGV[4]         -- the owner's own entry in the queue; empty: none
+local passedTerm = ARGV[5]    -- the longest term of a lock that is passed on, in milliseconds
+local counterTerm = ARGV[6]   -- how long the counter outlives this call, in milliseconds
+local queueLife = ARGV[7]     -- how long the queue does, if an entry is put back
+local keepCounter = ARGV[8]   -- how long the counter is kept if nobody gets the lock, as in lib/counter.lua
+
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
-if ARGV[4] ~= '' then
-  redis.call('ZREM', KEYS[4], ARGV[4])
+--#include lib/holder
+--#include lib/counter
+
+-- A lock without waiters is deleted. That comes before the other includes, since every call makes its functions anew.
+local holder, awaited = whose(owner)
+local head -- the first entry, removed from the queue; empty if nobody is queued
+if holder == owner and entry == '' then
+  head = redis.call('ZPOPMIN', handoffKey)
+  if not head[1] and tombstoneLife == '0' then
+    redis.call('DEL', lockKey)
+    shortenCounter(counterKey, keepCounter)
+    if awaited then
+      redis.pcall('PUBLISH', wakeChannel, '') -- only a hint, which the user may not be allowed to send
+    end
+    return {1}
+  end
+end
+
+--#include lib/tombstone
+--#include lib/handoff
+
+if entry ~= '' then
+  redis.call('ZREM', handoffKey, entry)
 end
 local status = 0
-if holder == ARGV[1] then
-  if not pass(tonumber(ARGV[5]), ARGV[6], ARGV[7], head) then
-    redis.call('DEL', KEYS[1])
-    shortenCounter(KEYS[2], ARGV[8])
-    redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+if holder == owner then
+  if not pass(tonumber(passedTerm), counterTerm, queueLife, head) then
+    redis.call('DEL', lockKey)
+    shortenCounter(counterKey, keepCounter)
+    redis.pcall('PUBLISH', wakeChannel, '') -- only a hint, which the user may not be allowed to send
   end
   status = 1
 elseif holder and string.find(holder, '\0readers\0', 1, true) then
@@ -30,5 +55,5 @@ elseif holder then
   status = -1
 end
 
-addTombstone(KEYS[3], ARGV[1], ARGV[2])
+addTombstone(tombstonesKey, owner, tombstoneLife)
 return {status}

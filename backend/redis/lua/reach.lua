@@ -1,18 +1,18 @@
 -- Finds the first of some channels to which the scripts of a lock may publish. It sends an empty
--- message, which an inbox ignores.
---
--- KEYS[1]   the lock, whose slot may limit the channels
--- ARGV[2…]  the channels
---
+-- message, which an inbox ignores. The key is the lock, whose slot may limit the channels. The first
+-- argument is not used.
+
+local channels = {unpack(ARGV, 2)}
+
 -- Returns  {0, position}  of that channel, from 0; -1 if there is none to use
 
-for i = 2, #ARGV do
-  if type(redis.pcall('PUBLISH', ARGV[i], '')) == 'number' then
-    return {0, i - 2}
+for i, channel in ipairs(channels) do
+  if type(redis.pcall('PUBLISH', channel, '')) == 'number' then
+    return {0, i - 1}
   end
   -- If the user may not subscribe there either, its waiters of earlier releases stay outside the
   -- hand-off queue. They would starve beside waiters that are notified on another channel.
-  local asked, allowed = pcall(redis.acl_check_cmd, 'SUBSCRIBE', ARGV[i])
+  local asked, allowed = pcall(redis.acl_check_cmd, 'SUBSCRIBE', channel)
   if asked and not allowed then
     break
   end

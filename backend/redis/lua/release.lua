@@ -1,22 +1,28 @@
--- Releases a lease. It is appended to lib/holder.lua, lib/counter.lua and lib/tombstone.lua.
---
--- KEYS[1]  the lock
--- KEYS[2]  the tombstones
--- KEYS[3]  the token counter. While a slot moves these two are left out, and ARGV[2] and ARGV[4] are 0
--- ARGV[1]  the owner
--- ARGV[2]  how long a tombstone is kept, in milliseconds; 0: none is needed
--- ARGV[3]  the channel on which waiters listen
--- ARGV[4]  how long the counter is kept, as in lib/counter.lua
---
+-- Releases a lease.
+
+local lockKey = KEYS[1]
+local tombstonesKey = KEYS[2]
+local counterKey = KEYS[3]
+local owner = ARGV[1]         -- with the mark of lib/holder.lua
+local tombstoneLife = ARGV[2] -- how long a tombstone is kept, in milliseconds; 0: none is needed
+local wakeChannel = ARGV[3]   -- on which the waiters listen
+local keepCounter = ARGV[4]   -- how long the counter is kept, as in lib/counter.lua
+
+local slotMoves = tombstonesKey == nil -- the lock is the only key, and tombstoneLife and keepCounter are 0
+
 -- Returns  {1} released, {0} the lock is free, {-1} it is another's, {-3} readers hold it
 
-local holder, awaited = whose()
+--#include lib/holder
+--#include lib/counter
+--#include lib/tombstone
+
+local holder, awaited = whose(owner)
 local status = 0
-if holder == ARGV[1] then
-  redis.call('DEL', KEYS[1])
-  shortenCounter(KEYS[3], ARGV[4])
-  if awaited or ARGV[2] ~= '0' or not KEYS[2] then -- in the last two cases, a queue may be older than the mark
-    redis.pcall('PUBLISH', ARGV[3], '') -- only a hint, which the user may not be allowed to send
+if holder == owner then
+  redis.call('DEL', lockKey)
+  shortenCounter(counterKey, keepCounter)
+  if awaited or tombstoneLife ~= '0' or slotMoves then -- in the last two cases, a queue may be older than the mark
+    redis.pcall('PUBLISH', wakeChannel, '') -- only a hint, which the user may not be allowed to send
   end
   status = 1
 elseif holder and string.find(holder, '\0readers\0', 1, true) then
@@ -25,5 +31,5 @@ elseif holder then
   status = -1
 end
 
-addTombstone(KEYS[2], ARGV[1], ARGV[2])
+addTombstone(tombstonesKey, owner, tombstoneLife)
 return {status}

@@ -1,10 +1,9 @@
 -- Draws a token from a counter, for Tokens.
---
--- KEYS[1]  the counter: the last token drawn, in decimal
--- ARGV[1]  the floor: a token, 0 for none
--- ARGV[2]  how long the counter outlives this server's clock's reaching it, in
---          milliseconds
---
+
+local counterKey = KEYS[1]  -- the last token drawn, in decimal
+local floor = ARGV[1]       -- the least token; 0: none
+local keepCounter = ARGV[2] -- how long the counter is kept after this server's clock has reached it, in milliseconds
+
 -- Returns  the token: more than the last one, and at least the floor and this
 --          server's clock in microseconds
 --
@@ -12,7 +11,7 @@
 -- one that floors have pushed ahead of the clock is kept until the clock has
 -- caught up. '%.0f' is exact to 2^53; Lua's own conversion rounds at 14 digits.
 
-local text = redis.call('GET', KEYS[1]) or '0'
+local text = redis.call('GET', counterKey) or '0'
 local last = string.find(text, '^%d+$') and tonumber(text)
 if not last or last > 2 ^ 53 then
   return redis.error_reply('ERR the token counter is not an integer up to 2^53')
@@ -22,8 +21,8 @@ if last == 2 ^ 53 then
 end
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
-local token = math.max(last + 1, now, tonumber(ARGV[1]))
-local life = math.floor((token - now) / 1000) + tonumber(ARGV[2])
+local token = math.max(last + 1, now, tonumber(floor))
+local life = math.floor((token - now) / 1000) + tonumber(keepCounter)
 text = string.format('%.0f', token)
-redis.call('SET', KEYS[1], text, 'PX', string.format('%.0f', life))
+redis.call('SET', counterKey, text, 'PX', string.format('%.0f', life))
 return text

@@ -1,8 +1,8 @@
 -- Writes the record of tenures again as it is, so that a WAIT counts the replicas that follow now.
---
--- KEYS[1]  the tenures: see tenure_age.lua
---
+
+local tenuresKey = KEYS[1] -- see tenure_age.lua
+
 -- Returns  {1}
 
-redis.call('SET', KEYS[1], redis.call('GET', KEYS[1]) or '')
+redis.call('SET', tenuresKey, redis.call('GET', tenuresKey) or '')
 return {1}

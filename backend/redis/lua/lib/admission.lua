@@ -1,27 +1,36 @@
--- Shared by the scripts that decide who is next while readers take part. It is appended to
--- lib/readers.lua, lib/handoff.lua and lib/turn.lua.
+-- Shared by the scripts that decide who is next while readers take part. It names the keys and arguments
+-- with which all of them begin.
 --
 -- Readers wait in the same queue as writers. In the hand-off queue, the owner in a reader's entry is
 -- an invitation with its ID. A writer of any release passes the lock to that owner as to any other,
 -- and the next reader's script turns it into a group. In the ticket queue, the word "reader" follows
 -- the ticket.
---
--- KEYS     as in lib/handoff.lua
--- KEYS[5]  the set of the readers
--- KEYS[6]  the gap: while it has the value of the counter, readers leave a free lock to writers
--- KEYS[7]  the ticket queue
--- KEYS[8]  the turn
--- ARGV[1]  the reader's owner, without the mark
--- ARGV[2]  the caller's entry in the hand-off queue; empty: none
--- ARGV[3]  its entry in the ticket queue; empty: none
--- ARGV[4]  empty on one server or a quorum that keeps an order; otherwise the channel of the waiters, or
---          'gaps' for Options.Gaps
--- ARGV[5]  the longest term of a lock that is passed on, in milliseconds
--- ARGV[6]  how long a turn lasts, in milliseconds
--- ARGV[7]  how long the queues outlive this call, in milliseconds
--- ARGV[8]  how long the counter outlives the lock, in milliseconds
 
-local handoff, tickets = KEYS[4], KEYS[7]
+local lockKey = KEYS[1]
+local counterKey = KEYS[2]
+local tombstonesKey = KEYS[3]
+local handoffKey = KEYS[4]   -- the hand-off queue
+local readersKey = KEYS[5]   -- the set of the readers
+local gapKey = KEYS[6]       -- while it has the value of the counter, readers leave a free lock to writers
+local queueKey = KEYS[7]     -- the ticket queue
+local turnKey = KEYS[8]      -- the ticket for which the lock is reserved
+local owner = ARGV[1]        -- the reader's, without the mark
+local handoffEntry = ARGV[2] -- the caller's entry in the hand-off queue; empty: none
+local ticket = ARGV[3]       -- its entry in the ticket queue; empty: none
+local outsiders = ARGV[4]    -- the channel of the writers that wait outside a queue, or one of the two modes below
+local passedTerm = ARGV[5]   -- the longest term of a lock that is passed on, in milliseconds
+local turnLife = ARGV[6]     -- how long a turn lasts, in milliseconds
+local queueLife = ARGV[7]    -- how long the queues outlive this call, in milliseconds
+local counterLife = ARGV[8]  -- how long the counter outlives the lock, in milliseconds
+
+local writersQueue = outsiders == ''     -- on one server, or on a quorum that keeps an order
+local alwaysDrains = outsiders == 'gaps' -- Options.Gaps
+
+--#include lib/holder
+--#include lib/readers
+--#include lib/handoff
+--#include lib/turn
+
 local invitation = '\0reader\0'
 
 -- The milliseconds for which the last reader leaves the lock to a writer that waits without an entry.
@@ -45,7 +54,7 @@ end
 
 -- readerIn returns nil for a writer's entry, and for a reader's entry in the hand-off queue its ID.
 local function readerIn(waiters, entry)
-  if waiters == handoff then
+  if waiters == handoffKey then
     return invited(string.match(entry, '^%d+ %S+ %d+ %d+ (.+)$'))
   end
   return string.match(entry, '^%S+ (reader) ')
@@ -53,7 +62,7 @@ end
 
 -- precedesWriter returns whether a writer is the first in a queue, and began to wait after came.
 local function precedesWriter(came)
-  for _, waiters in ipairs({handoff, tickets}) do
+  for _, waiters in ipairs({handoffKey, queueKey}) do
     local entry, writerCame = first(waiters)
     if entry then
       return came < writerCame and not readerIn(waiters, entry)
@@ -65,8 +74,8 @@ end
 -- nudge makes a waiter ask again, and returns whether its queue counts it as alive. The hand-off queue
 -- grants the lock, so it counts only a process that is known to be subscribed.
 local function nudge(waiters, entry)
-  if waiters == tickets then
-    return (tell(entry, readerIn(tickets, entry) and '' or '?'))
+  if waiters == queueKey then
+    return (tell(entry, readerIn(queueKey, entry) and '' or '?'))
   end
   local address, inbox = string.match(entry, '^(%d+) (%S+)')
   return address ~= nil and (notify(inbox, address) or 0) > 0
@@ -74,7 +83,7 @@ end
 
 -- passOn is pass of lib/handoff.lua.
 local function passOn()
-  return pass(ARGV[5] + 0, decimal(ARGV[5] + ARGV[8]), ARGV[7])
+  return pass(passedTerm + 0, decimal(passedTerm + counterLife), queueLife)
 end
 
 -- summon takes the readers that are ahead of the first writer out of both queues, and notifies them.
@@ -82,7 +91,7 @@ end
 -- queue grants nothing, so its readers get in by the group's cut. With silent, the first waiter has
 -- not polled for too long and loses its entry. If it is alive, it gets its old place when it asks again.
 local function summon(group, silent)
-  for _, waiters in ipairs({handoff, tickets}) do
+  for _, waiters in ipairs({handoffKey, queueKey}) do
     local entry, came = first(waiters)
     local overdue = silent and entry
     while entry do
@@ -96,8 +105,8 @@ local function summon(group, silent)
       if reader then
         group.cut = math.max(group.cut, came)
       end
-      if reader and alive and waiters == handoff then
-        admit(group, reader, ARGV[5])
+      if reader and alive and waiters == handoffKey then
+        admit(group, reader, passedTerm)
       end
       entry, came = first(waiters)
     end
@@ -107,8 +116,8 @@ end
 -- writerMayListen notices a writer without scripts, which can't remove the mark, by its subscription.
 -- PUBLISH counts subscribers too, for a user without the right to PUBSUB, but it wakes them.
 local function writerMayListen()
-  local counts = redis.pcall('PUBSUB', 'NUMSUB', ARGV[4])
-  local listeners = type(counts) == 'table' and counts[2] or redis.pcall('PUBLISH', ARGV[4], '')
+  local counts = redis.pcall('PUBSUB', 'NUMSUB', outsiders)
+  local listeners = type(counts) == 'table' and counts[2] or redis.pcall('PUBLISH', outsiders, '')
   return type(listeners) == 'number' and listeners > 0
 end
 
@@ -119,8 +128,8 @@ local function closedFor(group)
   end
   local rest = period - ms() % period
   local openFor = ms() - math.max(group.since, group.awaited)
-  local due = ARGV[4] ~= '' and rest <= drain and openFor >= minOpen
-  if due and ARGV[4] == 'gaps' then
+  local due = not writersQueue and rest <= drain and openFor >= minOpen
+  if due and alwaysDrains then
     return rest
   elseif due and writerMayListen() then
     group.awaited, group.changed = ms() + rest, true -- or the readers that wait would keep waking each other
@@ -130,11 +139,11 @@ end
 
 -- withdraw removes the caller's entries.
 local function withdraw()
-  if ARGV[2] ~= '' then
-    redis.call('ZREM', handoff, ARGV[2])
+  if handoffEntry ~= '' then
+    redis.call('ZREM', handoffKey, handoffEntry)
   end
-  if ARGV[3] ~= '' then
-    redis.call('ZREM', tickets, ARGV[3])
+  if ticket ~= '' then
+    redis.call('ZREM', queueKey, ticket)
   end
 end
 

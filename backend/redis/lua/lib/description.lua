@@ -1,4 +1,6 @@
--- Shared by the scripts for operators. It is appended to lib/holder.lua.
+-- Shared by the scripts for operators.
+--
+-- Expects lockKey and lib/holder.lua.
 
 -- nobody is before the token in the value of a lock that was taken from its holder.
 local nobody = '\0revoked\0'
@@ -15,7 +17,7 @@ local function known(value, counter, description, life)
   if hash == redis.sha1hex(bare(value)) then
     return token, text
   end
-  if last == token or redis.call('PTTL', counter) < redis.call('PTTL', KEYS[1]) + life - 60000 then
+  if last == token or redis.call('PTTL', counter) < redis.call('PTTL', lockKey) + life - 60000 then
     return '0', ''
   end
   return last, ''

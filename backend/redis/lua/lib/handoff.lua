@@ -6,10 +6,7 @@
 -- the waiter's address at the inbox, the channel on which its process gets grants, the
 -- term wanted in milliseconds, the least token, and the owner, which may have spaces.
 --
--- KEYS[1]  the lock
--- KEYS[2]  the token counter
--- KEYS[3]  the tombstones
--- KEYS[4]  the hand-off queue
+-- Expects lockKey, counterKey and handoffKey.
 
 --#include lib/notify
 
@@ -27,16 +24,16 @@ end
 -- grant makes owner the holder, in place of the one before, and returns its token. If
 -- that fails, it returns false and an error reply, and has changed nothing but the counter.
 local function grant(owner, term, floor, life)
-  local text = redis.call('GET', KEYS[2]) or '0'
+  local text = redis.call('GET', counterKey) or '0'
   local last = string.find(text, '^%d+$') and tonumber(text)
   if not last or last >= 2 ^ 53 then
     return false, redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')
   end
   local token = math.max(last + 1, now, floor)
   token = token == now and stamp or string.format('%.0f', token)
-  local set = redis.pcall('SET', KEYS[2], token, 'PX', life)
+  local set = redis.pcall('SET', counterKey, token, 'PX', life)
   if not set.err then
-    set = redis.pcall('SET', KEYS[1], owner, 'PX', term)
+    set = redis.pcall('SET', lockKey, owner, 'PX', term)
   end
   return not set.err and token, set
 end
@@ -49,9 +46,9 @@ end
 -- cluster. So an empty message does the counting, and a grant that was sent is never taken back.
 -- If the server refuses PUBLISH, a subscribed waiter finds the grant by its next poll. A waiter that
 -- can't be counted gets no grant, since each dead one would keep the lock for a term.
-local function pass(maxTerm, counterLife, queueLife, head)
+local function pass(maxTerm, counterTerm, queueLife, head)
   for _ = 1, 1000 do
-    head = head or redis.call('ZPOPMIN', KEYS[4])
+    head = head or redis.call('ZPOPMIN', handoffKey)
     local id, inbox, term, floor, owner = string.match(head[1] or '', '^(%d+) (%S+) (%d+) (%d+) (.+)$')
     if not id then
       return false
@@ -60,10 +57,10 @@ local function pass(maxTerm, counterLife, queueLife, head)
     if heard ~= 0 then
       readClock()
       term = math.min(tonumber(term), maxTerm)
-      local token = heard and grant(owner, term, tonumber(floor), counterLife)
+      local token = heard and grant(owner, term, tonumber(floor), counterTerm)
       if not token then -- waiters can't be counted, or the grant failed: let them poll
-        redis.call('ZADD', KEYS[4], head[2], head[1])
-        redis.call('PEXPIRE', KEYS[4], queueLife) -- it may have been empty, and is a new key then
+        redis.call('ZADD', handoffKey, head[2], head[1])
+        redis.call('PEXPIRE', handoffKey, queueLife) -- it may have been empty, and is a new key then
         return false
       end
       redis.pcall('PUBLISH', inbox, table.concat({id, token, term, stamp}, ' '))

@@ -2,15 +2,16 @@
 -- lock has no waiters. So one native command can release a lock without waiters, and does
 -- nothing to a lock with waiters.
 --
--- ARGV[1] is always the mark and the caller's owner.
+-- The functions whose and await expect lockKey.
+
 local mark = '\0unawaited\0'
 
--- whose returns the value of the lock: ARGV[1] if it is the caller's, marked or not. A second
--- result is true if the caller's lock has lost its mark.
-local function whose()
-  local value = redis.call('GET', KEYS[1])
-  if value and mark .. value == ARGV[1] then
-    return ARGV[1], true
+-- whose returns the value of the lock: owner if it is the caller's, marked or not. owner begins with
+-- the mark. A second result is true if the caller's lock has lost its mark.
+local function whose(owner)
+  local value = redis.call('GET', lockKey)
+  if value and mark .. value == owner then
+    return owner, true
   end
   return value
 end
@@ -27,9 +28,9 @@ end
 -- is not notified, and polls. Readers take each removal for a sign that the first waiter is
 -- alive, so a waiter with others ahead of it leaves their mark.
 local function await(value, ahead)
-  local owner = bare(value)
-  if owner ~= value and not (ahead > 0 and string.find(owner, '\0readers\0', 1, true) == 1) then
-    redis.pcall('SET', KEYS[1], owner, 'KEEPTTL')
+  local unmarked = bare(value)
+  if unmarked ~= value and not (ahead > 0 and string.find(unmarked, '\0readers\0', 1, true) == 1) then
+    redis.pcall('SET', lockKey, unmarked, 'KEEPTTL')
   end
 end
 

@@ -4,12 +4,14 @@
 --
 -- They return {usual, answer, answer, …} with one answer for each lock: 0 if it is left to the
 -- other script, 1 if the other script would reply with usual, or else that script's reply.
-local KEYS, ARGV, call = KEYS, ARGV, redis.call
+
+local call = redis.call
 
 -- optional runs a command on the first n keys, and returns nil if the server refuses it. It asks
 -- first where it can, since the server logs each command that a user may not run.
 local function optional(command, n)
-  local asked, allowed = pcall(redis.acl_check_cmd, command, KEYS[1])
+  local firstKey = KEYS[1]
+  local asked, allowed = pcall(redis.acl_check_cmd, command, firstKey)
   if asked and not allowed then
     return nil
   end

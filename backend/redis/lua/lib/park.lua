@@ -3,8 +3,7 @@
 -- it expires with the park, and holds the owner's SHA-1, the token, and the end of the holder's
 -- own term in milliseconds of this server's clock.
 --
--- KEYS[1]  the lock
--- KEYS[2]  the token counter
+-- Expects lockKey and counterKey.
 
 -- millis returns this server's clock in milliseconds, rounded down.
 local function millis()
@@ -20,9 +19,9 @@ local function readPark(record)
   if not hash then
     return
   end
-  local before = redis.call('PTTL', KEYS[1])
+  local before = redis.call('PTTL', lockKey)
   local park = redis.call('PTTL', record)
-  local after = redis.call('PTTL', KEYS[1])
+  local after = redis.call('PTTL', lockKey)
   if before < park then -- the lock was set anew after the park
     return
   end
@@ -40,13 +39,13 @@ local function extend(record, term, life)
   if record then
     hash, token, ends = readPark(record)
   end
-  if hash and hash == redis.sha1hex(redis.call('GET', KEYS[1])) then
+  if hash and hash == redis.sha1hex(redis.call('GET', lockKey)) then
     ends = math.max(ends, millis() + term)
-    redis.call('PEXPIRE', KEYS[2], string.format('%.0f', redis.call('PTTL', record) + life))
+    redis.call('PEXPIRE', counterKey, string.format('%.0f', redis.call('PTTL', record) + life))
     redis.call('SET', record, string.format('%s %s %.0f', hash, token, ends), 'KEEPTTL')
   end
-  if redis.call('PTTL', KEYS[1]) < term + 0 then
-    redis.call('PEXPIRE', KEYS[1], term)
+  if redis.call('PTTL', lockKey) < term + 0 then
+    redis.call('PEXPIRE', lockKey, term)
   end
 end
 

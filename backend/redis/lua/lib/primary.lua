@@ -1,13 +1,17 @@
--- Ends a script whose answer is in the variable reply, and whose lock is KEYS[1].
+-- Ends a script whose first key is its lock.
 --
 -- After a failover, a connection may still lead to the old primary, which is now a replica and may
 -- lag. It refuses only scripts that write. So before an answer of 0 or below, such as "the lock is
 -- gone", a write that changes nothing shows whether this server is a primary. The reply for many
 -- locks, which begins with a table, needs that too, unless its first lock was granted.
+--
+-- Expects reply, the script's answer.
+
 if type(reply[1]) == 'table' and reply[2] ~= 1 or type(reply[1]) == 'number' and reply[1] <= 0 then
-  local write = {'SET', KEYS[1], '', 'NX', 'PX', 1}
-  if redis.pcall('PTTL', KEYS[1]) == -2 then
-    write = {'DEL', KEYS[1]}
+  local lockKey = KEYS[1]
+  local write = {'SET', lockKey, '', 'NX', 'PX', 1}
+  if redis.pcall('PTTL', lockKey) == -2 then
+    write = {'DEL', lockKey}
   end
   local result = redis.pcall(unpack(write))
   local failure = type(result) == 'table' and result.err or ''

@@ -1,4 +1,4 @@
--- Shared by the scripts that deal with readers. It is appended to lib/holder.lua.
+-- Shared by the scripts that deal with readers.
 --
 -- The readers of a lock form a group: a sorted set of their IDs, which are the SHA-1 of their
 -- owners, each with the end of its own term in milliseconds of this server's clock. The lock is a
@@ -15,8 +15,7 @@
 -- Each poll of a writer that is next removes the mark, as from any lock, and the readers put it back.
 -- So they notice the writers of every release, and also that one has stopped polling.
 --
--- KEYS[1]  the lock
--- KEYS[2]  the token counter
+-- Expects lib/holder.lua. The function store also expects lockKey and counterKey.
 
 local placeholder = '\0readers\0'
 local silence = 4000 -- a writer that is next polls at least every two seconds
@@ -86,15 +85,15 @@ local function store(group, life, floor)
     return false
   end
   local left, least = ends - ms(), math.max(group.token + 0, floor + 0)
-  local last = tonumber(redis.pcall('GET', KEYS[2]) or 0)
+  local last = tonumber(redis.pcall('GET', counterKey) or 0)
   if last and last < least then
-    redis.call('SET', KEYS[2], decimal(least), 'PX', decimal(left + life))
+    redis.call('SET', counterKey, decimal(least), 'PX', decimal(left + life))
   else
-    redis.call('PEXPIRE', KEYS[2], decimal(left + life))
+    redis.call('PEXPIRE', counterKey, decimal(left + life))
   end
   redis.call('PEXPIRE', group.set, decimal(left + 1000)) -- it must not end before the placeholder
   local state = string.format('%s %.0f %.0f %.0f', group.token, group.since, group.cut, group.awaited)
-  redis.call('SET', KEYS[1], mark .. placeholder .. state, 'PXAT', decimal(ends + 0))
+  redis.call('SET', lockKey, mark .. placeholder .. state, 'PXAT', decimal(ends + 0))
   return true
 end
 

@@ -1,7 +1,7 @@
 -- Begins a script that may grant a lock, for a client with Options.Quarantine. See tenure.go.
 --
--- The last of ARGV is a tenure whose quarantine is over, as "id elections", or empty. A primary in
--- another tenure changes nothing, and returns the error
+-- The client adds a last argument, the tenure that it trusts. A primary in another tenure changes
+-- nothing, and returns the error
 --
 --   TENURE id elections seconds cluster replica...
 --
@@ -11,6 +11,8 @@
 --   cluster    1 on a node of a cluster, else 0
 --   replica    the entry of each replica in INFO
 do
+  local trusted = ARGV[#ARGV] -- a tenure whose quarantine is over, as "id elections", or empty
+
   local function has(text, part)
     return string.find(text, part, 1, true)
   end
@@ -28,7 +30,7 @@ do
   local commands = redis.call('INFO', 'commandstats')
   local elections = after(commands, 'cmdstat_replicaof:calls=', '^%d+') + after(commands, 'cmdstat_slaveof:calls=', '^%d+')
   local tenure = after(info, 'master_replid:', '^%x*') .. ' ' .. elections
-  if tenure ~= ARGV[#ARGV] then
+  if tenure ~= trusted then
     local memory = redis.call('INFO', 'memory')
     if string.find(memory, '\nmaxmemory:[1-9]') and not has(memory, 'maxmemory_policy:noeviction') then
       return redis.error_reply('ERR a quarantine does not notice evicted locks: set maxmemory-policy noeviction')
