@@ -406,18 +406,11 @@ func writerWithoutAnEntry(l *library) {
 // A reader has begun to wait before a writer, but its request arrives after the writer's.
 func olderReaderComesLate(l *library) {
 	held := l.read()
-	older := l.reader(readTerm)
-	older.Ticket = backend.RankTicket(l.raw.Time(l.t.Context()).Val().UnixMicro())
-	if l.kind == "tickets" {
-		older.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
-	}
+	older, newer := l.reader(readTerm), l.reader(readTerm)
+	older.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
 	w := l.enter(l.writer())
-	ctx, cancel := context.WithTimeout(l.t.Context(), redistest.Patience)
-	defer cancel()
-	older, err := waitAndAcquire(ctx, l.b, older)
-	l.want("the reader ahead of the writer", err, nil)
-	newer := l.reader(readTerm)
-	newer.Ticket = ticketAt(l.raw.Time(ctx).Val())
+	newer.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
+	older = l.acquire(older)
 	l.refused("a reader behind the writer", newer)
 	l.release(held, older)
 	w.gets("the writer")
