@@ -29,8 +29,6 @@ func newJob(s *spec) (job, error) {
 		return newCycles(s)
 	case "calls":
 		return newCalls(s)
-	case "ideal":
-		return newIdeal(s)
 	case "tight":
 		return newTight(s)
 	}
