@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
@@ -28,6 +29,7 @@ type cluster struct {
 	links   *links
 	logins  *logins
 	watcher *watcher
+	running inflight.Counter // the requests, with those whose callers have given up
 
 	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended as it does behind the gRPC proxy
 	stall     leaderStall
@@ -141,15 +143,12 @@ func (c *cluster) askMembers(ctx context.Context, by answerer, send request) err
 func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, send request) (silent bool, err error) {
 	l := c.links.take()
 	defer c.links.giveBack(l)
-	var conn grpc.ClientConnInterface = l.conn
-	if c.client.Username != "" {
-		conn = loginConn{conn, c.logins}
-	}
 	began := time.Now()
 	answers := l.answers.Load()
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	end := began.Add(limit)
+	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	err = classify(send(ctx, conn))
+	err = classify(send(ctx, c.connOf(l, by, end)))
 	deadline, _ := ctx.Deadline()
 	silent = ctx.Err() != nil || !time.Now().Before(deadline) // the server can notice the deadline first
 	switch {
@@ -163,6 +162,18 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, sen
 		c.links.redial(l)
 	}
 	return silent, err
+}
+
+// connOf returns the channel for a request on l that has to end by the deadline.
+func (c *cluster) connOf(l *link, by answerer, deadline time.Time) grpc.ClientConnInterface {
+	var conn grpc.ClientConnInterface = l.conn
+	if c.client.Username != "" {
+		conn = loginConn{conn, c.logins}
+	}
+	if by == onlyLeader {
+		conn = keepAliveConn{conn}
+	}
+	return finishingConn{conn, c, deadline}
 }
 
 // txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
@@ -240,22 +251,16 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 		return 0, errNoKeepAlive
 	}
 	err = c.askLeader(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		call, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		stopRepeats := grpc.OnFinish(func(err error) {
-			if status.Convert(err).Message() == context.Canceled.Error() {
-				cancel(errNoKeepAlive) // no effect if the cancellation was the caller's
-			}
-		})
 		resp := new(pb.LeaseKeepAliveResponse)
-		err := conn.Invoke(call, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp, stopRepeats)
+		err := conn.Invoke(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: int64(id)}, resp)
+		if errors.Is(err, errNoKeepAlive) {
+			c.proxySeen.Store(new(time.Now()))
+		}
+		if err != nil {
+			return err
+		}
 		answered = resp.GetHeader().GetRaftTerm()
 		switch {
-		case errors.Is(context.Cause(call), errNoKeepAlive):
-			c.proxySeen.Store(new(time.Now()))
-			return errNoKeepAlive
-		case err != nil:
-			return err
 		case answered < raftTerm:
 			return errStaleMember
 		case resp.TTL <= 0:
@@ -264,6 +269,26 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 		return nil
 	})
 	return answered, err
+}
+
+// keepAliveConn is a channel for keep-alives.
+type keepAliveConn struct{ grpc.ClientConnInterface }
+
+// Invoke returns errNoKeepAlive if the request ends as it does behind the gRPC proxy. The client
+// would repeat it.
+func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	call, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stopRepeats := grpc.OnFinish(func(err error) {
+		if status.Convert(err).Message() == context.Canceled.Error() {
+			cancel(errNoKeepAlive) // no effect if the cancellation was our own
+		}
+	})
+	err := c.ClientConnInterface.Invoke(call, method, req, reply, append(opts, stopRepeats)...)
+	if errors.Is(context.Cause(call), errNoKeepAlive) {
+		return errNoKeepAlive
+	}
+	return err
 }
 
 // keepsAlive reports whether a keep-alive is worth a try. The client logs each one that fails. But a

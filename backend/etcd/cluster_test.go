@@ -230,6 +230,32 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 	}
 }
 
+// The client logs each request that is cancelled.
+func TestRequestOutlastsItsCaller(t *testing.T) {
+	const patience = 10 * time.Millisecond
+	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{
+		"the answer is late":   {2 * patience, 2 * patience},
+		"the member is silent": {time.Hour, finishWithin},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			ended := make(chan time.Time, 1)
+			cluster := (&members{answer: func(ctx context.Context, _ int) error {
+				defer func() { ended <- time.Now() }()
+				return sleep(ctx, c.answerAfter)
+			}}).connect(t, "a")
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			_, inFlight, err := cluster.txn(ctx, &pb.TxnRequest{})
+			equal(t, "whether it has failed in flight", err != nil && inFlight, true)
+			equal(t, "the caller's time", time.Since(began), patience)
+			cluster.awaitRequests(t.Context())
+			equal(t, "the time until Close returns", time.Since(began), c.endsAfter)
+			equal(t, "the request's time", (<-ended).Sub(began), c.endsAfter)
+		})
+	}
+}
+
 // withExpiredToken returns a cluster whose requests are refused until it has logged in again.
 func withExpiredToken(t *testing.T) (*members, *cluster) {
 	m := &members{answer: func(ctx context.Context, _ int) error {

@@ -131,11 +131,13 @@ func (b *Backend) Check(ctx context.Context) error {
 }
 
 // Close revokes the etcd leases that the backend kept for later locks, and ends its stream and its
-// own connection. It releases no lock, and does not close the client. It returns an error only if
-// ctx ends, since a lease that can't be revoked expires by itself.
+// own connection. It waits for the requests of callers that have given up, which end within a second.
+// It releases no lock, and does not close the client. It returns an error only if ctx ends, since a
+// lease that can't be revoked expires by itself.
 func (b *Backend) Close(ctx context.Context) error {
 	b.cluster.watcher.close()
 	defer b.cluster.links.close()
+	defer b.cluster.awaitRequests(ctx)
 	for _, l := range b.spare.close() {
 		if b.cluster.revoke(ctx, l.id) != nil {
 			return ctx.Err()
