@@ -44,6 +44,10 @@ type client struct {
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
+// finishWithin is the time, counted from its start, for which a request may go on without its caller.
+// To cancel it costs a connection of HTTP/1, and the API server logs an error.
+const finishWithin = time.Second
+
 var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 
 func newClient(config *rest.Config, namespace string, timeout time.Duration) (*client, error) {
@@ -133,8 +137,8 @@ func send[T any, P interface {
 	}
 }
 
-// exchange sends a request once. It uses a goroutine, since a credential plugin ignores ctx. That
-// goroutine keeps the slot, so requests don't pile up behind a plugin that hangs.
+// exchange sends a request once. It uses a goroutine, since the request may outlast its caller, and a
+// credential plugin ignores ctx. That goroutine keeps the slot, so requests don't pile up.
 func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -143,35 +147,40 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	if err != nil {
 		return nil, err
 	}
+	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var header http.Header
 	done := make(chan error, 1)
+	sent := c.noteRequest()
 	started := c.start(func() {
 		defer slot.Leave()
-		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(c.life, cancel)()
-		done <- r.Do(keepHeader(ctx, &header)).Into(reply)
+		err := r.Do(keepHeader(own, &header)).Into(reply)
+		if header != nil {
+			c.noteReply()
+		}
+		done <- err
 	})
 	if !started {
+		cancel()
 		slot.Leave()
 		return nil, errClosed
 	}
-	sent := c.noteRequest()
 	select {
 	case err := <-done:
-		if header != nil {
-			c.noteReply()
-		} else if ctx.Err() != nil {
-			c.noteSilence(sent)
-		}
 		if err != nil && c.life.Err() != nil {
 			err = errClosed
 		}
 		return header, err
 	case <-ctx.Done():
-		c.noteSilence(sent)
-		return nil, ctx.Err()
 	}
+	if rest := finishWithin - time.Since(sent); rest > 0 {
+		time.AfterFunc(rest, cancel)
+	} else {
+		cancel()
+	}
+	c.noteSilence(sent)
+	return nil, ctx.Err()
 }
 
 func (c *client) noteRequest() (sent time.Time) {

@@ -26,6 +26,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/mutex"
 )
 
@@ -544,6 +545,36 @@ func TestCallEndsWhileTheTransportIgnoresItsContext(t *testing.T) {
 		_, err = b.Inspect(t.Context(), "k")
 		is(t, err, errClosed)
 	})
+}
+
+func TestRequestOutlastsItsCaller(t *testing.T) {
+	const patience = 10 * time.Millisecond
+	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{
+		"the answer is late":   {2 * patience, 2 * patience},
+		"the server is silent": {time.Hour, finishWithin},
+	} {
+		bubble(t, name, func(t *testing.T) {
+			f := newFake()
+			b := open(t, f.config(), nil)
+			ended := make(chan time.Time, 1)
+			f.setRefuse(func(r *http.Request) (*http.Response, error) {
+				sleep.For(r.Context(), c.answerAfter)
+				ended <- time.Now()
+				return nil, r.Context().Err()
+			})
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			_, err := b.Inspect(ctx, "k")
+			is(t, err, context.DeadlineExceeded)
+			if got := time.Since(began); got != patience {
+				t.Errorf("the call returned after %v, want %v", got, patience)
+			}
+			if got := (<-ended).Sub(began); got != c.endsAfter {
+				t.Errorf("the request ended after %v, want %v", got, c.endsAfter)
+			}
+		})
+	}
 }
 
 // vanishing is a connection whose server can disappear without closing it.

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
@@ -21,6 +23,10 @@ const (
 
 	// silenceLimit is the time after which a request without a reply makes connections suspect.
 	silenceLimit = 500 * time.Millisecond
+
+	// finishWithin is the time, counted from its start, for which a request may go on without its caller.
+	// To cancel it costs a connection of HTTP/1.
+	finishWithin = time.Second
 )
 
 // connections governs the backend's use of the program's pool, whose settings it does not change.
@@ -30,6 +36,7 @@ const (
 // the next one, since nothing was sent.
 type connections struct {
 	inFlight *limit.Limiter
+	left     inflight.Counter // the requests whose callers have given up; it is never closed
 
 	mu        sync.Mutex
 	lastReply time.Time
@@ -45,11 +52,6 @@ type watchedClient struct {
 
 func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 	ctx := req.Context()
-	slot, err := c.inFlight.Enter(ctx, limit.ClassOf(ctx))
-	if err != nil {
-		return nil, err
-	}
-	defer slot.Leave()
 	var conn net.Conn // c.mu guards it
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		c.mu.Lock()
@@ -63,8 +65,12 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 	if err := makeRepeatable(req); err != nil {
 		return nil, err
 	}
+	slot, err := c.inFlight.Enter(ctx, limit.ClassOf(ctx))
+	if err != nil {
+		return nil, err
+	}
 	sent := time.Now()
-	resp, err := c.HTTPClient.Do(req)
+	resp, err := c.send(req, slot)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,6 +87,50 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 		}
 	}
 	return resp, err
+}
+
+// outcome is the result of a request.
+type outcome struct {
+	resp *http.Response
+	err  error
+}
+
+// send returns when the context of req ends, as each of them does. The request may go on, and leaves the
+// slot when it ends.
+func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
+	ctx := req.Context()
+	if err := ctx.Err(); err != nil {
+		slot.Leave()
+		return nil, err
+	}
+	began := time.Now()
+	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	done := make(chan outcome, 1)
+	go func() {
+		defer slot.Leave()
+		resp, err := c.HTTPClient.Do(req.WithContext(own))
+		done <- outcome{resp, err}
+	}()
+	select {
+	case o := <-done:
+		context.AfterFunc(ctx, cancel) // the caller has yet to read the body
+		return o.resp, o.err
+	case <-ctx.Done():
+	}
+	if rest := finishWithin - time.Since(began); rest > 0 {
+		time.AfterFunc(rest, cancel)
+	} else {
+		cancel()
+	}
+	c.left.Begin()
+	go func() {
+		defer c.left.End()
+		if o := <-done; o.err == nil && o.resp.Body != nil {
+			_, _ = io.Copy(io.Discard, o.resp.Body) // net/http reuses no connection with a reply unread
+			o.resp.Body.Close()
+		}
+	}()
+	return nil, ctx.Err()
 }
 
 // makeRepeatable lets net/http send req on another connection. The SDK gives it a body that can be

@@ -20,6 +20,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 	"github.com/distmutex/distmutex/backend/s3"
+	"github.com/distmutex/distmutex/internal/sleep"
 )
 
 // hasOnlyMark checks that err has the mark want, which may be nil, and no other.
@@ -303,4 +304,77 @@ func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 	if !errors.Is(err, cas.ErrUnsafe) || !strings.Contains(err.Error(), "quotes") {
 		t.Errorf("got %v, want cas.ErrUnsafe with a word about quotes", err)
 	}
+}
+
+// readToEnd is the body of a reply. net/http keeps the connection only if that is read to its end.
+type readToEnd struct {
+	io.ReadCloser
+	done *bool
+}
+
+func (b readToEnd) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	*b.done = err == io.EOF
+	return n, err
+}
+
+func TestRequestOutlastsItsCaller(t *testing.T) {
+	const patience = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		answerAfter, endsAfter time.Duration
+		wantRead               bool
+	}{
+		"the answer is late":   {2 * patience, 2 * patience, true},
+		"the server is silent": {time.Hour, time.Second, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFake()
+				b := f.open(t, nil)
+				read := false
+				f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+					if !sleep.For(r.Context(), c.answerAfter) {
+						return nil, r.Context().Err()
+					}
+					resp := serve()
+					resp.Body = readToEnd{resp.Body, &read}
+					return resp, nil
+				}
+				began := time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				_, err := b.Inspect(ctx, "k")
+				is(t, err, context.DeadlineExceeded)
+				if got := time.Since(began); got != patience {
+					t.Errorf("the call returned after %v, want %v", got, patience)
+				}
+				is(t, b.Close(t.Context()), nil)
+				if got := time.Since(began); got != c.endsAfter || read != c.wantRead {
+					t.Errorf("the request ended after %v, and its reply was read: %v; want %v and %v", got, read, c.endsAfter, c.wantRead)
+				}
+			})
+		})
+	}
+}
+
+// The write is applied after the Release, which has to make it fail.
+func TestWriteThatOutlastsItsCallerLeavesNoLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake()
+		b := f.open(t, nil)
+		ctx, giveUp := context.WithCancel(t.Context())
+		f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
+			if r.Method == http.MethodPut && ctx.Err() == nil {
+				giveUp()
+				time.Sleep(100 * time.Millisecond)
+			}
+			return serve(), nil
+		}
+		want := lease("k", "a")
+		_, err := b.Acquire(ctx, want)
+		is(t, err, context.Canceled)
+		is(t, b.Release(t.Context(), want), nil)
+		time.Sleep(time.Second)
+		is(t, try(t, b, "k", "b"), nil)
+	})
 }

@@ -5,7 +5,7 @@
 // If-None-Match. Before its first write the backend tests that the server obeys these conditions,
 // and grants no locks if it does not. The Date header of the replies is the store's clock.
 //
-// The backend deletes nothing and does no work in the background. A lifecycle rule can remove
+// The backend deletes nothing and starts no work in the background. A lifecycle rule can remove
 // unused objects. It must keep them for longer than [backend.MaxPark].
 //
 // All processes must reach the same bucket, and not a replica or a cache of it. Package cas has the
@@ -76,7 +76,8 @@ var headerValue = regexp.MustCompile(`^[\w.:/-]*$`)
 // arguments are a *backend.InvalidError.
 //
 // The program may share client with the backend. The backend's requests use their own settings for
-// retries and checksums, and all others of the client. At most 256 are in flight.
+// retries and checksums, and all others of the client. At most 256 are in flight. One whose caller has
+// given up may go on for a second, so that its connection can be used again.
 //
 // The first write of each backend costs four more requests, so make one backend for each process.
 func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
+	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
@@ -44,7 +45,10 @@ type store struct {
 	warned   atomic.Bool // of a lifecycle rule
 }
 
-var _ cas.Scanner = (*store)(nil)
+var (
+	_ cas.Scanner    = (*store)(nil)
+	_ backend.Closer = (*store)(nil)
+)
 
 var (
 	errNoETag = fmt.Errorf("%w: its reply has no ETag", cas.ErrUnsafe)
@@ -58,6 +62,14 @@ func (s *store) configure(o *awss3.Options) {
 	// Some servers refuse the SDK's optional checksums, and it logs each reply that has none.
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+}
+
+// Close waits for the requests whose callers have given up. The store stays usable.
+func (s *store) Close(ctx context.Context) error {
+	if s.conns.left.Wait(ctx) > 0 {
+		return ctx.Err()
+	}
+	return nil
 }
 
 func (s *store) isDirectoryBucket() bool { return strings.HasSuffix(s.bucket, "--x-s3") }
