@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
@@ -18,6 +19,32 @@ func Unused(tb testing.TB) string {
 	}
 	tb.Cleanup(func() { claim.Close() })
 	return claim.LocalAddr().String()
+}
+
+// HideServers makes a client learn the addresses of proxies in place of those of the servers, whose
+// order is the same. Otherwise a client of sentinels or a cluster would get around its proxies.
+func HideServers(servers []string, proxies []*Proxy) {
+	var pairs []string
+	for i, addr := range servers {
+		_, direct, _ := strings.Cut(addr, ":") // all reserved ports have five digits
+		_, proxied, _ := strings.Cut(proxies[i].Addr, ":")
+		for _, before := range beforePort {
+			pairs = append(pairs, before+direct, before+proxied)
+		}
+	}
+	addresses := strings.NewReplacer(pairs...)
+	for _, p := range proxies {
+		p.Rewrite(addresses)
+	}
+}
+
+// beforePort has the texts that precede a server's port in a reply.
+var beforePort = []string{
+	"127.0.0.1:",          // MOVED and ASK
+	"127.0.0.1\r\n:",      // CLUSTER SLOTS
+	"127.0.0.1 ",          // +switch-master
+	"127.0.0.1\r\n$5\r\n", // SENTINEL GET-MASTER-ADDR-BY-NAME
+	"port\r\n$5\r\n",      // SENTINEL SENTINELS and REPLICAS
 }
 
 // NewProxy puts a proxy in front of the server at target until the test ends.

@@ -130,30 +130,13 @@ func (w *world) entrances() []int {
 	return w.nodesIn(primary)
 }
 
-// beforePort has the texts that precede a server's port in a reply.
-var beforePort = []string{
-	"127.0.0.1:",          // MOVED and ASK
-	"127.0.0.1\r\n:",      // CLUSTER SLOTS
-	"127.0.0.1 ",          // +switch-master
-	"127.0.0.1\r\n$5\r\n", // SENTINEL GET-MASTER-ADDR-BY-NAME
-	"port\r\n$5\r\n",      // SENTINEL SENTINELS and REPLICAS
-}
-
 // hideServers makes a client learn the addresses of its own proxies in place of the servers'.
-// Otherwise it would get around the faulty networks. All reserved ports have five digits.
 func (w *world) hideServers(s *slot) {
-	var pairs []string
-	for node, h := range w.hosts {
-		_, direct, _ := strings.Cut(h.Addr, ":")
-		_, proxied, _ := strings.Cut(s.proxies[node].Addr, ":")
-		for _, before := range beforePort {
-			pairs = append(pairs, before+direct, before+proxied)
-		}
+	var servers []string
+	for _, h := range w.hosts {
+		servers = append(servers, h.Addr)
 	}
-	addresses := strings.NewReplacer(pairs...)
-	for _, p := range s.proxies {
-		p.Rewrite(addresses)
-	}
+	redistest.HideServers(servers, s.proxies)
 }
 
 // await waits for a step of a change of the topology. If it does not come, the run fails: nobody

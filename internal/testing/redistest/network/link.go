@@ -2,6 +2,7 @@ package network
 
 import (
 	"bufio"
+	"bytes"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -25,16 +26,39 @@ type parcel struct {
 	requests []request
 	replies  []byte
 	moments  []Moment // of the replies
+	opaque   []byte   // in place of all those, if the proxy knows no protocol
 	due      time.Time
+}
+
+// way is one direction of a link.
+type way struct {
+	read func(*bufio.Reader) (parcel, error)
+	pass func(parcel) bool
+}
+
+// opaqueWay carries bytes as they come.
+func (l *link) opaqueWay(dir int) way {
+	buf := make([]byte, 16<<10)
+	return way{
+		read: func(in *bufio.Reader) (parcel, error) {
+			n, err := in.Read(buf)
+			return parcel{opaque: bytes.Clone(buf[:n])}, err
+		},
+		pass: func(pc parcel) bool {
+			_, err := l.ends[dir].Write(pc.opaque)
+			return err == nil
+		},
+	}
 }
 
 // run carries requests and replies until either end closes.
 func (l *link) run() {
+	ways := [2]way{ToServer: {l.readRequests, l.passRequests}, ToClient: {l.readReplies, l.passReplies}}
+	if l.p.opaque {
+		ways = [2]way{ToServer: l.opaqueWay(ToServer), ToClient: l.opaqueWay(ToClient)}
+	}
 	var wg sync.WaitGroup
-	for dir, way := range [2]struct {
-		read func(*bufio.Reader) (parcel, error)
-		pass func(parcel) bool
-	}{ToServer: {l.readRequests, l.passRequests}, ToClient: {l.readReplies, l.passReplies}} {
+	for dir, way := range ways {
 		c := make(chan parcel, 1024)
 		wg.Go(func() { l.read(dir, way.read, c) })
 		wg.Go(func() { l.write(dir, way.pass, c) })
@@ -61,13 +85,8 @@ func (l *link) read(dir int, next func(*bufio.Reader) (parcel, error), out chan<
 	in := bufio.NewReaderSize(l.ends[1-dir], 64<<10)
 	for {
 		pc, err := next(in)
-		l.p.mu.Lock()
-		delay, jitter := l.p.delay[dir], l.p.jitter
-		l.p.mu.Unlock()
-		if pc.due = time.Now().Add(delay); jitter > 0 {
-			pc.due = pc.due.Add(l.p.pause(jitter))
-		}
-		if len(pc.requests)+len(pc.replies) > 0 {
+		pc.due = time.Now().Add(l.p.drawDelay(dir))
+		if len(pc.requests)+len(pc.replies)+len(pc.opaque) > 0 {
 			select {
 			case out <- pc:
 			case <-l.gone:

@@ -20,6 +20,7 @@ func (l *link) readRequests(in *bufio.Reader) (pc parcel, err error) {
 // passRequests forwards requests, keeping together those that arrived together. It returns false if
 // the connection has to end.
 func (l *link) passRequests(pc parcel) bool {
+	l.p.countRequests(len(pc.requests))
 	if l.p.keepsBack(pc.requests) {
 		return false
 	}

@@ -28,6 +28,7 @@ type Proxy struct {
 	counts *Counts
 	wg     sync.WaitGroup
 	closed chan struct{}
+	opaque bool // see NewOpaque
 
 	rewrite atomic.Pointer[strings.Replacer]
 
@@ -37,6 +38,8 @@ type Proxy struct {
 	links   map[*link]bool
 	delay   [2]time.Duration // by direction
 	jitter  time.Duration
+	lag     lag
+	traffic Traffic
 	held    [2]bool       // by direction
 	changed chan struct{} // closed when held has changed
 	losses  []*loss
@@ -52,10 +55,26 @@ func New(target string, seed uint64, counts *Counts) (*Proxy, error) {
 	if counts == nil {
 		counts = new(Counts)
 	}
-	p := &Proxy{
+	return newProxy(target, seed, counts).start()
+}
+
+// NewOpaque is New for a server of any protocol. Its proxy can delay, hold, cut and refuse
+// connections, but it knows no requests, so it neither counts nor loses them.
+func NewOpaque(target string, seed uint64) (*Proxy, error) {
+	p := newProxy(target, seed, new(Counts))
+	p.opaque = true
+	return p.start()
+}
+
+func newProxy(target string, seed uint64, counts *Counts) *Proxy {
+	return &Proxy{
 		counts: counts, closed: make(chan struct{}), target: target, links: make(map[*link]bool),
 		changed: make(chan struct{}), dice: rand.New(rand.NewPCG(seed, 1)),
 	}
+}
+
+// start reserves a port, and listens there.
+func (p *Proxy) start() (*Proxy, error) {
 	err := ErrPort
 	for range 20 {
 		if p.port, err = Reserve(); err != nil {
@@ -92,6 +111,52 @@ func (p *Proxy) Jitter(most time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.jitter = most
+}
+
+// lag is a delay that only some replies get.
+type lag struct {
+	share float64
+	by    time.Duration
+}
+
+// Lag adds a delay to a share of what the server sends, as a busy machine does.
+func (p *Proxy) Lag(share float64, by time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lag = lag{share, by}
+}
+
+// drawDelay returns the time for which a message in that direction is held back.
+func (p *Proxy) drawDelay(dir int) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delay := p.delay[dir]
+	if p.jitter > 0 {
+		delay += time.Duration(p.dice.Int64N(int64(p.jitter) + 1))
+	}
+	if dir == ToClient && p.lag.share > 0 && p.dice.Float64() < p.lag.share {
+		delay += p.lag.by
+	}
+	return delay
+}
+
+// Traffic is what has passed through a proxy.
+type Traffic struct {
+	Opened, Closed int // connections
+	Requests       int // commands, also those in a pipeline
+}
+
+// Traffic returns the totals since the proxy's start.
+func (p *Proxy) Traffic() Traffic {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.traffic
+}
+
+func (p *Proxy) countRequests(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.traffic.Requests += n
 }
 
 // Hold lets nothing pass in the directions given. Connections are taken and stay
@@ -177,6 +242,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.links, l)
+	p.traffic.Closed++
 }
 
 // connect leads a client to the server; nil if it can't be reached.
@@ -194,6 +260,7 @@ func (p *Proxy) connect(client *net.TCPConn) *link {
 			defer p.mu.Unlock()
 			l := &link{p: p, ends: [2]*net.TCPConn{ToServer: server, ToClient: client}, gone: make(chan struct{})}
 			p.links[l] = true
+			p.traffic.Opened++
 			if p.isClosed() {
 				l.end(true)
 			}
