@@ -1,0 +1,87 @@
+package quiet_test
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// cost is what one call of a program may cost.
+type cost struct {
+	program  program
+	spans    float64
+	requests requests
+}
+
+// requests has a number for each store.
+type requests struct{ oneServer, sentinels, cluster, quorum, postgreSQL, etcd float64 }
+
+func (r requests) on(s store) float64 {
+	return map[store]float64{
+		oneServer: r.oneServer, sentinels: r.sentinels, cluster: r.cluster, quorumOf3: r.quorum, postgreSQL: r.postgreSQL, etcdMember: r.etcd,
+	}[s]
+}
+
+// rate is a limit that grows with the work and the time, so that it does not depend on the machine's speed.
+type rate struct {
+	perCall   float64
+	perSecond float64 // for each client
+	once      float64 // for each client
+}
+
+func (r rate) limit(u usage) int64 {
+	return int64(r.perCall*float64(u.calls) + clients*(r.perSecond*u.took.Seconds()+r.once))
+}
+
+// budget limits a usage.
+type budget struct {
+	stderr, slog       rate // lines
+	opened, replaced   rate // connections
+	requests           rate
+	spans, failedSpans rate
+}
+
+// usage is what a process has done during some time.
+type usage struct {
+	took  time.Duration
+	stall time.Duration // the longest time for which the process or the test stood still
+	calls int64
+
+	stderr, slog       []string // the lines
+	opened, closed     int64    // connections
+	requests           int64
+	spans, failedSpans int64
+	lastFailure        string // of a span
+}
+
+func (u usage) String() string {
+	return fmt.Sprintf("%d calls in %v: %d lines on stderr and %d in slog, %d connections opened and %d closed, "+
+		"%d requests, %d spans of which %d failed; the longest stall took %v",
+		u.calls, u.took.Round(time.Millisecond), len(u.stderr), len(u.slog), u.opened, u.closed,
+		u.requests, u.spans, u.failedSpans, u.stall.Round(time.Millisecond))
+}
+
+// excess describes each count that is over its budget.
+func (b budget) excess(u usage) (found []string) {
+	for _, c := range []struct {
+		what     string
+		got      int64
+		budget   rate
+		examples []string
+	}{
+		{"lines on stderr", int64(len(u.stderr)), b.stderr, u.stderr},
+		{"lines in slog", int64(len(u.slog)), b.slog, u.slog},
+		{"new connections", u.opened, b.opened, nil},
+		{"connections that replace others", min(u.opened, u.closed), b.replaced, nil},
+		{"requests", u.requests, b.requests, nil},
+		{"spans", u.spans, b.spans, nil},
+		{"failed spans", u.failedSpans, b.failedSpans, []string{u.lastFailure}},
+	} {
+		if limit := c.budget.limit(u); c.got > limit {
+			text := fmt.Sprintf("got %d %s, want at most %d", c.got, c.what, limit)
+			examples := c.examples[:min(len(c.examples), 3)]
+			found = append(found, strings.Join(append([]string{text}, examples...), "\n"))
+		}
+	}
+	return found
+}

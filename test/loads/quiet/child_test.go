@@ -1,0 +1,219 @@
+package quiet_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/codes"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/etcd"
+	"github.com/distmutex/distmutex/backend/quorum"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/backend/sqldb"
+	"github.com/distmutex/distmutex/mutex"
+	"github.com/distmutex/distmutex/retry"
+	"github.com/distmutex/distmutex/telemetry"
+)
+
+// Each program runs in a child process. So the test sees all that any library writes to stderr, and
+// replaces no library's logger.
+
+// jobEnv has the job of a child, as JSON.
+const jobEnv = "DISTMUTEX_QUIET_JOB"
+
+// job is what a child has to do.
+type job struct {
+	Program program
+	Key     string
+	Client  clientKind
+	Addrs   []string // URLs of Redis, a DSN, or etcd's endpoints
+}
+
+type clientKind string
+
+const (
+	redisClient    clientKind = "redis"
+	postgresClient clientKind = "postgres"
+	etcdClient     clientKind = "etcd"
+)
+
+// These are the only settings that differ from the README's. They keep a stall of the machine from
+// looking like a fault of the store, and put several renewals into a short run.
+const (
+	ttl        = 30 * time.Second
+	renewEvery = time.Second
+	timeout    = time.Minute
+)
+
+// tally is a child's totals.
+type tally struct {
+	Calls, Spans, FailedSpans int64
+	Requests                  int64  // to PostgreSQL and etcd; the proxies count those to Redis
+	LastFailure               string // of a span
+}
+
+// A child's line on stderr is a tally or a record of slog if it has one of these prefixes.
+const (
+	tallyPrefix = "tally "
+	slogPrefix  = "time="
+)
+
+func TestMain(m *testing.M) {
+	text := os.Getenv(jobEnv)
+	if text == "" {
+		os.Exit(m.Run())
+	}
+	if err := new(child).run(text); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// child counts what its clients do.
+type child struct {
+	calls, requests, spans, failedSpans atomic.Int64
+	lastFailure                         atomic.Pointer[string]
+}
+
+func (c *child) tally() tally {
+	now := tally{Calls: c.calls.Load(), Requests: c.requests.Load(), Spans: c.spans.Load(), FailedSpans: c.failedSpans.Load()}
+	if text := c.lastFailure.Load(); text != nil {
+		now.LastFailure = *text
+	}
+	return now
+}
+
+// run starts the clients, and answers each line of its input with a tally. It returns when the input ends.
+func (c *child) run(text string) error {
+	var j job
+	if err := json.Unmarshal([]byte(text), &j); err != nil {
+		return err
+	}
+	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSyncer(spanCounter{tracetest.NewNoopExporter(), c})))
+	ctx := context.Background()
+	var inside atomic.Int64
+	for range clients {
+		locks, err := c.openSession(ctx, j)
+		if err != nil {
+			return err
+		}
+		go client{locks: locks, key: j.Key, calls: &c.calls, inside: &inside}.run(ctx, j.Program)
+	}
+	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		now, err := json.Marshal(c.tally())
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(os.Stderr, "%s%s\n", tallyPrefix, now)
+	}
+	return nil
+}
+
+// openSession builds the README's stack.
+func (c *child) openSession(ctx context.Context, j job) (*mutex.Session, error) {
+	b, err := c.openBackend(ctx, j)
+	if err != nil {
+		return nil, err
+	}
+	tel, err := telemetry.New(nil)
+	if err != nil {
+		return nil, err
+	}
+	return mutex.NewSession(backend.Wrap(b,
+		retry.Middleware(retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3)),
+		tel.Middleware,
+	), &mutex.Options{TTL: ttl, RenewEvery: renewEvery})
+}
+
+func (c *child) openBackend(ctx context.Context, j job) (backend.Backend, error) {
+	switch j.Client {
+	case postgresClient:
+		config, err := pgx.ParseConfig(j.Addrs[0])
+		if err != nil {
+			return nil, err
+		}
+		config.Tracer = statementCounter{c}
+		db := stdlib.OpenDB(*config)
+		db.SetMaxOpenConns(4) // as in the manual
+		db.SetMaxIdleConns(4)
+		return sqldb.New(db, sqldb.PostgreSQL, &sqldb.Options{Timeout: timeout})
+	case etcdClient:
+		options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithStatsHandler(messageCounter{c})}
+		client, err := clientv3.New(clientv3.Config{Endpoints: j.Addrs, DialOptions: options})
+		if err != nil {
+			return nil, err
+		}
+		return etcd.New(client, &etcd.Options{Timeout: timeout})
+	}
+	urls := patientURLs(j.Addrs)
+	if len(urls) == 1 {
+		return redis.Open(ctx, nil, urls[0])
+	}
+	return redis.OpenQuorum(ctx, patientQuorum(), urls...)
+}
+
+func patientURLs(urls []string) (patient []string) {
+	for _, url := range urls {
+		patient = append(patient, fmt.Sprintf("%s?read_timeout=%[2]v&dial_timeout=%[2]v", url, timeout))
+	}
+	return patient
+}
+
+func patientQuorum() *redis.Options {
+	return &redis.Options{Quorum: quorum.Options{NodeTimeout: ttl / 3}}
+}
+
+type spanCounter struct {
+	sdktrace.SpanExporter
+	*child
+}
+
+func (c spanCounter) ExportSpans(_ context.Context, spans []sdktrace.ReadOnlySpan) error {
+	for _, span := range spans {
+		c.spans.Add(1)
+		if span.Status().Code == codes.Error {
+			c.failedSpans.Add(1)
+			c.lastFailure.Store(new(span.Name() + ": " + span.Status().Description))
+		}
+	}
+	return nil
+}
+
+type statementCounter struct{ *child }
+
+func (c statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	c.requests.Add(1)
+	return ctx
+}
+
+func (statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+// messageCounter counts what a gRPC client sends, without the pings and other frames of HTTP/2.
+type messageCounter struct{ *child }
+
+func (c messageCounter) HandleRPC(_ context.Context, event stats.RPCStats) {
+	if _, ok := event.(*stats.OutPayload); ok {
+		c.requests.Add(1)
+	}
+}
+
+func (messageCounter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (messageCounter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (messageCounter) HandleConn(context.Context, stats.ConnStats)                       {}

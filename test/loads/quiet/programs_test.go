@@ -1,0 +1,122 @@
+package quiet_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// program is what each client of a process does.
+type program string
+
+const (
+	idle      program = "idle"
+	leader    program = "leader"
+	mutexes   program = "Mutex"
+	rwMutexes program = "RWMutex"
+	semaphore program = "Semaphore"
+	groups    program = "All"
+	impatient program = "giving up"
+)
+
+// contends reports whether the program makes one call after the other.
+func (p program) contends() bool { return p != idle && p != leader }
+
+const (
+	clients = 3 // in each process, each with connections and a session of its own
+
+	// hold is long enough to leave most of the machine to other tests.
+	hold = 20 * time.Millisecond
+)
+
+// client is one of the contenders for a key.
+type client struct {
+	locks  *mutex.Session
+	key    string
+	calls  *atomic.Int64 // that have ended, of all clients
+	inside *atomic.Int64 // the clients that hold the lock exclusively, or a slot of the semaphore
+}
+
+// run runs the program until the process ends. It logs each error, as an ordinary program does.
+func (c client) run(ctx context.Context, p program) {
+	for {
+		if err := c.call(ctx, p); err != nil {
+			slog.Error("a call failed", "error", err)
+		}
+		c.calls.Add(1)
+		if p == idle {
+			return
+		}
+	}
+}
+
+func (c client) call(ctx context.Context, p program) error {
+	switch p {
+	case leader:
+		return c.locks.Mutex(c.key).Lead(ctx, c.lead)
+	case rwMutexes:
+		if rand.N(3) == 0 {
+			return c.locks.RWMutex(c.key).Do(ctx, c.write)
+		}
+		return c.locks.RWMutex(c.key).RDo(ctx, c.read)
+	case semaphore:
+		const slots = clients - 1
+		return c.locks.Semaphore(c.key, slots).Do(ctx, 1, func(context.Context) error { return c.work(slots) })
+	case groups:
+		all := c.locks.All(c.key+"/a", c.key+"/b")
+		return all.Do(ctx, func(ctx context.Context, _ *mutex.Holds) error { return c.write(ctx) })
+	case impatient:
+		return c.lockOrGiveUp(ctx)
+	}
+	return c.locks.Mutex(c.key).Do(ctx, c.write)
+}
+
+func (c client) lead(ctx context.Context) error {
+	c.calls.Add(1) // the first leader shows that the process has started
+	<-ctx.Done()
+	return nil
+}
+
+// lockOrGiveUp has a deadline that comes at any point of a Lock, and often before its turn.
+func (c client) lockOrGiveUp(ctx context.Context) error {
+	m := c.locks.Mutex(c.key)
+	limited, cancel := context.WithTimeout(ctx, rand.N(3*hold))
+	defer cancel()
+	err := m.Lock(limited)
+	if errors.Is(err, context.DeadlineExceeded) {
+		time.Sleep(hold)
+		return nil
+	}
+	if err != nil {
+		time.Sleep(hold)
+		return err
+	}
+	return errors.Join(c.write(ctx), m.Unlock(ctx))
+}
+
+// A client that took the reply to one request for that of the next would sooner or later cause errOverlap.
+var errOverlap = errors.New("the lock has too many holders")
+
+func (c client) write(context.Context) error { return c.work(1) }
+
+func (c client) work(mostHolders int64) error {
+	defer c.inside.Add(-1)
+	if c.inside.Add(1) > mostHolders {
+		return errOverlap
+	}
+	time.Sleep(hold)
+	return nil
+}
+
+func (c client) read(context.Context) error {
+	time.Sleep(hold)
+	if c.inside.Load() > 0 {
+		return errOverlap
+	}
+	return nil
+}

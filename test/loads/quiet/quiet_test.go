@@ -1,0 +1,160 @@
+// Package quiet_test runs ordinary programs on real servers, and checks what they cost in their steady
+// state: lines of logs, connections, requests and spans.
+package quiet_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/spanbudget"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+)
+
+// costs has what one call of a program may cost, beside the upkeep. A call is a lock with its unlock, or a
+// Lock that gives up. Nearly every call has to wait. Requests are commands to all servers together.
+var costs = []cost{
+	{program: idle},
+	{program: leader},
+
+	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL and etcd.
+	// Waiters on PostgreSQL poll, up to ten times in a hold.
+	{mutexes, 7, requests{3, 6, 6, 18, 22, 7}},
+	{rwMutexes, 7, requests{4, 6, 6, 20, 22, 7}},
+	{semaphore, 7, requests{8, 9, 9, 30, 26, 14}},
+	{groups, 15, requests{12, 14, 14, 45, 32, 14}},
+	{impatient, 7, requests{4, 6, 6, 18, 22, 9}},
+}
+
+// budgetOf returns what a program may use in its steady state. What is not named here has a budget of zero.
+func budgetOf(c cost, s store, h health) budget {
+	// The upkeep is renewals, the checks of waiters and subscriptions, and pools that grow.
+	b := budget{
+		requests: rate{perCall: c.requests.on(s), perSecond: 3 * s.voters(), once: 3 * s.voters()},
+		spans:    rate{perCall: c.spans, perSecond: 1, once: 1},
+		opened:   rate{once: 3 * s.voters()},
+	}
+	switch c.program {
+	case idle:
+		b.requests.perSecond = 1
+		b.spans = rate{}
+	case impatient:
+		b.failedSpans = rate{perCall: 3} // of the Lock, its wait, and the request that it was in
+		b.opened.once *= 2               // requests that are left to finish keep their connections meanwhile
+	}
+	if c.program == impatient && s == oneServer { // a caller that reads a reply itself has to hang up
+		b.opened.perCall = 1
+		b.replaced.perCall = 1
+	}
+	switch {
+	case h == nodeDown:
+		b.stderr = rate{perSecond: 2, once: 3} // go-redis logs each failed dial, and its choice of another sentinel
+		b.slog = rate{once: 1}
+	case h == storeDown && c.program != idle: // the back-offs of locks, renewals, releases and the subscription set the pace
+		b.stderr = rate{perSecond: 10, once: 10}
+		b.slog = rate{once: 1}
+		b.spans.perSecond = 40
+		b.spans.perCall = spanbudget.MaxCalls // the release after a Lock that gave up in flight is repeated for a term
+		b.failedSpans = b.spans
+	}
+	return b
+}
+
+// health says what is wrong with a store.
+type health string
+
+const (
+	healthy   health = "healthy"
+	nodeDown  health = "one node down" // a sentinel, a node of a quorum, or a primary that has none of the keys
+	storeDown health = "down"          // the only server
+)
+
+func TestQuiet(t *testing.T) {
+	effort.Full(t, "what ordinary programs cost on real servers")
+	for s, states := range map[store][]health{
+		oneServer:  {healthy, storeDown},
+		sentinels:  {healthy, nodeDown},
+		cluster:    {healthy, nodeDown},
+		quorumOf3:  {healthy, nodeDown},
+		postgreSQL: {healthy},
+		etcdMember: {healthy},
+	} {
+		t.Run(string(s), func(t *testing.T) {
+			t.Parallel()
+			d := s.start(t)
+			for _, h := range states {
+				for _, c := range costs {
+					if d.client != redisClient && !c.program.contends() {
+						continue
+					}
+					t.Run(fmt.Sprintf("%s/%s", h, c.program), func(t *testing.T) {
+						t.Parallel()
+						checkProgram(t, d, c.program, h, budgetOf(c, s, h))
+					})
+				}
+			}
+		})
+	}
+}
+
+const (
+	// A window is the time for which the steady state is watched. It lasts until windowCalls calls have ended, too.
+	window      = 2500 * time.Millisecond
+	windowCalls = 40
+
+	// settling is the time that a program gets to notice that a node is down, and to say so.
+	settling = 4 * time.Second
+
+	// A store that is silent for half a second is not healthy, and a client may say so. stall is the longest
+	// pause of the machine that can't add up to that.
+	stall = 150 * time.Millisecond
+)
+
+func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
+	key := t.Name()
+	if h == nodeDown {
+		key = oneShard + key
+	}
+	proxies, addrs := d.connect(t)
+	process := startProcess(t, job{Program: p, Key: key, Client: d.client, Addrs: addrs}, proxies)
+
+	firstCalls, calls := int64(1), int64(0)
+	switch {
+	case p.contends():
+		firstCalls, calls = windowCalls/2, windowCalls
+	case p == idle:
+		firstCalls = clients
+	}
+	process.awaitCalls(firstCalls)
+	before := process.watch(time.Second, 0)
+	if h != healthy {
+		victim := d.victim(proxies)
+		victim.Refuse(true)
+		victim.Lead(redistest.Unused(t)) // for a connection that it has just accepted
+		victim.Cut()
+		before = process.watch(settling, 0)
+	}
+	if h == storeDown {
+		calls = 0
+	}
+
+	// Only a stall excuses an excess. Its effects may last into the next window.
+	var excess []string
+	for range 3 {
+		u := process.watch(window, calls)
+		t.Log(u)
+		excess = b.excess(u)
+		if len(excess) == 0 {
+			return
+		}
+		if max(before.stall, u.stall) < stall {
+			for _, text := range excess {
+				t.Error(text)
+			}
+			return
+		}
+		before = u
+	}
+	t.Skipf("not checked: the machine stalls too often to judge %q", excess)
+}

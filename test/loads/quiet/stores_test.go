@@ -1,0 +1,145 @@
+package quiet_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/internal/testing/redistest/network"
+	"github.com/distmutex/distmutex/test/internal/etcdtest"
+	"github.com/distmutex/distmutex/test/internal/sqltest"
+)
+
+// store is a kind of deployment.
+type store string
+
+const (
+	oneServer  store = "one server"
+	sentinels  store = "sentinels"
+	cluster    store = "cluster"
+	quorumOf3  store = "quorum"
+	postgreSQL store = "PostgreSQL"
+	etcdMember store = "etcd"
+)
+
+// voters returns the number of servers that take part in each lock.
+func (s store) voters() float64 {
+	if s == quorumOf3 {
+		return 3
+	}
+	return 1
+}
+
+// deployment is the running servers of a store. All programs share them, each with its own key and proxies.
+type deployment struct {
+	client  clientKind
+	servers []string // their addresses
+
+	// addrs returns job.Addrs, given the address of each server's proxy.
+	addrs func(proxies []string) []string
+
+	// victim returns the proxy of the node that goes down. It is nil if none does.
+	victim func(proxies []*network.Proxy) *network.Proxy
+}
+
+// oneShard is a hash tag. A cluster has to keep a program's keys away from the primary that goes down.
+const oneShard = "{quiet}"
+
+func (s store) start(t *testing.T) deployment {
+	switch s {
+	case postgreSQL:
+		pg := sqltest.PostgreSQL(t)
+		dsn := func(proxies []string) []string { return []string{pg.DSN(proxies[0])} }
+		return deployment{client: postgresClient, servers: []string{pg.Addr}, addrs: dsn}
+	case etcdMember:
+		return deployment{client: etcdClient, servers: etcdtest.Start(t, etcdtest.Options{}).Endpoints(), addrs: slices.Clone[[]string]}
+	}
+	flavours := redistest.Flavours()
+	f := flavours[len(flavours)/2]
+	redistest.NeedsControl(t, f)
+	switch s {
+	case sentinels:
+		return startSentinels(t, f)
+	case cluster:
+		return startCluster(t, f)
+	case quorumOf3:
+		return startQuorum(t, f)
+	}
+	return deployment{client: redisClient, servers: redistest.Addrs(redistest.Start(t, f, 1)), addrs: urlsOf, victim: first}
+}
+
+func urlsOf(addrs []string) (urls []string) {
+	for _, addr := range addrs {
+		urls = append(urls, "redis://"+addr)
+	}
+	return urls
+}
+
+func first(proxies []*network.Proxy) *network.Proxy { return proxies[0] }
+
+func startSentinels(t *testing.T, f redistest.Flavour) deployment {
+	const n = 3
+	s := redistest.StartSentinels(t, f, 1, n)
+	return deployment{
+		client:  redisClient,
+		servers: redistest.Addrs(slices.Concat(s.Sentinels, s.Replicas, []*redistest.Server{s.Primary})),
+		addrs: func(proxies []string) []string {
+			return []string{"redis+sentinel://" + strings.Join(proxies[:n], ",") + "/" + redistest.Watched}
+		},
+		victim: func(proxies []*network.Proxy) *network.Proxy { // the sentinel that the clients use most
+			return slices.MaxFunc(proxies[:n], func(a, b *network.Proxy) int { return a.Traffic().Requests - b.Traffic().Requests })
+		},
+	}
+}
+
+func startCluster(t *testing.T, f redistest.Flavour) deployment {
+	c := redistest.StartCluster(t, f, 3, 0)
+	owner := slices.Index(c.Masters, c.Owner(oneShard))
+	return deployment{
+		client:  redisClient,
+		servers: redistest.Addrs(c.Masters),
+		addrs:   func(proxies []string) []string { return []string{"redis+cluster://" + strings.Join(proxies, ",")} },
+		victim:  func(proxies []*network.Proxy) *network.Proxy { return proxies[(owner+1)%len(proxies)] },
+	}
+}
+
+func startQuorum(t *testing.T, f redistest.Flavour) deployment {
+	servers := redistest.Addrs(redistest.Start(t, f, 3))
+	q, err := redis.OpenQuorum(t.Context(), patientQuorum(), patientURLs(urlsOf(servers))...)
+	check(t, err)
+	check(t, q.DeclareNew(t.Context()))
+	check(t, q.Close(t.Context()))
+	return deployment{client: redisClient, servers: servers, addrs: urlsOf, victim: first}
+}
+
+// connect puts a proxy in front of each server, and returns them with job.Addrs. One reply in ten is
+// late, since a quiet loopback hides the races between nodes, and between a request and its caller.
+func (d deployment) connect(t *testing.T) (proxies []*network.Proxy, addrs []string) {
+	for i, server := range d.servers {
+		p, err := d.newProxy(server, uint64(i))
+		check(t, err)
+		t.Cleanup(p.Close)
+		p.Lag(0.1, 5*time.Millisecond)
+		proxies = append(proxies, p)
+		addrs = append(addrs, p.Addr)
+	}
+	redistest.HideServers(d.servers, proxies)
+	return proxies, d.addrs(addrs)
+}
+
+func (d deployment) newProxy(server string, seed uint64) (*network.Proxy, error) {
+	if d.client == redisClient {
+		return network.New(server, seed, nil)
+	}
+	return network.NewOpaque(server, seed)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
