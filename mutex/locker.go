@@ -28,8 +28,8 @@ type TryLocker interface {
 // A Locker can't return an error. Misuse panics, as with sync.Mutex: unlocking what is not
 // locked, a bad key, or a closed session. Lock also panics when ctx ends.
 //
-// A fault of the network or of a server causes no panic. Lock keeps trying until ctx ends,
-// TryLock returns false, and Unlock returns even if the lock was lost or its release is not
+// A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
+// trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its release is not
 // confirmed. Unlock reports such a fault, and so does Lock, once in each call: to Options.Report
 // if m is a *Leased, and otherwise to slog. A *Leased then repeats the release in the background.
 //
@@ -84,6 +84,9 @@ func (e *waitingError) Error() string { return fmt.Sprintf("%s: %v", e.summary()
 func (e *waitingError) Unwrap() error { return e.cause }
 
 func (e *waitingError) summary() string {
+	if errors.Is(e.cause, backend.ErrClientClosed) {
+		return "the program has closed the backend or its client before the session, and Lock keeps waiting"
+	}
 	server := strings.TrimSpace("the lock server " + e.server)
 	return server + " can't be used, and Lock keeps waiting for it"
 }

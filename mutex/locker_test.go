@@ -243,3 +243,23 @@ func TestLockerSaysOnceForWhichServerItWaits(t *testing.T) {
 		wantErr(t, told[0], backend.ErrUnavailable)
 	})
 }
+
+func TestLockerDoesNotBlameTheServerForAClosedClient(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, backend.ClientClosed(errors.New("closed"))
+		})
+		time.AfterFunc(time.Minute, func() { n.OnAcquire(nil) })
+		var told []error
+		m := newMutex(t, namedServer{n}, &mutex.Options{Report: func(_ string, err error) { told = append(told, err) }})
+		l := mutex.Locker(t.Context(), m)
+		l.Lock()
+		defer l.Unlock()
+		const want = "the program has closed the backend or its client before the session, and Lock keeps waiting: "
+		if len(told) != 1 || !strings.HasPrefix(told[0].Error(), want) {
+			t.Fatalf("reported %v; want %q, once", told, want)
+		}
+		wantErr(t, told[0], backend.ErrClientClosed)
+	})
+}
