@@ -39,9 +39,11 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		failed := b.wrap(ctx, "acquire", want.Key, err)
 		if b.server.RefusesHello(ctx, err) {
 			failed.Err = fmt.Errorf("%w: %w", client.ErrNoHello, err)
+		} else if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
+			failed.Err = mark(explained)
 		}
 		failed.Unsent = value.unsent(err)
-		return backend.Lease{}, explainQuarantine(failed)
+		return backend.Lease{}, b.explainQuarantine(failed)
 	case r.quarantined != nil:
 		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.quarantined)
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:

@@ -90,6 +90,7 @@ func (s *server) declareNew(ctx context.Context) error {
 	if err := set.Err(); err != nil {
 		return err
 	}
+	s.quarantine.used.Store(true) // any quarantine from now on follows a restart or a failover
 	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
 		// The declaration stands. A shard that misses this copy gets it with its first lock.
 		_ = s.Do(ctx, goredis.NewCmd(ctx, "set", own, lines.String(), "NX"))

@@ -42,8 +42,24 @@ func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.
 	if goredis.HasErrorPrefix(err, "MOVED") && b.server.Single() {
 		failed.Err = fmt.Errorf("%w: %w", client.ErrClusterNode, err)
 	}
+	if goredis.HasErrorPrefix(err, "CROSSSLOT") {
+		failed.Err = fmt.Errorf("%w: %w", errCrossSlot, err)
+	}
 	return failed
 }
+
+// explainMisfit adds the result of Client.Misfit to err. It returns nil if there is nothing to add.
+func explainMisfit(ctx context.Context, c *client.Client, err error) error {
+	misfit := c.Misfit(ctx, err)
+	if misfit == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", misfit, client.Cause(ctx, err))
+}
+
+// errCrossSlot explains CROSSSLOT. The keys of one lock always have one slot when they leave this package.
+var errCrossSlot = errors.New("the lock's keys arrive in different slots, as when a hook of the client puts a prefix before them: " +
+	"use backend.Prefix and a client without that hook, or put a hash tag such as {job} into the lock's name")
 
 // lostError returns the error for a renewal or release whose owner no longer holds the lock.
 func lostError(found outcome) error {

@@ -94,7 +94,7 @@ func (q *Quorum) Entry(ticket string) string {
 
 // LogNodes logs what becomes of the servers of a quorum, until the end.
 func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend.NodeState), end func()) {
-	l := newNodeLog(log, next)
+	l := newNodeLog(log, next, func() bool { return false })
 	return l.note, l.close
 }
 

@@ -160,3 +160,26 @@ func onePrefixOnACluster(t *testing.T, c *redistest.Cluster) {
 		}
 	}
 }
+
+// The prefix moves a lock's key to another slot, but not its side keys, which have the key as their hash tag.
+// The test follows both remedies of the error.
+func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		addrs := redistest.Addrs(redistest.StartCluster(t, f, 3, 0).Masters)
+		connect := func() *goredis.ClusterClient {
+			return goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience})
+		}
+		hooked := connect()
+		hooked.AddHook(prefixHook("app:"))
+		b := overWith(t, hooked, nil)
+		_, err := b.Acquire(t.Context(), lease("k", 20*time.Second))
+		for _, text := range []string{"backend.Prefix", "hash tag", "CROSSSLOT"} {
+			wantCause(t, "acquire", err, text)
+		}
+		mustAcquire(t, b, lease("{job}", 20*time.Second))
+		if _, err := backend.Prefix("app:")(overWith(t, connect(), nil)).Acquire(t.Context(), lease("k", 20*time.Second)); err != nil {
+			t.Error(err)
+		}
+	})
+}

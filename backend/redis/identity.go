@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,9 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 		id, err = b.identity(ctx)
 		if err == nil {
 			return id, nil
+		}
+		if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
+			return "", fmt.Errorf("identify %s: %w", b.Name(), mark(explained))
 		}
 	}
 	return "", fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
@@ -103,7 +107,7 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 	go func() {
 		defer b.server.Done()
 		if _, err := b.info(ctx); err != nil && !errors.Is(err, goredis.ErrClosed) {
-			b.warn(ctx, err)
+			b.warn(ctx, cmp.Or(explainMisfit(ctx, b.server.Client, err), err))
 		}
 	}()
 }

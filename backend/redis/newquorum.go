@@ -63,7 +63,7 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 			members = append(members, b)
 		}
 	}
-	changes := newNodeLog(nodes[0].log, opts.Quorum.OnNode)
+	changes := newNodeLog(nodes[0].log, opts.Quorum.OnNode, nodes[0].wasUsed)
 	opts.Quorum.OnNode = changes.note
 	q, err := quorum.New(members, &opts.Quorum)
 	if err != nil {
@@ -177,7 +177,7 @@ func (b *Backend) declare(ctx context.Context, step func(*guard.Guard, context.C
 // is a *QuarantineError.
 func (q *Quorum) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := q.Backend.Acquire(ctx, want)
-	return got, explainQuarantine(err)
+	return got, q.nodes[0].explainQuarantine(err)
 }
 
 // Batches reports whether self is q, and all nodes offer batches.
@@ -189,37 +189,9 @@ func (q *Quorum) Batches(self backend.Backend) bool {
 func (q *Quorum) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results, err := q.Backend.AcquireBatch(ctx, wants)
 	for i := range results {
-		results[i].Err = explainQuarantine(results[i].Err)
+		results[i].Err = q.nodes[0].explainQuarantine(results[i].Err)
 	}
 	return results, err
-}
-
-// QuarantineError is the error of Acquire while servers that are new, or may have lost
-// locks, are quarantined.
-type QuarantineError struct {
-	Err error // what the nodes have answered
-}
-
-// quarantineAdvice tells the user what to do about the quarantine of servers that may be new. It does not suggest
-// DeclareNew for these servers. The refused attempt has recorded their quarantine, and DeclareNew must not end a
-// recorded quarantine: the servers may have restarted empty.
-const quarantineAdvice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
-
-func (e *QuarantineError) Error() string { return e.Err.Error() + " (" + quarantineAdvice + ")" }
-
-func (e *QuarantineError) Unwrap() error { return e.Err }
-
-func explainQuarantine(err error) error {
-	if mayBeNew(err) && backend.UnavailableFor(err) > 0 {
-		return &QuarantineError{err}
-	}
-	return err
-}
-
-// mayBeNew reports whether err is the kind of quarantine in which new servers begin.
-func mayBeNew(err error) bool {
-	u, quarantined := errors.AsType[*quorum.UncountedError](err)
-	return quarantined && u.Reason == quorum.Recovering
 }
 
 // Close waits until ctx ends for the calls in progress, then closes every node as

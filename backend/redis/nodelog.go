@@ -16,6 +16,8 @@ type nodeLog struct {
 	log  *slog.Logger
 	next func(backend.NodeState) // is called for each change; may be nil
 
+	wasUsed func() bool // reports whether the servers are known not to be new
+
 	mu     sync.Mutex
 	nodes  map[string]*nodeLines
 	closed bool
@@ -34,8 +36,8 @@ type nodeLines struct {
 // restart: set aside, quarantined, and in use again.
 const linesAtOnce = 3
 
-func newNodeLog(log *slog.Logger, next func(backend.NodeState)) *nodeLog {
-	return &nodeLog{log: log, next: next, nodes: make(map[string]*nodeLines)}
+func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() bool) *nodeLog {
+	return &nodeLog{log: log, next: next, wasUsed: wasUsed, nodes: make(map[string]*nodeLines)}
 }
 
 // note logs a change of a node, and passes it to next. It serves as quorum.Options.OnNode.
@@ -78,8 +80,8 @@ func (l *nodeLog) write(n *nodeLines, settled bool) {
 		} else {
 			args = append(args, "error", n.last.Err)
 		}
-		if mayBeNew(n.last.Err) {
-			args = append(args, "advice", quarantineAdvice)
+		if isRecovering(n.last.Err) {
+			args = append(args, "advice", quarantineAdvice(l.wasUsed()))
 		}
 	} else if !settled {
 		text = "distmutex: a lock server is set aside now and then"

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,10 +16,31 @@ type quarantineLog struct {
 	server  string
 	changes *nodeLog
 	aside   atomic.Bool // written under mu
+	used    atomic.Bool // the servers are known not to be new
 
 	mu    sync.Mutex
-	last  string    // the tenure whose quarantine ends last
-	until time.Time // when that quarantine ends
+	met   map[string]string // the last quarantined tenure of each record of tenures
+	last  string            // the tenure whose quarantine ends last
+	until time.Time         // when that quarantine ends
+}
+
+func newQuarantineLog(server string, log *slog.Logger, onNode func(backend.NodeState)) *quarantineLog {
+	l := &quarantineLog{server: server, met: make(map[string]string)}
+	l.changes = newNodeLog(log, onNode, l.used.Load)
+	return l
+}
+
+// meet notes that the primary of a record is quarantined in the tenure id. It reports whether that is the
+// first quarantine that this client finds there. A further one shows that the primary was in use.
+func (l *quarantineLog) meet(record, id string) (first bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	before, met := l.met[record]
+	if met && before != id {
+		l.used.Store(true)
+	}
+	l.met[record] = id
+	return !met
 }
 
 // noteAside notes that a tenure is quarantined.
@@ -36,6 +58,9 @@ func (l *quarantineLog) noteAside(id string, why *quorum.UncountedError) {
 
 // noteInUse notes that a script has run in a tenure.
 func (l *quarantineLog) noteInUse(id string) {
+	if !l.used.Load() { // read first, since a write costs more
+		l.used.Store(true)
+	}
 	if !l.aside.Load() {
 		return
 	}

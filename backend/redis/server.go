@@ -42,7 +42,7 @@ func newServer(c *client.Client, o Options) *server {
 	})
 	s.replicas = o.Replicas
 	if o.Quarantine {
-		s.quarantine = &quarantineLog{server: c.Name, changes: newNodeLog(o.Logger, o.Quorum.OnNode)}
+		s.quarantine = newQuarantineLog(c.Name, o.Logger, o.Quorum.OnNode)
 	}
 	return s
 }

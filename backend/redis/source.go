@@ -29,8 +29,9 @@ var sourceScript = goredis.NewScript(lua("source"))
 // On a server where scripts are forbidden, a draw is a transaction (WATCH).
 type Tokens struct {
 	client goredis.UniversalClient
-	name   string
-	plain  atomic.Bool // scripts are forbidden
+	sender *client.Client // names the server and explains errors; no draw goes through it
+	plain  atomic.Bool    // scripts are forbidden
+	drawn  atomic.Bool    // a draw has succeeded, so the client fits its server
 }
 
 // NewTokens returns Tokens that use c. It sends nothing itself. The client may have any settings: a
@@ -39,7 +40,7 @@ func NewTokens(c goredis.UniversalClient) (*Tokens, error) {
 	if nilcheck.IsNil(c) {
 		return nil, &backend.InvalidError{Field: "client", Reason: "is nil"}
 	}
-	return &Tokens{client: c, name: client.New(c).Name}, nil
+	return &Tokens{client: c, sender: client.New(c)}, nil
 }
 
 // Next returns a token for key that is at least floor and larger than every token drawn for key
@@ -58,10 +59,21 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 		var token backend.Token
 		token, err = t.draw(ctx, key, floor)
 		if err == nil {
+			t.drawn.Store(true)
 			return token, nil
 		}
 	}
-	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.name, Err: mark(explainDeniedKeys(client.Cause(ctx, err), false))}
+	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.sender.Name, Err: mark(t.explain(ctx, err))}
+}
+
+// explain adds to the error of a draw what to do about it, if that is known.
+func (t *Tokens) explain(ctx context.Context, err error) error {
+	if !t.drawn.Load() {
+		if explained := explainMisfit(ctx, t.sender, err); explained != nil {
+			return explained
+		}
+	}
+	return explainDeniedKeys(client.Cause(ctx, err), false)
 }
 
 func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (backend.Token, error) {

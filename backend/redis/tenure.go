@@ -109,6 +109,7 @@ func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
 		return nil
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
+	s.lookForEarlierTenure(ctx, t, key)
 	s.quarantine.noteAside(t.String(), why)
 	return why
 }

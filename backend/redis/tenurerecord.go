@@ -8,7 +8,10 @@ package redis
 
 import (
 	"context"
+	"strings"
 	"time"
+
+	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
@@ -42,6 +45,27 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 		return 0, err
 	}
 	return s.meetTenure(ctx, own, t, common) // also if there is nothing to copy, since time has passed
+}
+
+// lookForEarlierTenure finds out whether key's primary had another tenure before the quarantined t, and so is not
+// new. Only the wording of the advice depends on that, so it reads the record once, and ignores a failure.
+func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string) {
+	record, sharded := s.ShardKey(ctx, tenuresKey, key)
+	if !sharded {
+		record = tenuresKey
+	}
+	if s.quarantine.used.Load() || !s.quarantine.meet(record, t.String()) {
+		return
+	}
+	get := goredis.NewStringCmd(ctx, "get", record)
+	if s.Do(ctx, get) != nil {
+		return
+	}
+	for line := range strings.Lines(get.Val()) {
+		if !strings.HasPrefix(line, t.id) {
+			s.quarantine.used.Store(true)
+		}
+	}
 }
 
 // meetTenure notes in a record that t is at least minAge old, and returns its age by that record.

@@ -38,6 +38,57 @@ func TestAdviceOnNewServersWorks(t *testing.T) {
 	})
 }
 
+// A server that was in use needs its quarantine, so nothing may make its operator think of DeclareNew.
+func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
+	for name, c := range map[string]struct {
+		declared  bool
+		locks     bool
+		saved     bool // the servers come back with their data
+		newClient bool
+	}{
+		"the client has held a lock":       {declared: true, locks: true},
+		"the client has declared them":     {declared: true},
+		"the client has only been refused": {locks: true},
+		"a new client finds their data":    {declared: true, locks: true, saved: true, newClient: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onServers(t, func(t *testing.T, f redistest.Flavour) {
+				for query, n := range map[string]int{"?quarantine=true&max_ttl=10m": 1, "?max_ttl=10m": 3} {
+					servers := start(t, f, n)
+					p := openNewServers(t, servers, query)
+					if c.declared {
+						check(t, p.backend.DeclareNew(t.Context()))
+					}
+					if c.locks && p.lock.TryLock(t.Context()) == nil {
+						check(t, p.lock.Unlock(t.Context()))
+					}
+					for _, s := range servers {
+						if c.saved {
+							do(t, s, "save")
+						}
+						s.Restart()
+					}
+					if c.newClient {
+						p = openNewServers(t, servers, query)
+					}
+					var refusal *redis.QuarantineError
+					eventually(t, "the quarantine refuses a lock", func() bool { return errors.As(p.lock.TryLock(t.Context()), &refusal) })
+					if !strings.HasSuffix(refusal.Error(), "(wait for that)") {
+						t.Errorf("%s: got %v, want only the advice to wait", query, refusal)
+					}
+					if !c.declared {
+						continue // the log rightly has the advice of the first quarantine
+					}
+					eventually(t, "the warning has the advice", func() bool { return strings.Contains(p.logged(t), "wait for that") })
+					if strings.Contains(p.logged(t), "DeclareNew") {
+						t.Errorf("%s: the log has: %s", query, p.logged(t))
+					}
+				}
+			})
+		})
+	}
+}
+
 // newServers is a program on servers that have never held a lock.
 type newServers struct {
 	backend interface{ DeclareNew(context.Context) error }

@@ -43,6 +43,8 @@ type Client struct {
 	spare    spare
 	flusher  flusher
 	accepted atomic.Bool // a server has accepted the credentials once
+
+	probeServed atomic.Bool // the server has answered a probe of RefusesHello, so the client's TLS settings fit
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.

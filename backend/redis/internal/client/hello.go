@@ -36,6 +36,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 			if !serves(nc) {
 				return false, nil
 			}
+			c.probeServed.Store(true)
 			conns[i] = nc
 		}
 		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too

@@ -12,6 +12,27 @@ import (
 // ErrNotNew is the error of CheckNew and DeclareNew for a server that is in use.
 var ErrNotNew = errors.New("the server is not new")
 
+// WasUsed reports whether a server of the quorum is known to have been in use, so that the quorum is not new.
+func (g *Guard) WasUsed() bool { return g.quorumUsed.Load() }
+
+// noteUse notes what a check says for WasUsed.
+func (g *Guard) noteUse(s snapshot, known lastSeen) {
+	if s.showsUse(known) {
+		g.quorumUsed.Store(true)
+	}
+}
+
+// showsUse reports whether the server can't be a new one in its first quarantine.
+func (s snapshot) showsUse(known lastSeen) bool {
+	switch {
+	case known.generation != "" && known.generation != s.marker.generation:
+		return true // it has lost the data that this client saw
+	case s.text == "":
+		return s.hasKeys || s.promoted
+	}
+	return !s.hasSameData() || s.age(s.marker) >= Quarantine(s.marker.maxTTL)
+}
+
 // CheckNew returns an error if the server can't be new.
 func (g *Guard) CheckNew(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
@@ -48,6 +69,9 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		m := s.newGeneration(time.Time{}, time.Time{})
 		m.maxTTL = g.MaxTTL
 		written, err := wasWritten(conn.Eval(ctx, markerLua, []string{MarkerKey}, "", m.String(), "1"))
+		if err == nil {
+			g.quorumUsed.Store(true) // any quarantine from now on follows a loss
+		}
 		if err == nil && !written {
 			err = fmt.Errorf("%w: another client has just declared or used it", ErrNotNew)
 		}

@@ -12,6 +12,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -42,6 +43,7 @@ type Guard struct {
 	Config
 	clocks      *quorumClocks
 	identifying singleflight.Group // one check at a time
+	quorumUsed  *atomic.Bool       // see WasUsed; all guards of a quorum share it
 
 	mu          sync.Mutex
 	current     *Process  // nil: not identified
@@ -71,9 +73,10 @@ func (p *Process) Unguarded() bool { return p.Script == "" }
 // New returns the guards of the servers of one quorum.
 func New(servers []Config) []*Guard {
 	clocks := newQuorumClocks(len(servers), servers[0].MaxTTL)
+	used := new(atomic.Bool)
 	var all []*Guard
 	for _, c := range servers {
-		all = append(all, &Guard{Config: c, clocks: clocks})
+		all = append(all, &Guard{Config: c, clocks: clocks, quorumUsed: used})
 	}
 	return all
 }
@@ -125,6 +128,9 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	g.mu.Unlock()
 	err := g.Quarantined(p, got)
 	reconsider()
+	if err == nil && !g.WasUsed() {
+		g.quorumUsed.Store(true)
+	}
 	return err
 }
 

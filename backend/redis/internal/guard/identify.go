@@ -88,6 +88,7 @@ func (g *Guard) identifyOn(ctx context.Context, conn *goredis.Tx) (p *Process, s
 	known := g.known
 	g.mu.Unlock()
 	m, intact := s.judge(known, g.MaxTTL)
+	g.noteUse(s, known)
 	one, many := g.Scripts(s.runID)
 	p = &Process{
 		runID: s.runID, generation: m.generation, Marker: m.String(),

@@ -32,6 +32,7 @@ type snapshot struct {
 	runID, replID string
 	promoted      bool // the server was a replica before it got this replication ID
 	durable       bool // Options.Durable is set, and the server has an append-only file
+	hasKeys       bool // in any database
 	uptime        time.Duration
 	server        time.Time // the time by the server's clock
 	local         time.Time // the time by our clock, read before the server's
@@ -47,6 +48,7 @@ func snapshotOf(info Info, durable bool) snapshot {
 	seconds, _ := strconv.ParseInt(info.Field("uptime_in_seconds"), 10, 64)
 	s.uptime = time.Duration(min(seconds, 1<<32)) * time.Second // negative after a step of its clock
 	s.promoted = strings.Trim(info.Field("master_replid2"), "0") != ""
+	s.hasKeys = strings.Contains(string(info), ":keys=")
 	s.durable = durable && info.Field("aof_enabled") == "1"
 	return s
 }

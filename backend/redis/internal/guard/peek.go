@@ -24,6 +24,7 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	m, intact := s.judge(g.known, g.MaxTTL)
+	g.noteUse(s, g.known)
 	g.clocks.raise(m.maxTTL)
 	since := g.intactSince
 	switch {

@@ -95,14 +95,11 @@ var fields = map[string]string{
 
 // reword returns another message for err itself if the library's is for a programmer, or else "".
 func reword(err error) string {
-	switch e := err.(type) {
-	case *backend.InvalidError:
+	if e, ok := err.(*backend.InvalidError); ok {
 		if e.Field == "Credential" {
 			return "invalid credential: it is not what dmutex acquire printed"
 		}
 		return (&backend.InvalidError{Field: cmp.Or(fields[e.Field], e.Field), Reason: e.Reason}).Error()
-	case *redis.QuarantineError:
-		return e.Err.Error()
 	}
 	// An error that wraps one of these adds advice for a programmer, and perhaps the server's answer.
 	for _, sentinel := range []error{redis.ErrClientCertificate, sqldb.ErrNoTable} {
@@ -117,8 +114,6 @@ func reword(err error) string {
 func advise(err error) string {
 	const region = "name the bucket's region with ?region= or AWS_REGION"
 	switch e := err.(type) {
-	case *redis.QuarantineError: // by now the servers have been used, so it is too late to declare them new
-		return "wait for that; next time you set up new servers, run dmutex declare-new before their first use"
 	case *quorum.LeftoverError:
 		return fmt.Sprintf("to do that, run dmutex revoke --token %d NAME; it frees the nodes that answer, even if it then fails for the others", e.Token)
 	case *smithy.OperationError:

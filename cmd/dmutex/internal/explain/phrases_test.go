@@ -21,7 +21,7 @@ var neverShown = []string{
 	// reword replaces them.
 	"so set one in Options.TLS", "sqldb.Schema",
 	// dmutex has no such client, layer or option.
-	"clientv3.", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
+	"clientv3.", "goredis.New", "a client without that hook", "Options.Plain", "Unguarded", "backend.NewLayer", "a lease with MinHold is never passed on",
 	// dmutex refuses the input first, or deals with the situation itself.
 	"leave out s3://", "more than the MaxTTL of", "MinHold ends at most",
 }
