@@ -133,7 +133,7 @@ func (c *cluster) askMembers(ctx context.Context, by answerer, send request) err
 			refusal = fixedTokenError(c.client.Token, err)
 		}
 		if tries == 1 || !time.Now().Before(deadline) {
-			return cmp.Or(refusal, err)
+			return cmp.Or(refusal, c.adviseAtFirst(err))
 		}
 	}
 }

@@ -34,6 +34,8 @@ func classify(err error) error {
 		return fmt.Errorf("%w: %w; compact, defragment, and disarm the alarm", backend.ErrFull, known)
 	case rpctypes.ErrPermissionDenied:
 		return fmt.Errorf("%w; the user needs readwrite on the prefix", known)
+	case rpctypes.ErrUserEmpty:
+		return fmt.Errorf("%w; set the client's Username and Password", known)
 	case rpctypes.ErrTooManyRequests, rpctypes.ErrNotLeader,
 		rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision: // the next request gets a new token, but see fixedTokenError
 		return backend.Unavailable(known)
@@ -76,6 +78,22 @@ var passing = map[string]bool{
 // refusedTLS recognizes a failed handshake, which gRPC reports only as text.
 func refusedTLS(message string) bool {
 	return strings.Contains(message, "x509: ") || strings.Contains(message, "tls: ")
+}
+
+// adviseAtFirst adds a likely reason to the error of a connection that has ended in its handshake, unless a member
+// has ever answered. A proxy without a member ends connections in the same way, so the error stays an outage.
+func (c *cluster) adviseAtFirst(err error) error {
+	switch text := err.Error(); {
+	case c.roundTrip.Load() > 0:
+		return err
+	case strings.Contains(text, "looked like an HTTP/1.1 header"):
+		return fmt.Errorf("%w; check that the endpoint is etcd's port for clients", err)
+	case strings.Contains(text, "error reading server preface"):
+		return fmt.Errorf("%w; if etcd needs TLS, turn TLS on in the client", err)
+	case strings.Contains(text, "authentication handshake failed"):
+		return fmt.Errorf("%w; if etcd does not speak TLS, turn TLS off in the client", err)
+	}
+	return err
 }
 
 // brokenStream recognizes a request that was cut short, as by a proxy that has lost its member. gRPC

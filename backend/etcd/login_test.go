@@ -9,6 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/distmutex/distmutex/backend"
 )
@@ -37,6 +39,27 @@ func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
 			equal(t, "an outage", errors.Is(err, backend.ErrUnavailable), outage)
 			equal(t, "names the setting", strings.Contains(fmt.Sprint(err), "Config.Token"), c.want != nil && !outage)
 			equal(t, "shows the token", strings.Contains(fmt.Sprint(err), "secret"), false)
+		})
+	}
+}
+
+func TestFirstErrorsHaveAdvice(t *testing.T) {
+	down := func(text string) error { return status.Error(codes.Unavailable, "connection error: desc = "+text) }
+	for advice, answer := range map[string]error{
+		"Username and Password": rpctypes.ErrGRPCUserEmpty,
+		"turn TLS on":           down("error reading server preface: EOF"),
+		"turn TLS off":          down("transport: authentication handshake failed: EOF"),
+		"port for clients":      down("error reading server preface: http2: frame too large, note that the frame header looked like an HTTP/1.1 header"),
+	} {
+		bubble(t, advice, func(t *testing.T) {
+			m := &members{answer: inTurn(answer, answer)}
+			cluster := m.connect(t, "a")
+			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
+			equal(t, fmt.Sprintf("%v has the advice", err), strings.Contains(fmt.Sprint(err), advice), true)
+
+			cluster.roundTrip.Store(1)
+			_, _, err = cluster.txn(t.Context(), &pb.TxnRequest{})
+			equal(t, fmt.Sprintf("%v, after an answer, has advice on the connection", err), strings.Contains(fmt.Sprint(err), " TLS"), false)
 		})
 	}
 }

@@ -55,6 +55,15 @@ func lacksRight(err error) bool {
 	return status.Code == http.StatusForbidden && strings.Contains(status.Message, ` resource "leases" in API group`)
 }
 
+// wantsTLS recognizes the reply of Go's TLS server to a request in plain text.
+func wantsTLS(status metav1.Status) bool {
+	return status.Details != nil && slices.ContainsFunc(status.Details.Causes, func(c metav1.StatusCause) bool {
+		return strings.Contains(c.Message, "HTTP request to an HTTPS server")
+	})
+}
+
+const notAPIServer = "the reply does not come from a Kubernetes API server: check the server's address: %w"
+
 // mark adds to err what callers of the backend look for, or what to do about it.
 func mark(err error) error {
 	if err == nil {
@@ -71,6 +80,17 @@ func mark(err error) error {
 	case 0:
 		if isBrokenConnection(err) {
 			return backend.Unavailable(err)
+		}
+		if strings.HasPrefix(err.Error(), "serializer for text/") { // client-go has no type for a reply that is a web page
+			return fmt.Errorf(notAPIServer, err)
+		}
+	case http.StatusBadRequest:
+		if wantsTLS(status) {
+			return fmt.Errorf("the server speaks TLS: begin its address with https://: %w", err)
+		}
+	case http.StatusNotFound:
+		if apierrors.IsUnexpectedServerError(err) {
+			return fmt.Errorf(notAPIServer, err)
 		}
 	case http.StatusUnauthorized:
 		return fmt.Errorf("the API server does not accept the credentials: %w", err)

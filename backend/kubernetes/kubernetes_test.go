@@ -316,6 +316,25 @@ func TestErrorsAreClassed(t *testing.T) {
 
 // An API server that starts answers 403 until it has read the Roles, and client-go replaces a
 // plugin's credentials only after a 401.
+func TestWrongKindOfServerIsNamed(t *testing.T) {
+	for want, answer := range map[string]func() *http.Response{
+		"check the server's address: the server could not find": func() *http.Response { return reply(404, "text/plain", []byte("404 page not found")) },
+		"check the server's address: serializer":                func() *http.Response { return reply(200, "text/html", []byte("<html></html>")) },
+		"begin its address with https://": func() *http.Response {
+			return reply(400, "", []byte("Client sent an HTTP request to an HTTPS server.\n"))
+		},
+	} {
+		bubble(t, want, func(t *testing.T) {
+			f := newFake()
+			f.setRefuse(func(*http.Request) (*http.Response, error) { return answer(), nil })
+			_, err := open(t, f.config(), nil).Acquire(t.Context(), lease("k", "a"))
+			if err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, backend.ErrUnavailable) {
+				t.Errorf("got %v, want a lasting error with %q", err, want)
+			}
+		})
+	}
+}
+
 func TestDenialMayPass(t *testing.T) {
 	for name, denial := range map[string]func() *apierrors.StatusError{
 		"401": func() *apierrors.StatusError { return apierrors.NewUnauthorized("") },

@@ -134,6 +134,10 @@ func (s *store) mark(err error) error {
 	case r.code == "AccessDenied":
 		// Without s3:ListBucket, Amazon S3 answers so for an object that does not exist yet.
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)
+	case r.code == "NoSuchBucket":
+		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)
+	case r.code == "NotFound" && operationOf(err) == "GetObject": // the SDK's code for a 404 without an error of S3
+		return fmt.Errorf("%w; check that the endpoint is an S3 server", err)
 	case r.code == "RequestTimeTooSkewed":
 		return fmt.Errorf("%w; set this machine's clock, or let the SDK correct for it", err)
 	case r.status == http.StatusMovedPermanently || r.code == "AuthorizationHeaderMalformed":

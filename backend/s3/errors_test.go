@@ -61,8 +61,8 @@ func TestRepliesAreClassed(t *testing.T) {
 		{"GET", 403, "InvalidAccessKeyId", nil, ""},
 		{"GET", 403, "RequestTimeTooSkewed", nil, "clock"},
 		{"GET", 301, "PermanentRedirect", nil, "region"},
-		{"GET", 404, "NoSuchBucket", nil, ""},
-		{"GET", 404, "NotFound", nil, ""},
+		{"GET", 404, "NoSuchBucket", nil, "create the bucket"},
+		{"GET", 404, "NotFound", nil, "is an S3 server"},
 		{"PUT", 404, "NoSuchBucket", nil, ""},
 		{"PUT", 404, "NoSuchKey", nil, ""}, // to a PUT that creates, so reading again would not help
 	} {

@@ -31,6 +31,7 @@ type dialect struct {
 	readOnly string        // the variable that primaryCheck needs, or 0
 	ifAbsent string        // makes the INSERT of a duplicate change no row; without it, that is an error
 	classify func(error) class
+	remedy   func(error) string // for a refusal; empty if none is known
 }
 
 var dialects = map[Dialect]dialect{
@@ -40,7 +41,8 @@ var dialects = map[Dialect]dialect{
 		// Before version 14, extract returns a float, which can be a µs off.
 		clock: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
 		lazy:    "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
-		commits: "1", hexName: "encode(l.name, 'hex')", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifyPostgreSQL,
+		commits: "1", hexName: "encode(l.name, 'hex')", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		classify: classifyPostgreSQL, remedy: remedyPostgreSQL,
 	},
 	// INSERT IGNORE would hide other errors, and with the flag clientFoundRows, ON DUPLICATE KEY
 	// would count a duplicate as written.
@@ -48,13 +50,15 @@ var dialects = map[Dialect]dialect{
 		name: "MySQL", quote: "`",
 		columns: "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
 		clock:   "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
-		commits: "@@autocommit", lazy: "0", hexName: "hex(l.name)", readOnly: "@@global.read_only", classify: classifyMySQL,
+		commits: "@@autocommit", lazy: "0", hexName: "hex(l.name)", readOnly: "@@global.read_only",
+		classify: classifyMySQL, remedy: remedyMySQL,
 	},
 	SQLite: {
 		name: "SQLite", quote: `"`,
 		columns: "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
 		clock:   "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
-		commits: "1", lazy: "0", hexName: "hex(l.name)", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING", classify: classifySQLite,
+		commits: "1", lazy: "0", hexName: "hex(l.name)", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		classify: classifySQLite, remedy: remedySQLite,
 	},
 }
 

@@ -134,7 +134,7 @@ func run[T any](ctx context.Context, s *store, statement func(context.Context, *
 			return result, backend.Unavailable(collided)
 		}
 		if c := s.dialect.classify(err); c != collision {
-			return result, c.mark(err)
+			return result, c.mark(s.dialect.advise(c, err))
 		}
 		collided = err
 		if !sleep.For(ctx, rand.N(200*time.Microsecond<<min(attempt, 6))) {

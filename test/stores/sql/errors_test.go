@@ -43,6 +43,44 @@ func (d *database) everything(t *testing.T, dsn, table string) {
 	must(t, err)
 }
 
+func TestErrorsOfAWrongSetUpHaveRemedies(t *testing.T) {
+	t.Parallel()
+	check := func(t *testing.T, d *database) {
+		for _, other := range []sqldb.Dialect{sqldb.PostgreSQL, sqldb.MySQL, sqldb.SQLite} {
+			if other != d.dialect {
+				mistaken := *d
+				mistaken.dialect = other
+				needsAction(t, mistaken.try(t, d.dsn, sqldb.Options{}), fmt.Sprintf("the driver is for %v, so pass that dialect", d.dialect))
+			}
+		}
+		execute(t, sqltest.Open(t, d.driver, d.dsn), "CREATE TABLE orders (id int)")
+		needsAction(t, d.try(t, d.dsn, sqldb.Options{Table: "orders"}), "choose another name")
+	}
+	const rights = "needs SELECT, INSERT, UPDATE and DELETE"
+	t.Run("PostgreSQL", func(t *testing.T) {
+		server := sqltest.PostgreSQL(t)
+		d := served(sqldb.PostgreSQL, server, server)
+		check(t, d)
+		must(t, d.try(t, d.dsn, sqldb.Options{}))
+		execute(t, server.Open(t), "CREATE ROLE app LOGIN")
+		needsAction(t, d.try(t, strings.Replace(d.dsn, "postgres@", "app@", 1), sqldb.Options{}), rights)
+	})
+	t.Run("MySQL", func(t *testing.T) {
+		server := sqltest.MySQL(t)
+		d := served(sqldb.MySQL, server, server)
+		check(t, d)
+		needsAction(t, d.try(t, strings.Replace(d.dsn, "/app?", "/?", 1), sqldb.Options{}), "name one in the DSN")
+		execute(t, server.Open(t), "CREATE USER reader IDENTIFIED BY 'p'", "GRANT SELECT ON app.* TO reader")
+		_, address, _ := strings.Cut(d.dsn, "@")
+		needsAction(t, d.try(t, "reader:p@"+address, sqldb.Options{}), rights)
+	})
+	t.Run("SQLite", func(t *testing.T) {
+		d := &database{dialect: sqldb.SQLite, driver: "sqlite", dsn: sqliteDSN(t)}
+		check(t, d)
+		needsAction(t, d.try(t, strings.Replace(d.dsn, "locks.db", "none/locks.db", 1), sqldb.Options{}), "folder exists")
+	})
+}
+
 func testPostgreSQLErrors(t *testing.T, d *database) {
 	db, o := d.open(t, ""), sqldb.Options{Table: "public." + newTable()}
 	app := strings.Replace(d.dsn, "postgres@", "app@", 1)

@@ -12,6 +12,7 @@ var phrases = []string{
 	" (see mutex.Options.MaxInFlight)", "",
 	"; if the store is overloaded, set mutex.Options.MaxInFlight", "",
 	"; give the client the bucket's region", "",
+	"; set the client's Username and Password", "",
 
 	"(in Go, with backend.Prefix)", "(in a Go program, with the layer Prefix)",
 	"(in Go, with Options.Plain)", "(only a Go program can, with the option Plain)",

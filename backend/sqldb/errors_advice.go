@@ -1,0 +1,91 @@
+package sqldb
+
+// This file says what to do about the errors of a database that was set up wrongly. A database words them for
+// the author of a statement, and the user has not seen our statements.
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+)
+
+const (
+	grantRights = "the user needs SELECT, INSERT, UPDATE and DELETE on the table of locks, and the right to create it if it is missing"
+	renameTable = "the table lacks the columns of a table of locks, so choose another name for that"
+)
+
+// advise adds a remedy to err, whose class is c, if it knows one.
+func (d Dialect) advise(c class, err error) error {
+	var advice string
+	switch c {
+	case refused:
+		advice = dialects[d].remedy(err)
+	case unknown: // a dialect does not know the replies of another database
+		if other, known := dialectOfDriver(err); known && other != d {
+			advice = fmt.Sprintf("the driver is for %v, so pass that dialect to New", other)
+		}
+	}
+	if advice == "" {
+		return err
+	}
+	return fmt.Errorf("%w; %s", err, advice)
+}
+
+// dialectOfDriver returns the dialect of the driver that has made err, by the path of that driver's package.
+func dialectOfDriver(err error) (_ Dialect, known bool) {
+	for ; err != nil; err = errors.Unwrap(err) {
+		t := reflect.TypeOf(err)
+		if t.Kind() == reflect.Pointer {
+			t = t.Elem()
+		}
+		for _, driver := range []struct {
+			path    string
+			dialect Dialect
+		}{
+			{pgxPackage, PostgreSQL}, {pqPackage, PostgreSQL},
+			{"github.com/go-sql-driver/mysql", MySQL},
+			{"modernc.org/sqlite", SQLite}, {"github.com/mattn/go-sqlite3", SQLite},
+		} {
+			if strings.HasPrefix(t.PkgPath(), driver.path) {
+				return driver.dialect, true
+			}
+		}
+	}
+	return 0, false
+}
+
+func remedyPostgreSQL(err error) string {
+	reply, ok := errors.AsType[postgresError](err)
+	switch {
+	case !ok:
+		return ""
+	case reply.SQLState() == "42501" && containsAny(reply, "for table"): // insufficient_privilege, which is also for functions
+		return grantRights
+	case reply.SQLState() == "42703": // undefined_column
+		return renameTable
+	}
+	return ""
+}
+
+func remedyMySQL(err error) string {
+	switch number, _ := mysqlNumber(err); number {
+	case 1142: // a command is denied for a table
+		return grantRights
+	case 1054: // unknown column
+		return renameTable
+	case 1046: // no database selected
+		return "name one in the DSN, or before the name of the table"
+	}
+	return ""
+}
+
+func remedySQLite(err error) string {
+	switch {
+	case containsAny(err, "no such column"):
+		return renameTable
+	case containsAny(err, "unable to open database file"):
+		return "check that the file's folder exists, and that this user may write there"
+	}
+	return ""
+}
