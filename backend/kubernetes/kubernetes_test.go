@@ -326,8 +326,9 @@ func TestWrongKindOfServerIsNamed(t *testing.T) {
 	} {
 		bubble(t, want, func(t *testing.T) {
 			f := newFake()
+			b := open(t, f.config(), nil)
 			f.setRefuse(func(*http.Request) (*http.Response, error) { return answer(), nil })
-			_, err := open(t, f.config(), nil).Acquire(t.Context(), lease("k", "a"))
+			_, err := b.Acquire(t.Context(), lease("k", "a"))
 			if err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("got %v, want a lasting error with %q", err, want)
 			}
