@@ -78,7 +78,7 @@
 // A span that has failed has the status Error with the error's text, and repeats its outcome as
 // error.type. Errors are not recorded as span events, since the caller gets them. Contention is no
 // failure. So a span does not fail if an attempt or a TryLock is refused, or if the context of a Lock
-// ends while somebody else holds the lock.
+// ends while somebody else holds the lock. Nor does a renewal fail that Unlock or Close has canceled.
 //
 // distmutex.cause says whether a holder or the store was in the way:
 //

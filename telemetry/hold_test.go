@@ -258,16 +258,18 @@ func TestRenewalWithoutAnswer(t *testing.T) {
 			t.Error("no renewal")
 		}
 		for _, s := range all {
-			want := ", !unknown, token 1"
-			if s.EndTime().Before(closed) { // Close cancels the last one
-				want += ", cause unavailable"
+			failed := s.EndTime().Before(closed) // Close cancels the last one, which is no failure
+			want := ", canceled, token 1"
+			if failed {
+				want = ", !unknown, token 1, cause unavailable"
 			}
-			if got := r.describe(s, r.names()); !strings.HasSuffix(got, want) || s.Status().Description == "" {
+			if got := r.describe(s, r.names()); !strings.HasSuffix(got, want) || (s.Status().Description != "") != failed {
 				t.Errorf("got %s: %v", got, s.Status())
 			}
 		}
 		for _, m := range r.metrics() {
-			if strings.HasPrefix(m, "renew") && !strings.Contains(m, "{outcome=unknown,error.type=unknown}") {
+			expected := strings.Contains(m, "{outcome=unknown,error.type=unknown}") || strings.Contains(m, "{outcome=canceled} 1:")
+			if strings.HasPrefix(m, "renew") && !expected {
 				t.Errorf("got %s", m)
 			}
 		}

@@ -84,7 +84,7 @@ var messages = map[mutex.Op]message{
 }
 
 func (lg *logger) log(ctx context.Context, m message, e mutex.Event, took time.Duration, err error) {
-	at, to := level(e, err), orDefault(lg.l)
+	at, to := level(ctx, e, err), orDefault(lg.l)
 	if !to.Enabled(ctx, at) {
 		return
 	}
@@ -111,8 +111,10 @@ func (lg *logger) log(ctx context.Context, m message, e mutex.Event, took time.D
 	to.LogAttrs(ctx, at, what, attrs...)
 }
 
-func level(e mutex.Event, err error) slog.Level {
+func level(ctx context.Context, e mutex.Event, err error) slog.Level {
 	switch {
+	case e.Op == mutex.OpRenew && wasCutShort(ctx, err):
+		return slog.LevelDebug
 	case e.Op == mutex.OpEnded && (e.Why == mutex.Expired || e.Why == mutex.Taken):
 		return slog.LevelError
 	case e.Op == mutex.OpEnded && e.Why != mutex.Unlocked, e.Op == mutex.OpRenew && err != nil, e.Op == mutex.OpRevoke:

@@ -143,6 +143,8 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 	switch {
 	case o.op == mutex.OpLock:
 		out = o.lock.end(out)
+	case o.op == mutex.OpRenew && wasCutShort(ctx, out.err):
+		out = outcome{word: canceled, err: out.err}
 	case out.failed && !backend.IsDefinite(out.err) && o.timedOut(ctx):
 		out.cause = unavailable
 	}
@@ -177,6 +179,11 @@ func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) 
 		o.lock.showHolder(span)
 	}
 	out.end(span)
+}
+
+// wasCutShort reports whether a renewal has ended with err only because nobody needs it any more, as after Unlock.
+func wasCutShort(ctx context.Context, err error) bool {
+	return err != nil && !backend.IsDefinite(err) && ctx.Err() == context.Canceled
 }
 
 // timedOut reports whether the session has stopped waiting for the answer to a renewal or a release.

@@ -29,8 +29,9 @@ const (
 )
 
 const (
-	ok   = "ok"
-	hint = "hint" // of a wait: try now
+	ok       = "ok"
+	hint     = "hint" // of a wait: try now
+	canceled = "canceled"
 )
 
 // outcomeOf classifies err. ErrHeld is never a failure, even if the caller's deadline
@@ -69,7 +70,7 @@ func errorType(err error) string {
 	case errors.Is(err, mutex.ErrClosed):
 		return "closed"
 	case errors.Is(err, context.Canceled):
-		return "canceled"
+		return canceled
 	case errors.Is(err, context.DeadlineExceeded):
 		return "deadline"
 	case errors.Is(err, backend.ErrHeld):
