@@ -33,7 +33,7 @@ func budgetOf(c cost, s store, h health) budget {
 	b := budget{
 		requests: rate{perCall: c.requests.on(s), perSecond: 3 * s.voters(), once: 3 * s.voters()},
 		spans:    rate{perCall: c.spans, perSecond: 1, once: 1},
-		opened:   rate{once: 3 * s.voters()},
+		opened:   rate{once: 5 * s.voters()}, // a client has up to five pipelines in flight
 	}
 	switch c.program {
 	case idle:
@@ -48,8 +48,13 @@ func budgetOf(c cost, s store, h health) budget {
 		b.replaced.perCall = 1
 	}
 	switch {
+	case h == nodeDown && s == sentinels:
+		// go-redis misses its sentinel only at its next dial. It then asks all others, keeps one, and logs those steps.
+		b.stderr = rate{perSecond: 1, once: 7}
+		b.opened.once += 4
+		b.replaced.once = 2
 	case h == nodeDown:
-		b.stderr = rate{perSecond: 2, once: 3} // go-redis logs each failed dial, and its choice of another sentinel
+		b.stderr = rate{perSecond: 2, once: 3} // go-redis logs each failed dial
 		b.slog = rate{once: 1}
 	case h == storeDown && c.program != idle: // the back-offs of locks, renewals, releases and the subscription set the pace
 		b.stderr = rate{perSecond: 10, once: 10}
