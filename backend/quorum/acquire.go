@@ -20,7 +20,7 @@ import (
 //	repair             a moment after a grant, gives the lease to the nodes that lack it (repair.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
-// refusal (quarantine.go). A Redis node finds that out in backend/redis/guarded.go.
+// refusal (quarantine.go). A Redis node finds that out in backend/redis/quorum_guard.go.
 //
 // AcquireBatch takes the same steps for each of its leases (batch.go).
 

@@ -11,13 +11,13 @@ import (
 // protocol is a way to store locks on a server, and to wait for them. New and guardAll
 // choose one:
 //
-//	handoff      one server: a release passes the lock to the first waiter (handoff.go)
-//	ticketQueue  a node of a guarded quorum: a release reserves it for the first waiter (ticketqueue.go)
-//	hinted       sentinels, a cluster, a Ring, a wrapper: a ticket queue that makes its own tickets (hinted.go)
+//	handoff      one server: a release passes the lock to the first waiter (protocol_handoff.go)
+//	ticketQueue  a node of a guarded quorum: a release reserves it for the first waiter (protocol_ticketqueue.go)
+//	hinted       sentinels, a cluster, a Ring, a wrapper: a ticket queue that makes its own tickets (protocol_hinted.go)
 //	scripted     all others: a release wakes all waiters, and the fastest gets the lock
-//	plain        Options.Plain: no scripts, and nothing is stored but the lock (plain.go)
+//	plain        Options.Plain: no scripts, and nothing is stored but the lock (protocol_plain.go)
 //
-// With each of the first four protocols, a further protocol, readers, serves the leases with Reader (readers.go).
+// With each of the first four protocols, a further protocol, readers, serves the leases with Reader (protocol_readers.go).
 //
 // The protocols send these scripts of the folder lua, each in one request:
 //
@@ -28,17 +28,17 @@ import (
 //	scripted     acquire  renew         wait     release
 //	readers      read     renew_reader  read     leave
 //
-// Before a wait, the script reach now and then tests where a release may publish (inbox.go).
+// Before a wait, the script reach now and then tests where a release may publish (wake_inbox.go).
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
-// (native.go), unless a caller has just waited for the key (contended.go). Locking and unlocking a
-// free key thus takes two round trips (keys.go names the keys):
+// (protocol_native.go), unless a caller has just waited for the key (protocol_contended.go). Locking and unlocking a
+// free key thus takes two round trips (script_keys.go names the keys):
 //
 //	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token
 //	DELEX key IFEQ value  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
 //
-// With Options.Unsharded, goroutines that call at the same time share the scripts for many locks (many.go).
+// With Options.Unsharded, goroutines that call at the same time share the scripts for many locks (script_batch.go).
 type protocol interface {
 	// value returns the string that is stored at the key while the lease holds it.
 	value(l backend.Lease) *secret
@@ -62,8 +62,7 @@ type protocol interface {
 }
 
 // scripted uses scripts, and wakes all waiters when a lock is released. The protocols handoff and
-// ticketQueue embed it. Its methods follow those of Backend in acquire.go, wait.go, renew.go and
-// release.go.
+// ticketQueue embed it. Each of its methods follows the method of Backend in the file of its verb.
 type scripted struct {
 	*server
 	guard  *guard.Guard // nil if the server is never quarantined

@@ -44,17 +44,26 @@
 // tools that examine servers.
 package redis
 
-// To read the code, begin with protocol.go, which says what is sent, and go on with the file of a verb: acquire.go,
-// wait.go, renew.go, release.go. Below them, internal/client carries requests, internal/guard quarantines a node of
-// a quorum, and the module's internal/wake receives notifications. The comments use these words:
+// The name of a file begins with its part. To read the code, begin with protocol.go, and go on with verb_acquire.go.
+//
+//	open      Open and its URLs
+//	verb      the methods of Backend
+//	protocol  the ways to store locks and to wait for them, and what each of them sends
+//	script    the scripts of the folder lua, with their keys and replies
+//	server    what all protocols share: sending, the state of owners, and errors
+//	wake      the notifications for waiters, which the module's internal/wake receives
+//	quorum    a quorum of servers, whose nodes internal/guard quarantines
+//	failover  Options.Quarantine and Options.Replicas, which guard a server outside a quorum
+//
+// Below them, internal/client carries the requests. The comments use these words:
 //
 //	mark       a prefix of a lock's value, which the first waiter removes (protocol.go)
-//	tombstone  the record of a released owner, by which the server refuses its late acquire (release.go)
+//	tombstone  the record of a released owner, by which the server refuses its late acquire (verb_release.go)
 //	abandoned  a request is still in progress although its call has returned (internal/client/calls.go)
-//	inbox      the channel on which a release notifies a waiter in a queue (inbox.go)
-//	turn       the time for which a free lock is reserved for one waiter (ticketqueue.go)
+//	inbox      the channel on which a release notifies a waiter in a queue (wake_inbox.go)
+//	turn       the time for which a free lock is reserved for one waiter (protocol_ticketqueue.go)
 //	marker     a value by which clients notice that a node of a quorum has lost data (internal/guard)
-//	tenure     one server's unbroken time as a primary (tenure.go)
+//	tenure     one server's unbroken time as a primary (failover_tenure.go)
 
 import (
 	"cmp"

@@ -1,139 +1,278 @@
 package redis_test
 
 import (
+	"context"
 	"errors"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/fencing"
+	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestRaiseMovesTheTokenAndIsNotClamped(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, s.Client())
-		want := lease("k", 5*time.Second)
-		first := mustAcquire(t, b, want)
+var _ fencing.Source = (*redis.Tokens)(nil)
 
-		raise := want
-		for _, floor := range []backend.Token{first.Token - 1, first.Token, first.Token + 1, first.Token + 1e9, 1<<52 + 1, 1<<53 - 2} {
-			raise.Token = floor
-			if got := mustAcquire(t, b, raise); got.Token != max(floor, first.Token) {
-				t.Errorf("floor %d: got %d", floor, got.Token)
-			}
-		}
-		raise.Token = 1
-		last := mustAcquire(t, b, raise)
-		if last.Token != 1<<53-2 {
-			t.Errorf("a smaller floor lowered the token to %d", last.Token)
-		}
-		mustRelease(t, b, last)
-		for want := last.Token + 1; want <= backend.MaxToken; want++ {
-			next := mustAcquire(t, b, lease("k", 20*time.Second))
-			if next.Token != want {
-				t.Errorf("got token %d, want %d", next.Token, want)
-			}
-			if err := b.Renew(t.Context(), next); err != nil {
-				t.Error(err)
-			}
-			if again := mustAcquire(t, b, next); again.Token != want {
-				t.Errorf("repeated: got token %d, want %d", again.Token, want)
-			}
-			mustRelease(t, b, next)
-		}
-		refused(t, s, b, "after the last token")
-	})
-}
-
-func TestCounterThatIsNoneIsAnError(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		c, ctx := s.Client(), t.Context()
-		b := newBackend(t, c)
-		for _, value := range []string{"9007199254740994", "9223372036854775807", "99999999999999999999", "x", "-5", "1.5", "", "1e3", "0x10", "nan", " 1"} {
-			c.Set(ctx, redis.CounterKey("k"), value, time.Minute)
-			refused(t, s, b, value)
-		}
-		c.Del(ctx, redis.CounterKey("k"))
-		c.HSet(ctx, redis.CounterKey("k"), "a", "hash")
-		refused(t, s, b, "a hash")
-	})
-}
-
-// refused is an error that is no verdict, names the key and the server, and
-// leaves nothing behind.
-func refused(t *testing.T, s *redistest.Server, b *redis.Backend, why string) {
+func newTokens(t testing.TB, c goredis.UniversalClient) *redis.Tokens {
 	t.Helper()
-	_, err := b.Acquire(t.Context(), lease("k", time.Second))
-	var e *backend.Error
-	if !errors.As(err, &e) || errors.Is(err, backend.ErrHeld) || e.Op != "acquire" || e.Key != "k" || e.Node != s.Addr {
-		t.Errorf("%s: got %v, want an error that names key and server", why, err)
+	s, err := redis.NewTokens(c)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if got := locks(t, s.Client()); len(got) != 0 {
-		t.Errorf("%s: there are %q", why, got)
-	}
+	return s
 }
 
-func TestClockOfAClientMovesTokensByAQuarterOfMaxTTLAtMost(t *testing.T) {
+func draw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backend.Token {
+	t.Helper()
+	got, err := s.Next(t.Context(), key, floor)
+	if err != nil {
+		t.Fatalf("Next(%q, %d): %v", key, floor, err)
+	}
+	return got
+}
+
+// counterOf is the one key that Tokens keeps for a key.
+func counterOf(t *testing.T, c *goredis.Client) string {
+	t.Helper()
+	keys, err := c.Keys(t.Context(), "*").Result()
+	if err != nil || len(keys) != 1 {
+		t.Fatalf("keys on the server: %q, %v; want one", keys, err)
+	}
+	return keys[0]
+}
+
+func TestTokensRiseByTheServersClock(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b := newBackend(t, s.Client())
-		const reach = backend.Token(30 * time.Second / 4 / time.Microsecond)
-		now := func() backend.Token { return backend.Token(time.Now().UnixMicro()) }
-		const slack = backend.Token(2 * time.Second / time.Microsecond)
-		for _, tc := range []struct {
-			name  string
-			start time.Time
-			want  backend.Token // relative to the server's clock
-		}{
-			{"right", time.Now(), 0},
-			{"an hour ahead", time.Now().Add(time.Hour), reach},
-			{"an hour behind", time.Now().Add(-time.Hour), -reach},
-			{"in the year 9999", time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), reach},
-			{"before 1970", time.Unix(-1, 0), -reach},
-			{"unset", time.Time{}, 0},
-		} {
-			l := lease("key of a clock "+tc.name, time.Second)
-			l.Start = tc.start
-			got := mustAcquire(t, b, l)
-			if d := got.Token - now() - tc.want; d < -slack || d > slack {
-				t.Errorf("%s: token %d is %d µs from the server's clock, want about %d", tc.name, got.Token, got.Token-now(), tc.want)
+		c := s.Client()
+		tokens := newTokens(t, c)
+		now, err := c.Time(t.Context()).Result()
+		if err != nil {
+			t.Fatal(err)
+		}
+		last := draw(t, tokens, "k", 0)
+		if last < backend.Token(now.UnixMicro()) {
+			t.Errorf("the first token is %d, want at least the server's clock, %d", last, now.UnixMicro())
+		}
+		for range 20 {
+			got := draw(t, tokens, "k", last-5)
+			if got <= last {
+				t.Errorf("token %d after %d", got, last)
+			}
+			last = got
+		}
+		life, err := c.PTTL(t.Context(), counterOf(t, c)).Result()
+		if err != nil || life > 24*time.Hour || life < 23*time.Hour {
+			t.Errorf("the counter lives for %v, %v; want a day", life, err)
+		}
+		if err := c.FlushAll(t.Context()).Err(); err != nil {
+			t.Fatal(err)
+		}
+		if got := draw(t, tokens, "k", 0); got <= last {
+			t.Errorf("token %d after the counter was lost, want more than %d", got, last)
+		}
+	})
+}
+
+// What floors have pushed ahead of the clock must not be forgotten before the
+// clock is there.
+func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		c := s.Client()
+		tokens := newTokens(t, c)
+		year := 365 * 24 * time.Hour
+		ahead := backend.Token(time.Now().Add(year).UnixMicro())
+		for i, floor := range []backend.Token{ahead, 0, ahead, ahead + 3, 0} {
+			want := ahead + []backend.Token{0, 1, 2, 3, 4}[i]
+			if got := draw(t, tokens, "k", floor); got != want {
+				t.Errorf("Next(%d) = %d, want %d", floor, got, want)
+			}
+		}
+		counter := counterOf(t, c)
+		life, err := c.PTTL(t.Context(), counter).Result()
+		if err != nil || life < year || life > year+25*time.Hour {
+			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
+		}
+		for want := backend.MaxToken - 2; want <= backend.MaxToken; want++ {
+			if got := draw(t, tokens, "k", backend.MaxToken-2); got != want {
+				t.Errorf("near the end: %d, want %d", got, want)
+			}
+		}
+		if got, err := tokens.Next(t.Context(), "k", 0); err == nil {
+			t.Errorf("after the last token: %d, want an error", got)
+		}
+		for _, junk := range []string{"", "x", "-1", "1e3", "9007199254740993"} {
+			if err := c.Set(t.Context(), counter, junk, 0).Err(); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := tokens.Next(t.Context(), "k", 0); err == nil {
+				t.Errorf("with a counter of %q: %d, want an error", junk, got)
 			}
 		}
 	})
 }
 
-func TestTokensIncreaseOverExpiryStealWipeAndRestart(t *testing.T) {
+func TestTokensOfManyProcessesAreUnique(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		c, ctx := s.Client(), t.Context()
+		unique(t, func() goredis.UniversalClient { return defaultClient(t, s.Addr) })
+	})
+}
+
+// unique has four processes draw for one key.
+func unique(t *testing.T, client func() goredis.UniversalClient) {
+	var mu sync.Mutex
+	seen := make(map[backend.Token]bool)
+	var wg sync.WaitGroup
+	for range 4 {
+		tokens := newTokens(t, client())
+		wg.Go(func() {
+			var last backend.Token
+			for range 50 {
+				got, err := tokens.Next(t.Context(), "k", 0)
+				mu.Lock()
+				if err != nil || got <= last || seen[got] {
+					t.Errorf("token %d, %v after %d; drawn before: %v", got, err, last, seen[got])
+				}
+				last, seen[got] = got, true
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// scriptless is a client that may not send scripts.
+func scriptless(t *testing.T, s *redistest.Server, edits ...func(*goredis.Options)) *goredis.Client {
+	t.Helper()
+	rights := []any{"ACL", "SETUSER", "plain", "on", ">secret", "~*", "+@all", "-@scripting"}
+	if err := s.Client().Do(t.Context(), rights...).Err(); err != nil {
+		t.Fatal(err)
+	}
+	return defaultClient(t, s.Addr, append(edits, func(o *goredis.Options) { o.Username, o.Password = "plain", "secret" })...)
+}
+
+func TestTokensWithoutScripts(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		s := redistest.Start(t, f, 1)[0]
+		with, without := newTokens(t, s.Client()), newTokens(t, scriptless(t, s))
 		var last backend.Token
-		check := func(after string, l backend.Lease) {
-			t.Helper()
-			if l.Token <= last {
-				t.Errorf("after %s: token %d after %d", after, l.Token, last)
+		for range 5 {
+			for _, tokens := range []*redis.Tokens{with, without} {
+				got := draw(t, tokens, "k", 0)
+				if got <= last {
+					t.Errorf("token %d after %d", got, last)
+				}
+				last = got
 			}
-			last = l.Token
 		}
-		b := newBackend(t, c)
-		hold := mustAcquire(t, b, lease("k", 20*time.Millisecond))
-		check("the start", hold)
-		eventually(t, "the key expires", func() bool { return c.Exists(ctx, "k").Val() == 0 })
-		hold = mustAcquire(t, b, lease("k", time.Second))
-		check("expiry", hold)
-		c.Set(ctx, "k", "thief", time.Second)
-		c.Del(ctx, "k")
-		hold = mustAcquire(t, b, lease("k", 20*time.Second))
-		check("a steal", hold)
-		mustRelease(t, b, hold)
-		c.Del(ctx, redis.CounterKey("k"))
-		hold = mustAcquire(t, newBackend(t, c), lease("k", time.Second))
-		check("the loss of the counter, on another client", hold)
-		s.Wipe()
-		hold = mustAcquire(t, b, lease("k", time.Second))
-		check("a wipe", hold)
-		if s.Flavour != redistest.Miniredis {
-			s.Restart()
-			hold = mustAcquire(t, b, lease("k", time.Second))
-			check("a restart", hold)
+		if now := backend.Token(time.Now().UnixMicro()); last < now-1e7 {
+			t.Errorf("token %d is far from the clock, %d", last, now)
+		}
+		year := 365 * 24 * time.Hour
+		ahead := backend.Token(time.Now().Add(year).UnixMicro())
+		for _, want := range []backend.Token{ahead, ahead + 1, ahead + 2} {
+			if got := draw(t, without, "k", ahead); got != want {
+				t.Errorf("token %d, want %d", got, want)
+			}
+		}
+		c := s.Client()
+		counter := counterOf(t, c)
+		if life, err := c.PTTL(t.Context(), counter).Result(); err != nil || life < year || life > year+25*time.Hour {
+			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
+		}
+		draw(t, without, "k", backend.MaxToken)
+		if got, err := without.Next(t.Context(), "k", 0); err == nil {
+			t.Errorf("after the last token: %d, want an error", got)
+		}
+		if err := c.Set(t.Context(), counter, "x", 0).Err(); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := without.Next(t.Context(), "k", 0); err == nil {
+			t.Errorf("with a counter that is none: %d, want an error", got)
 		}
 	})
+}
+
+func TestTokensWithoutScriptsAreUnique(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsReal(t, f)
+		s := redistest.Start(t, f, 1)[0]
+		unique(t, func() goredis.UniversalClient { return scriptless(t, s) })
+	})
+}
+
+// A client that sends a draw again leaves a gap.
+func TestTokensOverALinkThatLosesReplies(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		p := redistest.NewProxy(t, s.Addr)
+		tokens := newTokens(t, defaultClient(t, p.Addr))
+		ahead := backend.Token(time.Now().Add(time.Hour).UnixMicro())
+		if got := draw(t, tokens, "k", ahead); got != ahead {
+			t.Fatalf("token %d, want %d", got, ahead)
+		}
+		lost := p.LoseReply(1, "evalsha")
+		if got := draw(t, tokens, "k", 0); got != ahead+2 {
+			t.Errorf("token %d of a draw that was sent twice, want %d", got, ahead+2)
+		}
+		<-lost
+	})
+}
+
+func TestTokensRefuseBadInput(t *testing.T) {
+	var invalid *backend.InvalidError
+	for _, c := range []goredis.UniversalClient{nil, (*goredis.Client)(nil)} {
+		if _, err := redis.NewTokens(c); !errors.As(err, &invalid) || invalid.Field != "client" {
+			t.Errorf("NewTokens of a nil client: %v, want an InvalidError", err)
+		}
+	}
+	tokens := newTokens(t, redistest.NewClient(t, redistest.Unused(t))) // nothing is sent
+	for _, c := range []struct {
+		key, field string
+		floor      backend.Token
+	}{{"", "Key", 0}, {"a\x00", "Key", 0}, {strings.Repeat("k", backend.MaxKey+1), "Key", 0}, {"k", "floor", -1}, {"k", "floor", backend.MaxToken + 1}} {
+		if _, err := tokens.Next(t.Context(), c.key, c.floor); !errors.As(err, &invalid) || invalid.Field != c.field {
+			t.Errorf("Next(%.5q, %d): %v, want an InvalidError of %s", c.key, c.floor, err, c.field)
+		}
+	}
+}
+
+func TestTokensErrorsNameKeyAndServer(t *testing.T) {
+	addr := redistest.Unused(t)
+	tokens := newTokens(t, redistest.NewClient(t, addr))
+	_, err := tokens.Next(t.Context(), "k", 0)
+	var e *backend.Error
+	if !errors.As(err, &e) || e.Key != "k" || e.Node != addr {
+		t.Errorf("Next without a server: %v, want a backend.Error with the key and the server", err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := tokens.Next(ctx, "k", 0); !errors.Is(err, context.Canceled) {
+		t.Errorf("Next with a dead context: %v, want context.Canceled", err)
+	}
+}
+
+// The locks of one server, with tokens from another. How tokens are drawn is tried on
+// every flavour above, and the rest is the same on all.
+func TestConformanceFencedByAnotherServer(t *testing.T) {
+	effort.Long(t, "the suite with every option and client")
+	t.Parallel()
+	f := redistest.Flavours()[0]
+	servers := redistest.Start(t, f, 2)
+	fence := fencing.Middleware(newTokens(t, servers[1].Client()))
+	open := func(t testing.TB) backend.Backend {
+		return fence(over(t, goredis.NewClient(patientOptions(servers[0].Addr))))
+	}
+	conformance.Run(t, relaxForMiniredis(conformance.Harness{
+		New:  open,
+		Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return open(t) },
+	}, f))
 }

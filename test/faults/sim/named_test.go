@@ -145,7 +145,7 @@ var scripts = map[string]string{
 
 func TestNamedSchedulesOfTheScripts(t *testing.T) {
 	alone(t)
-	text, err := os.ReadFile(filepath.Join(root, "backend", "redis", "mutants_test.go"))
+	text, err := os.ReadFile(filepath.Join(root, "backend", "redis", "script_mutants_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ type Node struct {
 	Native    atomic.Pointer[NativeDelete] // nil: not known
 	Detecting atomic.Bool                  // a request that detects Native is in progress
 
-	Tenure atomic.Pointer[string] // the primary's last tenure whose quarantine was over: see tenure.go of package redis
+	Tenure atomic.Pointer[string] // the primary's last tenure whose quarantine was over: see failover_tenure.go of package redis
 
 	pipelines  *pipeliner
 	subscriber *wake.Subscriber          // only for a shard; nil until it is needed; guarded by shards.mu

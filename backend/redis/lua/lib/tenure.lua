@@ -1,4 +1,4 @@
--- Begins a script that may grant a lock, for a client with Options.Quarantine. See tenure.go.
+-- Begins a script that may grant a lock, for a client with Options.Quarantine. See failover_tenure.go.
 --
 -- The client adds a last argument, the tenure that it trusts. A primary in another tenure changes
 -- nothing, and returns the error

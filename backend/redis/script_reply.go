@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// outcome is the meaning of a reply. Scripts use different numbers for the same outcome; scripts.go
+// outcome is the meaning of a reply. Scripts use different numbers for the same outcome; script.go
 // translates them.
 type outcome uint8
 

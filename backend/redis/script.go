@@ -45,16 +45,16 @@ var (
 		-4: means(lockTaken, leftField, positionField).byForeigner(),
 	})
 
-	// The ticket queue without a guard: see hinted.go.
+	// The ticket queue without a guard: see protocol_hinted.go.
 	clockScript = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
 
-	// Which inbox a release can notify: see inbox.go.
+	// Which inbox a release can notify: see wake_inbox.go.
 	reachScript = newScript(lua("reach"), forms{0: means(notOwned, positionField)})
 
-	// While a slot moves: see renew.go.
+	// While a slot moves: see verb_renew.go.
 	assertTokenScript = newScript(lua("assert_token"), forms{1: means(succeeded)})
 
-	// Readers: see readers.go.
+	// Readers: see protocol_readers.go.
 	readScript = grantingScript(lua("read"), forms{
 		2:  means(succeeded),
 		1:  means(succeeded, tokenField, timeField).byReaders(),
@@ -69,13 +69,13 @@ var (
 	renewApartScript     = newScript(lua("renew_reader_apart"), forms{1: means(succeeded), 0: means(notOwned)})
 	describeReaderScript = primaryScript(lua("describe_reader"), doneIfOwned)
 
-	// Many locks at once: see many.go. The forms are those of one lock's answer.
+	// Many locks at once: see script_batch.go. The forms are those of one lock's answer.
 	acquireManyScript = primaryScript(lua("acquire_many"), acquireScript.forms)
 	guardedManyText   = primaryScript(lua("lib/guard", "acquire_many"), nil).text
 	renewManyScript   = newScript(lua("renew_many"), renewScript.forms)
 	releaseManyScript = newScript(lua("release_many"), forms{1: means(succeeded)})
 
-	// Options.Quarantine: see tenure.go.
+	// Options.Quarantine: see failover_tenure.go.
 	tenureAgeScript   = newScript(lua("tenure_age"), forms{0: means(notOwned, leftField)})
 	tenureTouchScript = extendingScript(lua("tenure_touch"), forms{1: means(succeeded)})
 	tenureProbeScript = newScript(lua("lib/tenure"), nil)
