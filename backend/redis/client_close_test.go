@@ -5,8 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -153,4 +155,84 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 			})
 		})
 	}
+}
+
+// muteHook keeps each command until it is closed.
+type muteHook chan struct{}
+
+func (muteHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+func (s muteHook) ProcessHook(goredis.ProcessHook) goredis.ProcessHook {
+	return func(context.Context, goredis.Cmder) error { <-s; return errors.New("silent") }
+}
+
+func (s muteHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return func(context.Context, []goredis.Cmder) error { <-s; return errors.New("silent") }
+}
+
+// Each Close is bound by its own context, also while another one waits for longer.
+func TestCloseIsBoundByItsOwnContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, server := goredis.NewClient(new(goredis.Options)), make(muteHook)
+		client.AddHook(server)
+		b, err := redis.New(client, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		call, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		_, _ = b.Acquire(call, lease("k", time.Second))
+		first := make(chan error)
+		go func() { first <- b.Close(context.Background()) }()
+		synctest.Wait()
+		begun := time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _ = b.Close(ctx); time.Since(begun) > time.Second {
+			t.Errorf("a second Close returned after %v, want a second at most", time.Since(begun))
+		}
+		close(server)
+		if err := <-first; err != nil {
+			t.Error(err)
+		}
+		client.Close()
+	})
+}
+
+// hangUp has the server close all connections but that of c.
+func hangUp(t *testing.T, c goredis.UniversalClient) {
+	t.Helper()
+	if err := c.Do(t.Context(), "client", "kill", "type", "normal").Err(); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(20 * time.Millisecond) // so that the end of them has arrived
+}
+
+// A server, a sentinel that ends a failover, or a proxy that reloads closes connections
+// between two calls of a busy client.
+func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		b := byURL(t, s.Addr)
+		warm(t, b)
+		for _, callers := range []int{1, 20} {
+			for range 10 {
+				var all sync.WaitGroup
+				for i := range callers {
+					all.Go(func() {
+						for range 5 {
+							want := lease(string(rune('a'+i)), 20*time.Second)
+							if _, err := b.Acquire(t.Context(), want); err != nil {
+								t.Errorf("%d callers: acquire: %v", callers, err)
+							}
+							if err := b.Release(t.Context(), want); err != nil {
+								t.Errorf("%d callers: release: %v", callers, err)
+							}
+						}
+					})
+				}
+				all.Wait()
+				hangUp(t, s.Client())
+			}
+		}
+	})
 }

@@ -3,7 +3,10 @@ package redis_test
 import (
 	"context"
 	"math/rand/v2"
+	"net"
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -149,5 +152,115 @@ func TestWrongTypeBesideTheLock(t *testing.T) {
 		if got := locks(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
+	})
+}
+
+// A virtual machine may be restored twice from one snapshot. What its processes lock
+// after that, each does for itself, though both hear all that either is told.
+func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		c, other := s.Client(), newBackend(t, s.Client())
+		one, copied := newBackend(t, s.Client()), newBackend(t, s.Client())
+		copied.CopyOf(one)
+		first, second := lease("first", 20*time.Second), lease("second", 20*time.Second)
+		heldFirst, heldSecond := mustAcquire(t, other, lease("first", 20*time.Second)), mustAcquire(t, other, lease("second", 20*time.Second))
+		gotFirst, gotSecond := queueWaiter(t, one, c, first), queueWaiter(t, copied, c, second)
+		mustRelease(t, other, heldFirst)
+		a := (<-gotFirst).of(t, first)
+		mustRelease(t, other, heldSecond)
+		b := (<-gotSecond).of(t, second)
+		if a.Token == b.Token {
+			t.Errorf("the grant of one counts for the other: both have token %d", a.Token)
+		}
+		mustRelease(t, one, a)
+		mustRelease(t, copied, b)
+	})
+}
+
+// The address of a server leads to its replica now, which was promoted, and the old
+// primary lives on as a replica of that. Who still listens there hears of no grant,
+// since the primary counts only its own listeners; and soon listens to the primary.
+func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		servers := redistest.Start(t, f, 2, "--repl-diskless-sync-delay", "0")
+		old, next := servers[0], servers[1]
+		var addr atomic.Value
+		addr.Store(old.Addr)
+		moved := newBackend(t, defaultClient(t, old.Addr, leadingTo(&addr)))
+		held := mustAcquire(t, moved, lease("k", 30*time.Second))
+		want := lease("k", 20*time.Second)
+		got := queueWaiter(t, moved, old.Client(), want)
+		follow(t, next, old.Addr)
+		eventually(t, "the replica has all", func() bool {
+			return next.Client().Exists(t.Context(), "k", redis.HandoffKey("k")).Val() == 2
+		})
+		next.Client().Do(t.Context(), "replicaof", "no", "one")
+		follow(t, old, next.Addr)
+		addr.Store(next.Addr)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		var all sync.WaitGroup
+		others := newBackend(t, next.Client())
+		for range 3 { // so that the lock is never free
+			all.Go(func() { takeTurns(ctx, others) })
+		}
+		eventually(t, "the others are in the queue", func() bool {
+			return next.Client().ZCard(t.Context(), redis.HandoffKey("k")).Val() >= 3
+		})
+		mustRelease(t, moved, held)
+		last := (<-got).of(t, want)
+		if ownerOf(next.Client(), "k") != want.Owner {
+			t.Error("two have the lock")
+		}
+		cancel()
+		all.Wait()
+		mustRelease(t, moved, last)
+	})
+}
+
+// leadingTo makes a client whose address leads to another from time to time.
+func leadingTo(addr *atomic.Value) func(*goredis.Options) {
+	return func(o *goredis.Options) {
+		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr.Load().(string))
+		}
+	}
+}
+
+// takeTurns waits for the lock, holds it for a moment, and so on.
+func takeTurns(ctx context.Context, b *redis.Backend) {
+	for ctx.Err() == nil {
+		want := lease("k", 20*time.Second)
+		if _, err := b.Wait(ctx, want); err == nil {
+			pause(ctx, 20*time.Millisecond)
+		}
+		_ = b.Release(context.WithoutCancel(ctx), want)
+	}
+}
+
+// Who asks while it can't hear of a grant, as when the subscription is made anew, keeps
+// the place that it had.
+func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		p, c := redistest.NewProxy(t, s.Addr), s.Client()
+		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
+		b.SetHeartbeat(time.Second) // a silent subscription lasts for two: in that time it asks
+		held := mustAcquire(t, other, lease("k", 20*time.Second))
+		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		got := queueWaiter(t, b, c, first)
+		next := queueWaiter(t, other, c, second)
+		deaf := p.KeepReply(1, "subscribe")
+		c.ClientKillByFilter(t.Context(), "type", "pubsub")
+		<-deaf
+		eventually(t, "both listen", func() bool { return b.Listening("k") && other.Listening("k") })
+		time.Sleep(100 * time.Millisecond) // those who were woken by that ask again
+		mustRelease(t, other, held)
+		if ownerOf(c, "k") != first.Owner {
+			t.Fatal("the lock is not the first one's")
+		}
+		releaseShort(t, b, (<-got).of(t, first))
+		releaseShort(t, other, (<-next).of(t, second))
 	})
 }

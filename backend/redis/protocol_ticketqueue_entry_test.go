@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -82,5 +83,68 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 		if n := direct.ZCard(t.Context(), redis.TicketQueueKey("k")).Val(); n != 0 {
 			t.Errorf("%d are in the queue", n)
 		}
+	})
+}
+
+// Those in the queue whose processes have gone cost the others nothing, be they ever
+// so many, whether the lock is released or found free.
+func TestDeadInTheQueueArePassedOver(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		for _, released := range []bool{true, false} {
+			holder := c.holdEverywhere() // or a node without the lock would take the dead out at once
+			for i := range 20 {
+				c.each("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
+			}
+			got := make(chan served, 1)
+			c.queue(c.t.Context(), 1, got)
+			queued := c.inQueue("k")
+			if released {
+				holder.Ticket = "1 1-holder" // it has waited, so it tells whose turn it is
+				c.release(c.clients[0], holder)
+			} else {
+				c.each("del", "k")
+				eventually(c.t, "the waiter polls", func() bool { return c.inQueue("k") < queued })
+			}
+			if !c.soon(got, unpolled) {
+				c.t.Errorf("released %v: the next was not served within %v", released, unpolled)
+			}
+			next := c.await(got, 30*time.Second)
+			c.release(c.clients[1], next.Lease)
+			c.allExist("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
+			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
+		}
+	})
+}
+
+// A node that lost the lock of a valid hold is given it back by the next renewal,
+// though it would keep it for one who waits: otherwise the hold would stay on a bare
+// majority for as long as anybody waits.
+func TestHoldComesBeforeTheQueue(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		held := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		lost, owner := c.servers[0].Client(), held.Owner+"/0" // as the first node sees it
+		eventually(c.t, "all have the key", func() bool { return ownerOf(lost, "k") == owner })
+		lost.Set(c.t.Context(), redis.TurnKey("k"), c.clients[1].Entry("500-you"), 0)
+		lost.Del(c.t.Context(), "k")
+		held.Start = time.Now()
+		if err := c.clients[0].Renew(c.t.Context(), held); err != nil {
+			c.t.Fatal(err)
+		}
+		eventually(c.t, "the node is given the lock back", func() bool { return ownerOf(lost, "k") == owner })
+		c.each("del", redis.TurnKey("k"))
+		c.release(c.clients[0], held)
+	})
+}
+
+// One who waited may ask for a floor as well. Its turn is over when it has the lock: else
+// the lock would be kept for it after its release.
+func TestTurnWithAFloorIsOver(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		c.each("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))
+		mine := lease("k", queueTerm)
+		mine.Ticket, mine.Token = "1 500-me", backend.Token(time.Now().UnixMicro())
+		c.release(c.clients[1], mustAcquire(c.t, c.clients[1], mine))
+		c.release(c.clients[2], mustAcquire(c.t, c.clients[2], lease("k", queueTerm)))
+		c.leftNothing()
 	})
 }

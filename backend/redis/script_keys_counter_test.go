@@ -3,6 +3,9 @@ package redis_test
 import (
 	"errors"
 	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -166,6 +169,109 @@ func TestReleaseLeavesTheCounterByDefault(t *testing.T) {
 			mustPark(t, b, held, time.Hour)
 			mustRelease(t, b, held)
 			wantCounterLife(t, s.Client(), "k", time.Hour+keptLong, "a release")
+		}
+	})
+}
+
+// BenchmarkMemoryAfterManyNames locks b.N names once each, and reports how much the server's memory
+// has grown: at once, and when the shortened counters have expired. Run it with -benchtime=1000000x.
+func BenchmarkMemoryAfterManyNames(b *testing.B) {
+	flavours := redistest.Flavours()
+	flavour := flavours[min(1, len(flavours)-1)]
+	redistest.NeedsReal(b, flavour)
+	for _, life := range []time.Duration{0, time.Minute} {
+		b.Run(fmt.Sprint(flavour, "/CounterLife=", life), func(b *testing.B) {
+			c := redistest.Start(b, flavour, 1)[0].Client()
+			used := func() float64 {
+				n, err := strconv.ParseFloat(c.InfoMap(b.Context(), "memory").Item("Memory", "used_memory"), 64)
+				if err != nil {
+					b.Fatal(err)
+				}
+				return n / 1e6
+			}
+			before := used()
+			lockNames(b, silent(b, c, redis.Options{CounterLife: life}))
+			b.StopTimer()
+			b.ReportMetric(used()-before, "MB")
+			if life > 0 && b.N >= 1_000_000 {
+				time.Sleep(life + 30*time.Second)
+				b.ReportMetric(used()-before, "MB-90s-later")
+			}
+			b.ReportMetric(float64(c.DBSize(b.Context()).Val()), "keys-left")
+		})
+	}
+}
+
+func lockNames(b *testing.B, locks *redis.Backend) {
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range 256 {
+		wg.Go(func() {
+			for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
+				held, err := locks.Acquire(b.Context(), lease(fmt.Sprintf("order:%017d", i), 30*time.Second))
+				if err == nil {
+					err = locks.Release(b.Context(), held)
+				}
+				if err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// A client remembers nothing of names that were locked, and a server one
+// small counter, for a day.
+func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		c, ctx := s.Client(), t.Context()
+		b := newBackend(t, c)
+		const names = 500
+		for i := range names {
+			held := mustAcquire(t, b, lease(fmt.Sprint("name-", i), 20*time.Second))
+			if err := b.Renew(ctx, held); err != nil {
+				t.Fatal(err)
+			}
+			mustRelease(t, b, held)
+		}
+		if b.OwnerStates() != 0 {
+			t.Errorf("%d owners are remembered", b.OwnerStates())
+		}
+		if n := c.DBSize(ctx).Val(); n != names {
+			t.Errorf("%d keys are left of %d names, want a counter each", n, names)
+		}
+		for i := range names {
+			counter := redis.CounterKey(fmt.Sprint("name-", i))
+			if life := c.PTTL(ctx, counter).Val(); life <= 0 || life > 24*time.Hour+30*time.Second {
+				t.Fatalf("a counter lives for %v, want a day beyond its last lease", life)
+			}
+			if size, err := c.MemoryUsage(ctx, counter).Result(); err == nil && size > 256 {
+				t.Fatalf("a counter takes %d bytes", size)
+			}
+		}
+	})
+}
+
+// What has no script loaded any more loads it: waiters and sources too.
+func TestScriptFlushBeforeAWaitAndADraw(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		c, ctx := s.Client(), t.Context()
+		b, tokens := newBackend(t, s.Client()), newTokens(t, s.Client())
+		for range 3 {
+			if err := c.ScriptFlush(ctx).Err(); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := b.Wait(ctx, lease("k", time.Second)); err != nil {
+				t.Errorf("wait: %v", err)
+			}
+			if err := c.ScriptFlush(ctx).Err(); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := tokens.Next(ctx, "k", 0); err != nil {
+				t.Errorf("draw: %v", err)
+			}
 		}
 	})
 }

@@ -1,7 +1,9 @@
 package redis_test
 
 import (
+	"context"
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
 )
 
 func TestLockIsAPlainString(t *testing.T) {
@@ -189,4 +192,101 @@ func TestScriptFlushBetweenAnyTwoCalls(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A term counts from the arrival of its Acquire. So a Release has to undo or refuse that request
+// even if the term ended long ago by the caller's clock.
+func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
+	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		for _, unordered := range []bool{false, true} {
+			b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{Unordered: unordered})
+			warm(t, b)
+			for _, arrivesFirst := range []bool{true, false} {
+				old := lease("k", 20*time.Second)
+				old.Start = old.Start.Add(-time.Hour)
+				deliver := p.KeepBack(old.Owner)
+				if _, err := b.Acquire(t.Context(), old); err == nil {
+					t.Fatal("the request was not kept back")
+				}
+				b.ForgetOwners() // as after a long time
+				if arrivesFirst {
+					deliver()
+				}
+				mustRelease(t, b, old)
+				if !deliver() || len(locks(t, direct)) > 0 {
+					t.Errorf("unordered: %v, the Acquire arrives first: %v: the locks are %q", unordered, arrivesFirst, locks(t, direct))
+				}
+			}
+		}
+	})
+}
+
+// Nobody releases an attempt that was refused, so the backend has to undo an earlier copy of the
+// request itself, even if its first try fails.
+func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
+	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, direct)
+		warm(t, b)
+		held, want := mustAcquire(t, other, lease("k", 30*time.Second)), lease("k", 30*time.Second)
+		deliver := p.KeepBack(want.Owner)
+		if _, err := b.Acquire(t.Context(), want); err == nil || errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("the request was not kept back: %v", err)
+		}
+		lost := p.LoseRequest(2, want.Owner) // the release that follows the repeat
+		if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+			t.Fatalf("the repeat: %v, want ErrHeld", err)
+		}
+		<-lost
+		eventually(t, "the owner has a tombstone", func() bool {
+			return direct.ZScore(t.Context(), redis.TombsKey("k"), redis.Unawaited+want.Owner).Err() == nil
+		})
+		mustRelease(t, other, held)
+		if !deliver() || len(locks(t, direct)) > 0 {
+			t.Errorf("the locks are %q", locks(t, direct))
+		}
+	})
+}
+
+// Counts stand in for processor time, which a busy machine can't measure.
+func TestCostOfAFreeCycle(t *testing.T) {
+	const cycles, maxAllocations, maxCommands = 200, 50, 8 // commands include those of scripts
+	s, ctx := redistest.Start(t, redistest.Redis8, 1)[0], t.Context()
+	b, err := redis.Open(ctx, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr+"?read_timeout=1m&dial_timeout=1m")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeWithin(t, b)
+	session, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close(context.Background())
+	m := session.Mutex("free")
+	cycle := func() {
+		h, err := m.Hold(ctx)
+		if err == nil {
+			err = h.Unlock(context.Background())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	allocations := math.Inf(1) // the least: a stall adds some, and under -race a sync.Pool drops values at random
+	for range cycles {
+		allocations = min(allocations, testing.AllocsPerRun(1, cycle))
+	}
+	admin, commands := s.Client(), 0
+	admin.ConfigResetStat(ctx)
+	for range cycles {
+		cycle()
+	}
+	for _, n := range stats(t, admin) {
+		commands += n
+	}
+	commands /= cycles // rounds off those of the test itself
+	t.Logf("%v allocations, %d commands", allocations, commands)
+	if allocations > maxAllocations || commands == 0 || commands > maxCommands {
+		t.Errorf("want at most %d allocations and %d commands", maxAllocations, maxCommands)
+	}
 }

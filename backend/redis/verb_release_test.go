@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/receipt"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
@@ -244,4 +245,89 @@ func TestOwnerWithTheMarkIsRefused(t *testing.T) {
 	if _, err := b.Acquire(t.Context(), want); !errors.As(err, &invalid) || invalid.Field != "Owner" {
 		t.Errorf("got %v, want an InvalidError for Owner", err)
 	}
+}
+
+// A layer may undo a grant, and then get the same Acquire again. The first copy of its Release would
+// free that second grant.
+func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
+		for repeater, c := range map[string]*goredis.Client{"the caller": redistest.NewClient(t, p.Addr), "go-redis": defaultClient(t, p.Addr)} {
+			b := newBackend(t, c)
+			warm(t, b)
+			want := lease(repeater, 20*time.Second)
+			held := mustAcquire(t, b, want)
+			deliver := p.KeepBack(want.Owner)
+			if err := b.Release(t.Context(), held); err != nil {
+				mustRelease(t, b, held)
+			}
+			for range 2 {
+				if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
+					t.Errorf("%s has repeated the release: got %v, want ErrHeld", repeater, err)
+				}
+			}
+			if !deliver() {
+				t.Error("the release was not kept back")
+			}
+		}
+	})
+}
+
+func TestOwnerWhoseReleaseHadNoReplyIsForgotten(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
+		b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Second})
+		want := lease("k", 100*time.Millisecond)
+		p.LoseReply(1, want.Owner)
+		if err := b.Release(t.Context(), want); err == nil {
+			t.Fatal("the reply was not lost")
+		}
+		mustRelease(t, b, want)
+		eventually(t, "the owner is forgotten", func() bool { return b.OwnerStates() == 0 })
+	})
+}
+
+// foundGone acquires want, calls meanwhile, and reports whether the Release finds the lease gone.
+func foundGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile func()) bool {
+	t.Helper()
+	held, err := b.Acquire(t.Context(), want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	meanwhile()
+	r := receipt.New(t.Context())
+	if err := b.Release(r, held); err != nil {
+		t.Fatal(err)
+	}
+	return r.Gone()
+}
+
+func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		for key, o := range map[string]redis.Options{"default": {}, "reader": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
+			b := silent(t, defaultClient(t, p.Addr), o)
+			fresh := func() backend.Lease {
+				want := lease(key, 30*time.Second)
+				want.Reader = key == "reader"
+				return want
+			}
+			if foundGone(t, b, fresh(), func() {}) {
+				t.Errorf("%s: a lease that was held is gone", key)
+			}
+			if !foundGone(t, b, fresh(), func() { direct.Del(t.Context(), key) }) {
+				t.Errorf("%s: a lease that was deleted is not gone", key)
+			}
+			if o.Plain {
+				// Without a token, Release returns nil even if another owner has the key.
+				if !foundGone(t, b, fresh(), func() { direct.Set(t.Context(), key, "another", 0) }) {
+					t.Errorf("%s: a lease that was taken over is not gone", key)
+				}
+				continue // the client does not repeat a transaction
+			}
+			want := fresh()
+			var lost <-chan struct{}
+			if foundGone(t, b, want, func() { lost = p.LoseReply(1, want.Owner) }) {
+				t.Errorf("%s: a lease that the client has released twice is gone", key)
+			}
+			<-lost
+		}
+	})
 }

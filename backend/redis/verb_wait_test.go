@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -142,4 +144,132 @@ func TestReleaseAfterWaitIsNil(t *testing.T) {
 			t.Errorf("a released owner acquires: %v", err)
 		}
 	})
+}
+
+// eachWayToWait runs test in a bubble for each protocol that has scripts.
+func eachWayToWait(t *testing.T, test func(t *testing.T, b *redis.Backend, other *goredis.Client)) {
+	for _, way := range []string{"handoff", "tickets", "unordered"} {
+		t.Run(way, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := &network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}
+				b := silent(t, n.client(t), redis.Options{Unordered: way == "unordered"})
+				if way == "tickets" {
+					b.UseTicketQueue()
+				}
+				test(t, b, n.client(t))
+			})
+		})
+	}
+}
+
+// awaitLock waits for the lock "k" until it has it.
+func awaitLock(ctx context.Context, b *redis.Backend) (backend.Lease, error) {
+	for {
+		want := lease("k", 10*time.Second)
+		want.Ticket = "1000-waiter"
+		got, err := b.Wait(ctx, want)
+		if err != nil || got.TTL > 0 {
+			return got, err
+		}
+		if got, err = b.Acquire(ctx, want); !backend.IsDefinite(err) {
+			return got, err
+		}
+	}
+}
+
+// delayAfterDelete deletes the lock "k" beside a waiter, and returns how much later that has it.
+func delayAfterDelete(t *testing.T, b *redis.Backend, other *goredis.Client) time.Duration {
+	t.Helper()
+	const held = 300 * time.Millisecond
+	began := time.Now()
+	time.AfterFunc(held, func() { other.Del(t.Context(), "k") })
+	got, err := awaitLock(t.Context(), b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mustRelease(t, b, got)
+	return time.Since(began) - held
+}
+
+func TestWaiterSoonNoticesTheReleaseOfAnotherLibrary(t *testing.T) {
+	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
+		// The first round finds no counter, and the others that of the round before.
+		for _, expiry := range []time.Duration{8 * time.Second, 8 * time.Second, time.Hour, 0} {
+			other.Set(t.Context(), "k", "foreign", expiry)
+			if got := delayAfterDelete(t, b, other); got > 250*time.Millisecond {
+				t.Errorf("expiry %v: got the lock after %v, want 250ms at most", expiry, got)
+			}
+		}
+	})
+}
+
+func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
+	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
+		first := mustAcquire(t, b, lease("k", 10*time.Second))
+		time.AfterFunc(100*time.Millisecond, func() { _ = b.Release(t.Context(), first) })
+		second, err := awaitLock(t.Context(), b)
+		if err != nil {
+			t.Fatal(err)
+		}
+		other.Set(t.Context(), "k", second.Owner, goredis.KeepTTL) // an earlier waiter has removed the mark
+		if got := delayAfterDelete(t, b, other); got < 600*time.Millisecond {
+			t.Errorf("the waiter polled %v after the deletion, want 600ms at least", got)
+		}
+	})
+}
+
+// A Wait that its context ends says that another was seen to hold the key, however
+// it waited.
+func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		of := func(o redis.Options) *redis.Backend { return silent(t, s.Client(), o) }
+		queues := of(redis.Options{})
+		queues.UseTicketQueue()
+		mustAcquire(t, of(redis.Options{}), lease("k", 20*time.Second))
+		for name, b := range map[string]*redis.Backend{
+			"handoff": of(redis.Options{}), "hint": of(redis.Options{Unordered: true}), "plain": of(redis.Options{Plain: true}), "tickets": queues,
+		} {
+			want := lease("k", 20*time.Second)
+			if name == "tickets" {
+				want.Ticket = "0000000000000001"
+			}
+			sayHeld(t, name, b, want)
+		}
+	})
+}
+
+// So does one on a quorum.
+func TestWaitOnAQuorumSaysWhetherTheKeyWasHeld(t *testing.T) {
+	crowds(t, func(c *crowd) {
+		mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+		sayHeld(c.t, "quorum", c.clients[1], lease("k", queueTerm))
+	})
+}
+
+func sayHeld(t *testing.T, name string, b interface {
+	backend.Backend
+	backend.Waiter
+}, want backend.Lease) {
+	t.Helper()
+	last := 300 * time.Millisecond
+	for range 100 { // a hint may come for no reason
+		ctx, cancel := context.WithTimeout(t.Context(), last)
+		got, err := b.Wait(ctx, want)
+		cancel()
+		switch {
+		case err == nil:
+			continue
+		case got.Key == "" && last < 10*time.Second:
+			last *= 2 // it ended before the key was looked at
+			continue
+		}
+		if !errors.Is(err, context.DeadlineExceeded) || got.Key != want.Key {
+			t.Errorf("%s: %q, %v; want the key and the end of the context", name, got.Key, err)
+		}
+		if err := b.Release(t.Context(), want); err != nil {
+			t.Errorf("%s: release: %v", name, err)
+		}
+		return
+	}
+	t.Errorf("%s: no Wait lasted", name)
 }
