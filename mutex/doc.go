@@ -88,6 +88,9 @@ package mutex
 
 // To read the code, begin with lock.go. It joins three parts, each of which can be read alone:
 //
-//	locallock.go      queues the goroutines of a session that want the same key
+//	lock_local.go     queues the goroutines of a session that want the same key
 //	internal/acquire  gets a lease from the backend
 //	internal/lease    keeps that lease until it ends: renewals, loss, Unlock
+//
+// The name of a file begins with its part: session; lock, for the way to a hold; hold; and one for each kind of lock,
+// which are mutex, rwmutex, group and semaphore. A semaphore collects its slots as a group collects its keys.

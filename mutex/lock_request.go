@@ -13,7 +13,7 @@ type request struct {
 	kind       holdKind
 	unobserved bool           // don't tell the observer
 	oneOfMany  bool           // a Group or a Semaphore asks, and checks for nested locks itself
-	batched    *localGrant    // the local lock, if a batch has taken it for this request (batch.go); or nil
+	batched    *localGrant    // the local lock, if a batch has taken it for this request (group_batch.go); or nil
 	exported   *backend.Lease // the lease that an Import takes over; or nil
 
 	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers

@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// grace keeps what a caller has left behind, for a short time in which the caller is expected back (see pending.go).
+// grace keeps what a caller has left behind, for a short time in which the caller is expected back (see lock_pending.go).
 // Either take returns the value, or the grace expires, and never both.
 //
 // A writer that loops with short deadlines among readers gets 96 % of its share of turns, and 6 % without a grace.

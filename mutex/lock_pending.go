@@ -16,10 +16,10 @@ import (
 // that has the same mode and TTL. A request that may be left like this runs on a goroutine of its own
 // (asyncRequest in package acquire).
 //
-// If no such goroutine waits, the pending acquisition is abandoned, or a grace keeps it for a moment (grace.go). A
+// If no such goroutine waits, the pending acquisition is abandoned, or a grace keeps it for a moment (lock_grace.go). A
 // grace also keeps the queue lock of a semaphore, which is the place in the queue for a caller of the semaphore.
 //
-// The session's record of missed deadlines decides who gets a grace (misses.go). A call that comes soon after a miss
+// The session's record of missed deadlines decides who gets a grace (lock_misses.go). A call that comes soon after a miss
 // is a comeback. Every comeback joins the queue with the rank of the call that missed, which costs nobody anything.
 // But a rank can't stop new readers, or finish a request that takes longer than the deadline. So a caller that keeps
 // coming straight back also gets a grace. Other callers get none, since other processes may have to wait for a

@@ -49,9 +49,9 @@ type localLock struct {
 	idle    *lease.Manager // while it is free: a lease that the next caller takes over
 	yield   bool           // the next caller lets other processes have the key first
 
-	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (grace.go)
+	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (lock_grace.go)
 
-	reading       *reading    // nil unless goroutines of the session read (rwlocal.go)
+	reading       *reading    // nil unless goroutines of the session read (rwmutex_local.go)
 	ahead         aheadStatus // of the goroutine that has it, for the readers that wait
 	behindReaders bool        // that goroutine is a writer, and took it while others of the session read
 

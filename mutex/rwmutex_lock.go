@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// A reader takes the local lock as a writer does. Then it joins or begins a reader group (rwlocal.go), together
+// A reader takes the local lock as a writer does. Then it joins or begins a reader group (rwmutex_local.go), together
 // with the readers that wait right behind it. Three kinds of Hold take part:
 //
 //   - Each reader has its own hold, which is the only kind that a caller gets.

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A session remembers missed deadlines, to decide which calls get a rank and which get a grace. pending.go says
+// A session remembers missed deadlines, to decide which calls get a rank and which get a grace. lock_pending.go says
 // what those are for.
 const (
 	rememberFor = time.Second
