@@ -56,17 +56,15 @@ type Options struct {
 
 const minRetain = time.Minute
 
-// The package is built in layers. From the bottom:
+// The package is built in layers, and the name of a file begins with its layer. From the bottom:
 //
-//	record.go, pack.go    the stored format
-//	reading.go, draft.go  a record between a read and a write; tracker.go says when its periods end
-//	state.go, readers.go  the rules of a lock, without I/O
-//	call.go               read, decide, write, and again after a conflict
-//	acquire.go, release.go, verbs.go, inspect.go, wait.go
-//	                      the verbs; guess.go saves Acquire its read
+//	store   what the author of a store implements, and the self-test
+//	record  the stored format, a record between a read and a write, and when its periods end
+//	state   the rules of a lock, without I/O
+//	call    read, decide, write, and again after a conflict
+//	verb    the methods of Backend
 //
-// Beside them, admit.go, queue.go, member.go, barrier.go and join.go put callers in order, and sweep.go
-// removes unused records.
+// Beside them, the files of queue put callers in order, and those of sweep remove unused records.
 //
 // The comments use these words. doc/dev/formats/record.md has the rules behind them.
 //

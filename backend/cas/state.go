@@ -19,7 +19,7 @@ const mark = "~"
 //	free      otherwise; the record may still name an owner or a turn that has run out
 //
 // grant leads to held. free leads to reserved if somebody waits, and otherwise to free. Time leads to
-// free, without a write. admit.go decides which caller may be granted the key.
+// free, without a write. queue_admit.go decides which caller may be granted the key.
 //
 // The methods do no I/O, and replace slices instead of changing them, so a state can be copied.
 // In all of them, me is the digest of the caller's owner.
