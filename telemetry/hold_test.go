@@ -130,6 +130,7 @@ func TestTroubleOfAnUnsampledRequestHasSpans(t *testing.T) {
 		r.wantNoErr(r.m.Lock(unsampled(t)))
 		var want []string
 		for range spanbudget.MaxFailures + 1 { // each has a budget of its own
+			r.wantNoErr(r.m.Current().Renew(t.Context())) // so that no regular renewal is due during the failure
 			r.server.answers(errLink)
 			_ = r.m.Current().Renew(t.Context())
 			r.server.answers(nil)
