@@ -39,6 +39,7 @@ func newServer(c *client.Client, o Options) *server {
 	s.subscribers.client = c
 	s.subscribers.all = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
+		SpareBeats: spareBeats,
 	})
 	s.replicas = o.Replicas
 	if o.Quarantine {

@@ -5,6 +5,10 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
+// spareBeats keeps a subscriber's connection for a minute after the last wait. Even a busy program may go for
+// some seconds without a wait, and would otherwise connect again after each such time.
+const spareBeats = 20
+
 // subscribers receive the notifications for a client. There is a subscriber at each primary for whose
 // keys somebody waits.
 type subscribers struct {

@@ -23,7 +23,7 @@ type Message struct {
 }
 
 // Subscriber receives the messages for all waiters on one connection. The connection exists
-// while there are waiters and a moment longer, and has two goroutines.
+// while there are waiters and for some heartbeats longer, and has two goroutines.
 type Subscriber struct {
 	Config
 
@@ -61,6 +61,9 @@ type Config struct {
 
 	// Heartbeat is the interval between checks of the connection. Zero means 3 s.
 	Heartbeat time.Duration
+
+	// SpareBeats is for how many heartbeats a sound connection is kept after its last channel was dropped.
+	SpareBeats int
 }
 
 const heartbeat = 3 * time.Second
@@ -115,7 +118,7 @@ func (s *Subscriber) run() {
 	end()
 }
 
-// serve uses one connection until there are no waiters, or until it has to be replaced; end
+// serve uses one connection until it is not needed, or until it has to be replaced; end
 // closes it. The last connection is closed only after this one has subscribed, since no
 // waiter would get a message in between.
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
@@ -123,11 +126,11 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	connections := s.ClosedConns()
 	ps := s.Redis.Subscribe(ctx, s.unasked()...) // receive logs and repeats it if it fails
 	endLast()
-	var heard atomic.Bool
+	var heard, broken atomic.Bool
 	received := make(chan struct{})
 	go func() {
 		defer close(received)
-		s.receive(ctx, ps, &heard)
+		s.receive(ctx, ps, &heard, &broken)
 	}()
 	end = func() {
 		cancel()
@@ -137,6 +140,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 
 	tick := time.NewTicker(s.Heartbeat)
 	defer tick.Stop()
+	unusedBeats := 0
 	for pinged := false; ; {
 		select {
 		case <-s.ctx.Done():
@@ -146,17 +150,23 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 				_ = ps.Subscribe(ctx, names...) // as above
 			}
 		case <-tick.C:
-			idle, over := s.dropIdle()
-			if over {
+			silent := !heard.Swap(false)
+			unanswered := pinged && silent
+			stale := unanswered || s.ClosedConns() != connections // another server may answer at the address by now
+			idle := s.dropIdle()
+			unusedBeats++
+			if s.hasChannels() {
+				unusedBeats = 0
+			}
+			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.SpareBeats
+			if !worthKeeping && s.stopIfUnused() {
 				return end, false
 			}
 			if len(idle) > 0 {
 				_ = ps.Unsubscribe(ctx, idle...)
 			}
-			silent := !heard.Swap(false)
-			unanswered := pinged && silent
-			if unanswered || s.ClosedConns() != connections {
-				return end, true // another server may answer at the address by now
+			if stale {
+				return end, true
 			}
 			pinged = silent
 			if silent {
@@ -168,10 +178,11 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 
 // receive delivers what arrives. go-redis connects and subscribes again by itself. The
 // confirmations wake all waiters then, since they may have missed messages.
-func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard *atomic.Bool) {
+func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, broken *atomic.Bool) {
 	const first = 50 * time.Millisecond
 	for pause := first; ctx.Err() == nil; {
 		m, err := ps.Receive(ctx)
+		broken.Store(err != nil)
 		if err == nil {
 			heard.Store(true)
 			s.failed.Store(false)
@@ -254,9 +265,8 @@ func (s *Subscriber) unasked() []string {
 	return names
 }
 
-// dropIdle removes the channels that had no waiters for a whole heartbeat. If none is left,
-// over is true, and the Subscriber has stopped.
-func (s *Subscriber) dropIdle() (idle []string, over bool) {
+// dropIdle removes the channels that had no waiters for a whole heartbeat, and returns their names.
+func (s *Subscriber) dropIdle() (idle []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, c := range s.channels {
@@ -269,9 +279,21 @@ func (s *Subscriber) dropIdle() (idle []string, over bool) {
 			c.idle = true
 		}
 	}
-	over = len(s.channels) == 0
-	s.running = !over
-	return idle, over
+	return idle
+}
+
+func (s *Subscriber) hasChannels() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.channels) > 0
+}
+
+// stopIfUnused reports whether there is no channel. The Subscriber has then stopped, and the next waiter starts it.
+func (s *Subscriber) stopIfUnused() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = len(s.channels) > 0
+	return !s.running
 }
 
 // Waiters returns how many waiters a channel has, and whether they get its messages now.

@@ -1,12 +1,16 @@
 package wake_test
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -115,4 +119,79 @@ func TestWaitEnds(t *testing.T) {
 	if _, err := s.Listen(t.Context(), "", "all"); !errors.Is(err, goredis.ErrClosed) {
 		t.Errorf("after Close: got %v, want goredis.ErrClosed", err)
 	}
+}
+
+// pipeServer is a server in a bubble. It confirms each subscription to the inbox, and answers PING.
+type pipeServer struct {
+	mu          sync.Mutex
+	last        net.Conn
+	dials, open int
+}
+
+func (s *pipeServer) dial(context.Context, string, string) (net.Conn, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	near, far := net.Pipe()
+	s.last = far
+	s.dials++
+	s.open++
+	go s.serve(far)
+	return near, nil
+}
+
+func (s *pipeServer) serve(conn net.Conn) {
+	replies := map[string]string{
+		"hello":     "-ERR unknown command\r\n",
+		"ping":      "+PONG\r\n",
+		"subscribe": fmt.Sprintf("*3\r\n$9\r\nsubscribe\r\n$%d\r\n%s\r\n:1\r\n", len(inbox), inbox),
+	}
+	for lines := bufio.NewScanner(conn); lines.Scan(); {
+		if reply, ok := replies[strings.ToLower(lines.Text())]; ok {
+			fmt.Fprint(conn, reply)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open--
+}
+
+func (s *pipeServer) want(t *testing.T, when string, dials, open int) {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dials != dials || s.open != open {
+		t.Errorf("%s: got %d dials and %d open connections, want %d and %d", when, s.dials, s.open, dials, open)
+	}
+}
+
+func (s *pipeServer) hangUp() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last.Close()
+}
+
+func TestConnectionIsKeptBetweenWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := new(pipeServer)
+		c := goredis.NewClient(&goredis.Options{Dialer: server.dial, Protocol: 2, DisableIdentity: true})
+		defer c.Close()
+		s := wake.New(wake.Config{
+			Redis: c, Log: slog.New(slog.DiscardHandler), Inbox: inbox, SpareBeats: 20,
+			Go: func(f func()) { go f() }, ClosedConns: func() uint32 { return 0 },
+		})
+		defer s.Close()
+		for range 3 {
+			listen(t, s, "a", inbox).Leave()
+			time.Sleep(50 * time.Second)
+		}
+		server.want(t, "after waits that are 50s apart", 1, 1)
+		time.Sleep(20 * time.Second)
+		server.want(t, "more than a minute after the last wait", 1, 0)
+
+		listen(t, s, "a", inbox).Leave()
+		time.Sleep(10 * time.Second)
+		server.hangUp()
+		time.Sleep(4 * time.Second)
+		server.want(t, "after an unused connection has failed", 3, 0) // go-redis connects again at once
+	})
 }
