@@ -32,6 +32,24 @@ func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
+// withDeadlineOf returns a child of longer that is cancelled when ctx has ended at its deadline. It has no timer of
+// its own, since that could fire first and fail a request whose caller still waits.
+func withDeadlineOf(ctx, longer context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); !ok {
+		return longer, func() {}
+	}
+	limited, cancel := context.WithCancel(longer)
+	stop := context.AfterFunc(ctx, func() {
+		if ctx.Err() == context.DeadlineExceeded {
+			cancel()
+		}
+	})
+	return limited, func() {
+		stop()
+		cancel()
+	}
+}
+
 // leaveToFinish calls send on another goroutine, with a context from Outlast, and waits for it until ctx ends. It
 // returns an error if ctx has ended by then, even if send has finished too, since the caller may have left.
 func leaveToFinish(ctx context.Context, calls *inflight.Counter, send func(context.Context)) error {

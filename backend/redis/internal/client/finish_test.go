@@ -204,3 +204,24 @@ func TestCallerThatGivesUpOnlyClosesItsSocket(t *testing.T) {
 		}
 	})
 }
+
+// lateTimer is a context that ends a moment after its deadline, as on a busy machine.
+type lateTimer struct{ context.Context }
+
+func (c lateTimer) Deadline() (time.Time, bool) {
+	end, ok := c.Context.Deadline()
+	return end.Add(-time.Millisecond), ok
+}
+
+func TestCallDoesNotEndBeforeItsContext(t *testing.T) {
+	for way := range ways {
+		inBubble(t, way, func(t *testing.T, _ *lateServer, c *Client) {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			defer cancel()
+			err := ask(t, lateTimer{ctx}, c, time.Second)
+			if ctx.Err() == nil || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got %v while the context has %v, want context.DeadlineExceeded for both", err, ctx.Err())
+			}
+		})
+	}
+}

@@ -61,11 +61,8 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 	}
 	return leaveToFinish(ctx, p.calls, func(longer context.Context) {
 		// Keep the deadline. The connection may be dead, and the owner's next attempt waits for this request.
-		if deadline, ok := ctx.Deadline(); ok {
-			var cancel context.CancelFunc
-			longer, cancel = context.WithDeadline(longer, deadline)
-			defer cancel()
-		}
+		longer, cancel := withDeadlineOf(ctx, longer)
+		defer cancel()
 		p.sendDedicated(longer, client, cmds)
 	})
 }
