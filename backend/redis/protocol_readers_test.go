@@ -3,7 +3,9 @@ package redis_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -323,6 +325,30 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 		mustRelease(t, p, <-reader)
 		mustRelease(t, p, held)
 		eventually(t, "the second writer enters", func() bool { return len(writer) > 0 })
+	})
+}
+
+// Without channels, nothing but its polls shows that a waiter is alive.
+func TestDeadWritersWithoutChannelsCostTwoSilencesInAll(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		redistest.NeedsControl(t, f)
+		s := redistest.StartClocked(t, f, 1)[0]
+		as := user(t, []*redistest.Server{s}, "~*", "+@all", "resetchannels")
+		l := newLibrary(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
+		l.needsClock()
+		l.read()
+		for i := range 6 {
+			came := l.raw.Time(t.Context()).Val()
+			entry := goredis.Z{Score: float64(came.UnixMicro()), Member: fmt.Sprint(ticketAt(came), " inbox", i)}
+			l.raw.ZAdd(t.Context(), redis.TicketQueueKey(l.key), entry)
+		}
+		l.raw.Set(t.Context(), l.key, strings.TrimPrefix(l.raw.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL) // the last poll
+		l.refused("a new reader just after the first writer's poll", l.reader(readTerm))
+		s.MoveClock(writerSilence)
+		l.refused("a new reader before the other writers had time to poll", l.reader(readTerm))
+		s.MoveClock(writerSilence)
+		l.check(l.admits(), "each dead writer costs a silence of its own")
 	})
 }
 

@@ -71,11 +71,12 @@ local function precedesWriter(came)
   return false
 end
 
--- nudge makes a waiter ask again, and returns whether its queue counts it as alive. The hand-off queue
--- grants the lock, so it counts only a process that is known to be subscribed.
+-- nudge makes a waiter ask again, and returns whether its queue counts it as alive, and whether that is
+-- only presumed. The hand-off queue grants the lock, so it counts only a process that is known to be subscribed.
 local function nudge(waiters, entry)
   if waiters == queueKey then
-    return (tell(entry, readerIn(queueKey, entry) and '' or '?'))
+    local alive, heard = tell(entry, readerIn(queueKey, entry) and '' or '?')
+    return alive, (heard or 0) == 0
   end
   local address, inbox = string.match(entry, '^(%d+) (%S+)')
   return address ~= nil and (notify(inbox, address) or 0) > 0
@@ -86,19 +87,36 @@ local function passOn()
   return pass(passedTerm + 0, decimal(passedTerm + counterLife), queueLife)
 end
 
+-- rollCall takes the writers out of the ticket queue that are not known to be subscribed. Those that are
+-- alive get their old places with their next poll, so the dead don't cost a silence each.
+local function rollCall()
+  for _, entry in ipairs(redis.call('ZRANGE', queueKey, 0, 999)) do
+    if not readerIn(queueKey, entry) then
+      local _, heard = tell(entry, '?')
+      if (heard or 0) == 0 then
+        redis.call('ZREM', queueKey, entry)
+      end
+    end
+  end
+end
+
 -- summon takes the readers that are ahead of the first writer out of both queues, and notifies them.
 -- Readers from the hand-off queue get a short term, so the group lasts until they have asked. The ticket
 -- queue grants nothing, so its readers get in by the group's cut. With silent, the first waiter has
 -- not polled for too long and loses its entry. If it is alive, it gets its old place when it asks again.
+-- If the next writer may be dead too, the group stays closed for one more silence, during a roll call.
 local function summon(group, silent)
   for _, waiters in ipairs({handoffKey, queueKey}) do
     local entry, came = first(waiters)
     local overdue = silent and entry
     while entry do
-      local reader, alive = readerIn(waiters, entry), nudge(waiters, entry)
+      local reader, alive, presumed = readerIn(waiters, entry), nudge(waiters, entry)
       group.changed = true
       if alive and not reader and entry ~= overdue then
         group.cut, group.awaited = came - 1, ms() + silence
+        if presumed and overdue and not readerIn(waiters, overdue) then
+          rollCall()
+        end
         break
       end
       redis.call('ZREM', waiters, entry)
