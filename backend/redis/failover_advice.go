@@ -11,15 +11,19 @@ import (
 // locks, are quarantined.
 type QuarantineError struct {
 	Err error // what the nodes have answered
-
-	used bool // the servers are known not to be new
 }
 
 func (e *QuarantineError) Error() string {
-	return e.Err.Error() + " (" + quarantineAdvice(e.used) + ")"
+	_, used := errors.AsType[usedServersError](e.Err)
+	return e.Err.Error() + " (" + quarantineAdvice(used) + ")"
 }
 
 func (e *QuarantineError) Unwrap() error { return e.Err }
+
+// usedServersError marks the answer of servers that are known not to be new.
+type usedServersError struct{ error }
+
+func (e usedServersError) Unwrap() error { return e.error }
 
 // quarantineAdvice tells the user what to do about a quarantine. Servers that were used need their quarantine, so
 // their advice does not mention DeclareNew. Other servers may have restarted empty too, so their advice names
@@ -33,10 +37,13 @@ func quarantineAdvice(used bool) string {
 
 // explainQuarantine adds the advice to the error of a quarantine whose end is known.
 func (b *Backend) explainQuarantine(err error) error {
-	if isRecovering(err) && backend.UnavailableFor(err) > 0 {
-		return &QuarantineError{Err: err, used: b.wasUsed()}
+	if !isRecovering(err) || backend.UnavailableFor(err) <= 0 {
+		return err
 	}
-	return err
+	if b.wasUsed() {
+		err = usedServersError{err}
+	}
+	return &QuarantineError{Err: err}
 }
 
 // isRecovering reports whether err is the quarantine of a server that may have lost locks. New servers begin in it too.

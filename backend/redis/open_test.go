@@ -6,7 +6,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"log/slog"
+	"net"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -354,6 +356,25 @@ func TestFirstErrorNamesTheRightKindOfClient(t *testing.T) {
 					t.Errorf("%s: got %v, want %q and no other advice", constructor, err, c.want)
 				}
 			}
+		}
+	})
+}
+
+// The program's Dialer leads through a tunnel, which is broken.
+func TestFirstErrorDialsNothingAroundTheClient(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		direct := redistest.NewProxy(t, s.Addr)
+		c := goredis.NewClient(&goredis.Options{
+			Addr: direct.Addr, TLSConfig: new(tls.Config), MaxRetries: -1, DialerRetries: 1,
+			Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, io.EOF },
+		})
+		for constructor, err := range firstErrors(t, c) {
+			if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), "TLS") {
+				t.Errorf("%s: got %v, want ErrUnavailable without advice", constructor, err)
+			}
+		}
+		if n := direct.Traffic().Opened; n > 0 {
+			t.Errorf("%d connections went around the Dialer", n)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
+
+// A program's fake may write the error without field names, so it must keep its one field.
+var _ = redis.QuarantineError(struct{ Err error }{})
 
 // temporary are the refusals that end without anybody's help.
 var temporary = []string{"READONLY", "NOREPLICAS", "BUSY", "LOADING"}
@@ -75,6 +79,32 @@ func TestServerThatWantsAPassword(t *testing.T) {
 			wantCause(t, op, err, "WRONGPASS")
 			if strings.Contains(err.Error(), "loud") {
 				t.Errorf("%s: the error has the password: %v", op, err)
+			}
+		}
+	})
+}
+
+func TestLapsedCredentialsAreAnOutage(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		admin, ctx := s.Client().Conn(), t.Context() // this connection stays logged in
+		defer admin.Close()
+		if err := admin.ConfigSet(ctx, "requirepass", "hush").Err(); err != nil {
+			t.Fatal(err)
+		}
+		var password atomic.Pointer[string]
+		password.Store(new("hush"))
+		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) {
+			o.CredentialsProvider = func() (string, string) { return "", *password.Load() }
+		}))
+		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		password.Store(new(""))
+		if err := admin.ClientKillByFilter(ctx, "type", "normal").Err(); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // the first may meet the closed connection
+			_, err := b.Acquire(ctx, lease("k", time.Second))
+			if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), "Password") {
+				t.Errorf("got %v, want ErrUnavailable without advice", err)
 			}
 		}
 	})

@@ -46,36 +46,29 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 			return errNoCluster
 		}
 		o := c.cluster.Options()
-		return otherTransport(ctx, err, dialDirectly, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
+		return otherTransport(ctx, err, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
 	case Sentinels:
 		if strings.Contains(text, "unknown command") && strings.Contains(text, "sentinel") {
 			return errNoSentinel
 		}
 	case Direct:
 		if o := c.one.Options(); o.Network == "tcp" {
-			return otherTransport(ctx, err, dialDirectly, o.Addr, o.DialTimeout, o.TLSConfig != nil)
+			return otherTransport(ctx, err, o.Addr, o.DialTimeout, o.TLSConfig != nil)
 		}
 	}
 	return nil
 }
 
-// dialFunc is the Dialer of a go-redis client.
-type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
-
-func dialDirectly(ctx context.Context, network, addr string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, network, addr)
-}
-
 // otherTransport finds out whether a server that gave no reply speaks TLS while the client does not, or the other
 // way round. It waits for the client's dial time-out, and at least for dialTimeout, which also limits the wait for
 // a client without a time-out.
-func otherTransport(ctx context.Context, err error, dial dialFunc, addr string, timeout time.Duration, secured bool) error {
+func otherTransport(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
 		return nil // the server answered as expected, or can't be reached
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(timeout, dialTimeout))
 	defer cancel()
-	nc, err := dial(ctx, "tcp", addr)
+	nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return nil
 	}

@@ -5,15 +5,16 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"strings"
-	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 )
 
 var (
-	errSetTLS         = errors.New("the server speaks TLS: set the client's TLSConfig")
+	errMaySetTLS      = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
+	errMayUnsetTLS    = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
 	errUnsetTLS       = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
 	errSetCertificate = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
 	errSetPassword    = errors.New("the server wants a password: set the client's Password")
@@ -24,25 +25,20 @@ var (
 )
 
 // Misfit returns what the program has to change in its go-redis client, if a call has failed with err because that
-// client does not fit its server. Otherwise it returns nil. It may ask the server, until ctx ends.
+// client does not fit its server, or may not. Otherwise it returns nil. It may ask a server that has replied, through
+// that client and until ctx ends.
 func (c *Client) Misfit(ctx context.Context, err error) error {
-	if c.owned || ctx.Err() != nil {
+	if c.owned || ctx.Err() != nil || c.CredentialsLapsed(err) {
 		return nil
 	}
 	if misfit := c.misfitByText(err); misfit != nil {
 		return misfit
 	}
-	var ask func(context.Context) error
-	switch {
-	case goredis.HasErrorPrefix(err, "unknown command"):
-		ask = c.askKind
-	case !IsReply(err) && !c.accepted.Load():
-		ask = func(ctx context.Context) error { return c.askTransport(ctx, err) }
-	default:
-		return nil
+	if !goredis.HasErrorPrefix(err, "unknown command") {
+		return c.transportHint(err)
 	}
-	// Use Await, since the client and its Dialer may ignore ctx.
-	misfit, _ := Await(ctx, c, func(ctx context.Context) (error, error) { return ask(ctx), nil })
+	// Use Await, since the client may ignore ctx.
+	misfit, _ := Await(ctx, c, func(ctx context.Context) (error, error) { return c.askKind(ctx), nil })
 	return misfit
 }
 
@@ -81,47 +77,30 @@ func (c *Client) askKind(ctx context.Context) error {
 	return nil
 }
 
-// askTransport finds out whether a call got no reply because only one side speaks TLS.
-func (c *Client) askTransport(ctx context.Context, err error) error {
-	var o goredis.Options
+// transportHint returns advice for a client without a reply so far, if err is what a wrong TLSConfig would cause.
+// A server that is down can cause the same errors, so that advice is conditional. Only another connection could tell
+// the cases apart, and it would have to go around the program's Dialer.
+func (c *Client) transportHint(err error) error {
+	var config *tls.Config
 	switch {
+	case c.accepted.Load() || c.probeServed.Load():
+		return nil
 	case c.Topology == Direct && c.one.Options().Network == "tcp":
-		one := c.one.Options()
-		o = goredis.Options{Addr: one.Addr, Dialer: one.Dialer, DialTimeout: one.DialTimeout, TLSConfig: one.TLSConfig}
-	case c.Topology == Cluster && len(c.cluster.Options().Addrs) > 0:
-		all := c.cluster.Options()
-		o = goredis.Options{Addr: all.Addrs[0], Dialer: all.Dialer, DialTimeout: all.DialTimeout, TLSConfig: all.TLSConfig}
+		config = c.one.Options().TLSConfig
+	case c.Topology == Cluster:
+		config = c.cluster.Options().TLSConfig
 	default:
 		return nil
 	}
-	secured := o.TLSConfig != nil
-	dial := o.Dialer
-	if secured || dial == nil { // the Dialer of a secured client would begin a handshake
-		dial = dialDirectly
-	}
-	// A server with TLS hangs up on plain text each time. Try a handshake only then, since a server without TLS
-	// would leave it unanswered until the time-out.
-	if !secured && (!isHangUp(err) || c.probeServed.Load() || !hangsUp(ctx, dial, o.Addr, o.DialTimeout)) {
-		return nil
-	}
-	switch otherTransport(ctx, err, dial, o.Addr, o.DialTimeout, secured) {
-	case errTLS:
-		return errSetTLS
-	case errNoTLS:
+	_, plainReply := errors.AsType[tls.RecordHeaderError](err)
+	handshakeTimedOut := errors.Is(err, context.DeadlineExceeded) && !IsDial(err)
+	switch {
+	case config == nil && isHangUp(err):
+		return errMaySetTLS
+	case config != nil && plainReply:
 		return errUnsetTLS
+	case config != nil && handshakeTimedOut:
+		return errMayUnsetTLS
 	}
 	return nil
-}
-
-// hangsUp reports whether the server closes a new connection at its first command.
-func hangsUp(ctx context.Context, dial dialFunc, addr string, timeout time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, max(timeout, dialTimeout))
-	defer cancel()
-	nc, err := dial(ctx, "tcp", addr)
-	if err != nil {
-		return false
-	}
-	context.AfterFunc(ctx, func() { _ = nc.Close() })
-	_, err = exchange(nc, "*1\r\n$4\r\nPING\r\n")
-	return isHangUp(err)
 }
