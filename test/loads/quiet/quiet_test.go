@@ -22,7 +22,7 @@ var costs = []cost{
 	// Waiters on PostgreSQL poll, up to ten times in a hold.
 	{mutexes, 7, requests{3, 6, 6, 18, 22, 7}},
 	{rwMutexes, 7, requests{4, 6, 6, 20, 22, 7}},
-	{semaphore, 7, requests{8, 9, 9, 30, 26, 14}},
+	{semaphore, 7, requests{11, 12, 12, 36, 26, 14}},
 	{groups, 15, requests{12, 14, 14, 45, 32, 14}},
 	{impatient, 7, requests{4, 6, 6, 18, 22, 9}},
 }
