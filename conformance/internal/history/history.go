@@ -36,7 +36,8 @@ type Call struct {
 	asked, got backend.Lease
 	err        error
 	began      int
-	ended      int // zero: it has not returned
+	ended      int  // zero: it has not returned
+	unsent     bool // its context had ended before it began
 }
 
 // now is the next event. h.mu is held. The first is 1.
@@ -117,13 +118,13 @@ func (h *History) PendingVerb() string {
 	return ""
 }
 
-// CutOffVerb returns the verb of the latest call that ended with its context, or "". It passes over a Wait,
+// CutOffVerb returns the verb of the latest call whose context ended while it ran, or "". It passes over a Wait,
 // for which that is usual.
 func (h *History) CutOffVerb() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, c := range slices.Backward(h.calls[:max(len(h.calls)-1, 0)]) { // the last call is the one that failed
-		if c.verb != "wait" && (errors.Is(c.err, context.Canceled) || errors.Is(c.err, context.DeadlineExceeded)) {
+		if c.verb != "wait" && !c.unsent && (errors.Is(c.err, context.Canceled) || errors.Is(c.err, context.DeadlineExceeded)) {
 			return c.verb
 		}
 	}

@@ -19,6 +19,7 @@ type recorder struct {
 	mu              sync.Mutex
 	log             []string
 	firstFailure    string
+	wouldPass       string
 	failed, skipped bool
 }
 
@@ -36,7 +37,7 @@ func record(t *testing.T, h suite.Harness, id string) *recorder {
 // check runs one case in a goroutine of its own, which Skip ends.
 func (r *recorder) check(h suite.Harness, id string) {
 	var wg sync.WaitGroup
-	wg.Go(func() { suite.Check(r, h, id) })
+	wg.Go(func() { r.wouldPass = suite.Check(r, h, id) })
 	wg.Wait()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -62,9 +63,27 @@ func inTwoSteps(fault func(*faulty)) func(*faulty) {
 	}
 }
 
+func releasesInTwoSteps(f *faulty) {
+	f.release = func(ctx context.Context, l backend.Lease) error { return f.Backend.Release(ctx, f.readThen(ctx, l)) }
+}
+
+// readersInTwoSteps returns the call with a read before it, if the lease is a reader's.
+func (f *faulty) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
+	return func(ctx context.Context, l backend.Lease) error {
+		if l.Reader {
+			l = f.readThen(ctx, l)
+		}
+		return call(ctx, l)
+	}
+}
+
 var expiryFaults = []planted{
-	{fault: "a Release that reads the owner and then deletes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
-		f.release = func(ctx context.Context, l backend.Lease) error { return f.Backend.Release(ctx, f.readThen(ctx, l)) }
+	{fault: "a Release that reads the owner and then deletes", id: "expiry/calls", plant: inTwoSteps(releasesInTwoSteps)},
+	{fault: "a Release that finds the last reader and then deletes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+		f.release = f.readersInTwoSteps(f.release)
+	})},
+	{fault: "a Renew that finds the reader and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+		f.renew = f.readersInTwoSteps(f.renew)
 	})},
 	{fault: "a Renew that reads the owner and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
 		f.renew = func(ctx context.Context, l backend.Lease) error { return f.Backend.Renew(ctx, f.readThen(ctx, l)) }
@@ -113,7 +132,8 @@ var expiryFaults = []planted{
 			return f.Backend.Describe(ctx, f.readThen(ctx, l), by)
 		}
 	})},
-	{fault: "a cleaner that does not look again", id: "expiry/retaken", plant: inTwoSteps(cleansEvery(10 * time.Second))},
+	{fault: "a cleaner that does not look again", id: "expiry/retaken", plant: inTwoSteps(cleansEvery(10*time.Second, 1))},
+	{fault: "a cleaner that deletes in one batch", id: "expiry/retaken", plant: inTwoSteps(cleansEvery(10*time.Second, 1000))},
 	{fault: "a refused Acquire that arms a timer", id: "acquire/refused-term", plant: armsTimerOnRefusal},
 	{fault: "a cancelled call that keeps its connection", id: "churn/cancels", plant: func(f *faulty) {
 		f.remote()
@@ -140,8 +160,8 @@ var expiryFaults = []planted{
 	}},
 }
 
-// cleansEvery lists the keys whose leases have expired since its last run, and then frees them one by one.
-func cleansEvery(period time.Duration) func(*faulty) {
+// cleansEvery lists the keys whose leases have expired since its last run, and then frees them in batches of a size.
+func cleansEvery(period time.Duration, size int) func(*faulty) {
 	return func(f *faulty) {
 		expired := func() (keys []string) {
 			f.mu.Lock()
@@ -157,10 +177,12 @@ func cleansEvery(period time.Duration) func(*faulty) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		cleaner.Go(func() {
 			for sleep.For(ctx, period) {
-				for _, key := range expired() {
+				for batch := range slices.Chunk(expired(), size) {
 					oneWay()
-					_ = f.Backend.Release(ctx, f.latest(key))
 					oneWay()
+					for _, key := range batch {
+						_ = f.Backend.Release(ctx, f.latest(key))
+					}
 				}
 			}
 		})
@@ -249,7 +271,7 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 		clock   = "leases did not follow the clock"
 	)
 	for name, want := range map[string]struct{ says, omits []string }{
-		"sound":             {[]string{tooFew, "would pass: a late request that hits the next holder"}, []string{"WARNING", "a cleaner", clock}},
+		"sound":             {[]string{tooFew, "would pass: a late request that hits the next holder", "a cleaner"}, []string{"WARNING", "cancelled calls", clock}},
 		"remote":            {nil, []string{"a write in Release", "WARNING"}},
 		"waits in its pool": {[]string{warning, "with_a_WARNING"}, nil},
 		"ignores the clock": {[]string{clock}, nil},
@@ -272,6 +294,79 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 				t.Errorf("passed: %v\n%s", passed, out)
 			}
 		})
+	}
+}
+
+func TestReleaseInTwoStepsOnALateStoreIsFoundOrNamed(t *testing.T) {
+	h := harness(inTwoSteps(releasesInTwoSteps))
+	h.Term, h.Late = time.Second, 2*time.Second
+	if r := record(t, h, "expiry/calls"); !r.failed {
+		t.Errorf("it passes in virtual time\n%s", r)
+	}
+
+	// In real time the rounds run out before they have found the end of a term.
+	h = slowly(5*time.Millisecond, 10)
+	h.Term, h.Late = time.Second, 2*time.Second
+	var wouldPass string
+	r := recordOf(t, func(t testing.TB) {
+		leaveFirstYear()
+		wouldPass = suite.Check(t, suite.WithStalls(h, func() time.Duration { return 0 }), "expiry/calls")
+	})
+	if r.failed || !strings.Contains(wouldPass, "a write in Release, Renew, ") {
+		t.Errorf("in real time, this would pass: %q\n%s", wouldPass, r)
+	}
+}
+
+// breaksCircuit fails all calls for an hour once half of the last hundred have timed out.
+func breaksCircuit() backend.Backend {
+	var mu sync.Mutex
+	var timeouts []int // the numbers of those calls
+	var calls int
+	var openUntil time.Time
+	return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		sleep.For(ctx, time.Millisecond)
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Now().Before(openUntil) {
+			return backend.Reply{}, backend.Unavailable(errors.New("the circuit is open"))
+		}
+		calls++
+		if ctx.Err() != nil {
+			timeouts = append(timeouts, calls)
+		}
+		if n := len(timeouts); n >= 50 && calls-timeouts[n-50] < 100 {
+			openUntil = time.Now().Add(time.Hour)
+		}
+		return c.Next(ctx)
+	})
+}
+
+func TestCancelledCallsOpenNoCircuitBreaker(t *testing.T) {
+	h := suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { return breaksCircuit() }}
+	if r := record(t, h, "churn/cancels"); r.failed || r.skipped || r.wouldPass != "" {
+		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
+	}
+}
+
+func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
+	if r := record(t, harness(nil), "churn/cancels"); !strings.Contains(r.wouldPass, "no call was cut off in flight") {
+		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
+	}
+}
+
+func TestStoreThatSweepsLateFollowsItsClock(t *testing.T) {
+	h := simulated(defect{})
+	h.Late = 2 * time.Second
+	move := h.Faults.MoveClock
+	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
+		if by > 0 && by < time.Hour { // the next sweep is the first to see that time
+			time.AfterFunc(h.Late, func() { move(t, b, by) })
+			return
+		}
+		move(t, b, by)
+	}
+	if r := record(t, h, "clock/back"); r.failed || r.skipped || r.wouldPass != "" {
+		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
 	}
 }
 

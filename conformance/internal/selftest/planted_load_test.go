@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
 // renewsInTwoSteps makes Renew take a moment, and returns whether one is between its steps.
@@ -156,6 +157,46 @@ func TestStoreMayHaveALimitAndKeepsNoKeyOfTheLoad(t *testing.T) {
 		if r.failed || r.skipped || !strings.Contains(r.String(), "the load ended early") || held.Load() != 0 {
 			t.Errorf("a store that answers %q beyond its limit has %d keys left:\n%s", limit, held.Load(), r)
 		}
+	}
+}
+
+// rowsFor refuses every new key after the first n, like a store that keeps the row of a free key.
+func rowsFor(n int) func(*faulty) {
+	return func(f *faulty) {
+		var mu sync.Mutex
+		rows := make(map[string]bool)
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			if !rows[want.Key] && len(rows) >= n {
+				return backend.Lease{}, backend.ErrFull
+			}
+			rows[want.Key] = true
+			return f.Backend.Acquire(ctx, want)
+		}
+	}
+}
+
+func TestStoreThatStaysFullPasses(t *testing.T) {
+	for _, id := range []string{"churn/cancels", "size/waits"} {
+		if r := record(t, harness(rowsFor(100)), id); r.failed || r.skipped {
+			t.Errorf("case %s:\n%s", id, r)
+		}
+	}
+
+	var store backend.Backend // of both cases
+	h := harness(nil)
+	h.New = func(testing.TB) backend.Backend { return store }
+	r := recordOf(t, func(t testing.TB) {
+		store = plant(rowsFor(256))
+		for _, id := range suite.IDs() {
+			if strings.HasPrefix(id, "size/") {
+				suite.Check(t, h, id)
+			}
+		}
+	})
+	if r.failed || !strings.Contains(r.String(), "not checked: the store granted no key") {
+		t.Errorf("want the last case unchecked\n%s", r)
 	}
 }
 

@@ -203,6 +203,17 @@ func leavesReplyUnread(f *faulty) {
 	}
 }
 
+func TestNoUnreadReplyIsBlamedWithoutOne(t *testing.T) {
+	for _, p := range faults() {
+		if p.id != "churn/cancels" && p.id != "cancel/dead-context" { // no reply comes, or no request was sent
+			continue
+		}
+		if r := record(t, p.harness(), p.id); strings.Contains(r.String(), "reply unread") {
+			t.Errorf("%s:\n%s", p.fault, r)
+		}
+	}
+}
+
 // queuesReadersAsWriters lets a reader that has to wait in only when the key is free.
 func queuesReadersAsWriters(f *faulty) {
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -66,6 +66,19 @@ func TestForecastIsTrue(t *testing.T) {
 	}
 }
 
+func TestForecastIncludesTheRoundsOnALateStore(t *testing.T) {
+	h := suite.WithStalls(distantBackend(time.Millisecond), func() time.Duration { return 0 })
+	h.Around, h.Late = nil, 500*time.Millisecond
+	recordOf(t, func(t testing.TB) {
+		leaveFirstYear()
+		h, _ = suite.Forecast(t, h)
+	})
+	announced, took := suite.TimeOf(h, "expiry/calls"), timeOfCase(t, h, "expiry/calls")
+	if (took - announced).Abs() > took/4 {
+		t.Errorf("announced %v, took %v, want them within a quarter", announced, took)
+	}
+}
+
 func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 	took, _ := timedRecord(t, h, id)
 	return took

@@ -159,7 +159,7 @@ func acquireRefusedTerm(t *trial) {
 	}
 	sleepUntil(surelyOver(time.Now(), t.short).Add(t.late))
 	if time.Until(held.Until()) < soon {
-		t.notChecked("the backend's largest term does not outlast Harness.Term")
+		t.notChecked("too little of the holder's term is left after Harness.Term and Harness.Late")
 	}
 	t.holds(held)
 	t.release(t.b, held)

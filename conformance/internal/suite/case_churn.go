@@ -78,13 +78,20 @@ func churnRenewals(t *trial) {
 	t.allReleased()
 }
 
+// The size of churn/cancels.
+const (
+	cancelKeys    = 16 // few, since a store may be full after hundreds
+	plainRenewals = 4  // of each hold, so that only a third of the calls are cut off, and a circuit breaker stays closed
+)
+
 func churnCancels(t *trial) {
 	trip := roundTrip(t)
 	cancelled := 0
 	cutOff := func(call func(context.Context) error) {
 		ctx, cancel := context.WithTimeout(t.ctx, upTo(trip))
 		defer cancel()
-		if err := call(ctx); err != nil && !backend.IsDefinite(err) {
+		inTime := ctx.Err() == nil
+		if err := call(ctx); inTime && ctx.Err() != nil && err != nil && !backend.IsDefinite(err) {
 			cancelled++
 		}
 	}
@@ -105,24 +112,34 @@ func churnCancels(t *trial) {
 			}
 			return err
 		}
+		renew := func(ctx context.Context) error { return t.b.Renew(ctx, held) }
 		release := func(ctx context.Context) error { return t.b.Release(ctx, held) }
 		cutOff(acquire)
 		if !answers(acquire) {
 			t.note(held)
 			return false
 		}
-		cutOff(func(ctx context.Context) error { return t.b.Renew(ctx, held) })
+		cutOff(renew)
+		for range plainRenewals {
+			if !answers(renew) {
+				t.note(held)
+				return false
+			}
+		}
 		cutOff(release)
 		return answers(release)
 	}
 
 	l := newLoad(t, hundreds/2, churnTime)
-	for _, ok := l.next(); ok; _, ok = l.next() {
-		if !cancelsIn(newKey(t)) {
+	for round, ok := l.next(); ok; round, ok = l.next() {
+		if !cancelsIn(fmt.Sprint(t.key, ":", round%cancelKeys)) {
 			break
 		}
 	}
 	t.seen.Size.Cancels = cancelled
+	if cancelled == 0 {
+		t.seen.WouldPass = "a pool that loses the connection of a cancelled call, since no call was cut off in flight"
+	}
 	// A client may need a while, as after an outage: a circuit breaker takes time-outs for one.
 	if err := t.faults.recovers(t.b); err != nil {
 		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)

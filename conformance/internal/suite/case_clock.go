@@ -18,7 +18,7 @@ func clockTokens(t *trial) {
 }
 
 func clockBack(t *trial) {
-	if c := (movedClock{t: t}); !c.endsTerms() {
+	if c := (movedClock{t: t}); !c.endsTerms(t.late) {
 		t.seen.WouldPass = "expiry by a client's clock, since leases did not follow the clock that Faults.MoveClock moves"
 	}
 	held := t.acquire(t.b, t.lease(long))

@@ -22,15 +22,15 @@ var expiryChecks = []check{
 const (
 	aimLanes  = 64               // at most; each lane has one key at a time
 	aimRounds = 10               // of each lane, once it has found the moment at which the store ends a term
-	aimTime   = 30 * time.Second // only a store that is slow, or frees keys seconds late, takes that long
-	nearTries = 3                // of each call, for the report to count it as checked
+	aimTime   = 30 * time.Second // in real time; only a store that is slow, or frees keys seconds late, takes that long
+	nearTries = 5                // of each call, for the report to count it as checked
 	rivalAsks = 32               // at most, in one round
 )
 
 // shooter makes one kind of call at about the moments at which the store ends terms.
 type shooter struct {
 	leaseCall
-	near atomic.Int64 // how many calls were seen to come within two round trips of that moment
+	near atomic.Int64 // how many calls were seen to come just before that moment, where two steps do harm
 }
 
 // aiming is the plan of expiry/calls.
@@ -69,7 +69,7 @@ func expiryCalls(t *trial) {
 	var missed []string
 	for i := range shooters {
 		if s := &shooters[i]; s.near.Load() < nearTries {
-			missed = append(missed, s.verb)
+			missed = append(missed, s.String())
 		}
 	}
 	if len(missed) > 0 {
@@ -80,20 +80,31 @@ func expiryCalls(t *trial) {
 func planAiming(t *trial, calls int) *aiming {
 	a := &aiming{trial: t, roundTrip: roundTrip(t)}
 	a.term = termFor(t, a.roundTrip)
+	limit := aimTime
+	if t.virtual { // waiting costs nothing
+		limit = t.h.caseBudget() * 9 / 10
+	}
+	a.rounds, a.period = roundsOfLane(a.term, t.late, a.roundTrip, limit)
+	a.lanes = 1
+	if a.roundTrip > 0 {
+		// A round takes about ten calls, so this many lanes keep two calls in flight.
+		a.lanes = max(min(int(a.term/(5*a.roundTrip)), aimLanes)/calls, 2)
+	}
+	return a
+}
+
+// roundsOfLane returns how many rounds a lane plays within a limit, and the time from one to the next.
+func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
 	// A store that sweeps, or counts in seconds, should end a lane's terms equally late in each round.
 	unit := 100 * time.Millisecond
-	if t.late >= time.Second/2 {
+	if late >= time.Second/2 {
 		unit = time.Second
 	}
-	a.period = (a.term + t.late + 20*a.roundTrip).Truncate(unit) + unit
-	if a.roundTrip == 0 { // nothing can come between two steps, so more would show no more
-		a.lanes, a.rounds = 1, 2
-		return a
+	period = (term + late + 20*roundTrip).Truncate(unit) + unit
+	if roundTrip == 0 { // nothing can come between two steps, so more would show no more
+		return 2, period
 	}
-	a.rounds = min(aimRounds+bits.Len64(uint64(t.late/a.roundTrip)), int(aimTime/a.period))
-	// A round takes about ten calls, so this many lanes keep two calls in flight.
-	a.lanes = max(min(int(a.term/(5*a.roundTrip)), aimLanes)/calls, 2)
-	return a
+	return min(aimRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
 }
 
 // lane finds the moment at which the store ends a term, and keeps aiming at it. It aims later after a call that
@@ -102,6 +113,7 @@ func (a *aiming) lane(l *load, s *shooter, first time.Time) {
 	aim := a.late / 2                     // after the end of the term
 	step := a.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
 	end := first.Add(time.Duration(a.rounds) * a.period)
+	var previous *duel
 	for at := first; at.Before(end); at = at.Add(a.period) {
 		if l.stopped.Load() || l.outOfTime() || time.Now().After(end) {
 			return
@@ -112,9 +124,10 @@ func (a *aiming) lane(l *load, s *shooter, first time.Time) {
 		if d.unanswered {
 			return
 		}
-		if d.cameNear() {
+		if previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
 			s.near.Add(1)
 		}
+		previous = d
 		move := step + upTo(a.roundTrip)
 		if d.cameLate() {
 			move = -move
@@ -132,6 +145,7 @@ type duel struct {
 	term      time.Duration
 	roundTrip time.Duration
 
+	aim    time.Duration // how long after the end of its term the holder meant to call
 	called time.Time     // when the holder's call began
 	answer error         // of that call
 	kept   backend.Lease // what that call says is still locked for the holder, if anything
@@ -149,7 +163,10 @@ func newDuel(t *trial, call leaseCall, term, roundTrip time.Duration) *duel {
 // play makes the holder's call that long after the end of its term.
 func (d *duel) play(aim time.Duration) {
 	t := d.t
-	held, err := take(t, t.b, d.key, d.term)
+	d.aim = aim
+	want := t.lease(d.term)
+	want.Key, want.Reader = d.key, d.call.reader
+	held, err := attemptOnce(t, t.b, want)
 	if err != nil {
 		d.unanswered = true
 		return
@@ -222,12 +239,18 @@ func (d *duel) cameNear() bool {
 	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.called.Sub(d.refused) < 2*d.roundTrip
 }
 
+// justBefore reports whether the holder's call came in time, but at most a round trip before the term ended. A call
+// that comes in time hides that moment, so it takes another round, whose call only just missed it.
+func (d *duel) justBefore(other *duel) bool {
+	return !d.cameLate() && other.cameNear() && other.aim-d.aim <= d.roundTrip
+}
+
 // judge checks that the rival's lease is whole.
 func (d *duel) judge() {
 	t := d.t
 	fail := func(harm string) {
 		if time.Now().Before(d.rival.Until()) {
-			t.Fatalf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call.verb, harm)
+			t.Fatalf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call, harm)
 		}
 	}
 	if d.answer == nil && d.kept.TTL > 0 && time.Now().Before(d.kept.Until()) {
@@ -271,10 +294,16 @@ func expiryRetaken(t *trial) {
 	goesOn := func() bool { return time.Since(began) < retakenTime && !l.stopped.Load() && !l.outOfTime() }
 	var watched atomic.Int64 // the time at which the last lease was seen to hold
 	var lanes []func()
-	for range keys {
+	for i := range keys {
 		key := newKey(t)
+		pause := func(atLeast time.Duration) {
+			time.Sleep(atLeast + upTo(retakenPause))
+			if i%3 == 0 {
+				sleepUntilTick(t, trip)
+			}
+		}
 		lanes = append(lanes, func() {
-			for time.Sleep(upTo(retakenPause)); goesOn(); time.Sleep(t.late + upTo(retakenPause)) {
+			for pause(0); goesOn(); pause(t.late) {
 				s.about(key, func() {
 					if staysLocked(t, key, termFor(t, trip)) {
 						watched.Store(int64(time.Since(began)))
@@ -284,9 +313,18 @@ func expiryRetaken(t *trial) {
 		})
 	}
 	l.together(lanes...)
-	if d := time.Duration(watched.Load()); d < time.Minute {
-		t.seen.WouldPass = fmt.Sprintf("a cleaner that frees a new holder, if it runs less often than every %v", d.Truncate(time.Second))
+	t.seen.WouldPass = "a cleaner that frees a new holder, since calls take no time"
+	if trip > 0 {
+		t.seen.WouldPass = fmt.Sprintf("a cleaner that frees a new holder, if it runs less often than every %v, or deletes in one batch between whole seconds",
+			min(time.Duration(watched.Load()), time.Minute).Truncate(time.Second))
 	}
+}
+
+// sleepUntilTick sleeps until about a whole number of seconds after the clients were made, when the timer of most
+// cleaners fires. One that deletes in one batch does harm only for a round trip, which a random time hardly ever hits.
+func sleepUntilTick(t *trial, roundTrip time.Duration) {
+	tick := t.began.Add(time.Since(t.began).Truncate(time.Second) + time.Second)
+	sleepUntil(tick.Add(upTo(4*roundTrip) - roundTrip))
 }
 
 // staysLocked takes a key, checks it late in its term, and lets it expire. It reports whether a rival was refused.
@@ -307,5 +345,9 @@ func staysLocked(t *trial, key string, term time.Duration) bool {
 
 // termFor returns a term that is short, but long enough for several calls.
 func termFor(t *trial, roundTrip time.Duration) time.Duration {
-	return min(max(t.short, (10*roundTrip).Round(time.Millisecond)), t.long)
+	return min(roomyTerm(t.short, roundTrip), t.long)
+}
+
+func roomyTerm(shortest, roundTrip time.Duration) time.Duration {
+	return max(shortest, (10 * roundTrip).Round(time.Millisecond))
 }

@@ -14,9 +14,10 @@ import (
 )
 
 // A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
+// It may stay full after size/keys, so size/waits relies on no grant.
 var sizeChecks = []check{
-	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", waiting | alone, sizeWaits},
 	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone | rationed, sizeKeys},
+	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", waiting | alone, sizeWaits},
 }
 
 // fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as long.
@@ -24,6 +25,8 @@ const fillTime = 3 * time.Second
 
 // sampled is the number of keys whose tokens are compared, of those that were free and of those that were held.
 const sampled = 3
+
+const noKeyGranted = "the store granted no key of the load"
 
 func sizeKeys(t *trial) {
 	c := &crowd{t: t}
@@ -96,7 +99,7 @@ func (c *crowd) fill() {
 		}
 	})
 	if len(c.held) == 0 {
-		t.notChecked("the store granted no key of the load")
+		t.notChecked(noKeyGranted)
 	}
 }
 

@@ -23,10 +23,17 @@ const waitsPause = 200 * time.Millisecond
 // sizeWaits only warns if Waits keep a renewal from the store, since the contract allows that.
 func sizeWaits(t *trial) {
 	trip := roundTrip(t)
-	mine := t.acquire(t.b, t.lease(long))
+	mine, err := t.trySoon(t.b, t.key)
+	if err != nil {
+		t.notChecked(noKeyGranted)
+	}
 	l := newLoad(t, hundreds, waitsTime)
 	theirs := takeMany(l, t.peer)
 	defer releaseMany(t, t.peer, theirs)
+	l.noteRefusal()
+	if len(theirs) == 0 {
+		t.notChecked(noKeyGranted)
+	}
 
 	var s suspects
 	defer s.blame(t)
@@ -52,7 +59,6 @@ func sizeWaits(t *trial) {
 		t.seen.Warning = fmt.Sprintf("%d calls of Wait kept their client's Renew from the store for %v, so a process that waits for many locks "+
 			"can lose those that it holds. Let no Wait keep a connection that Renew needs", len(theirs), patience.Round(time.Second))
 	}
-	l.finish()
 }
 
 // takeMany acquires a new key in each round of a load.

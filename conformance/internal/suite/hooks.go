@@ -32,7 +32,12 @@ func RationedIDs() []string {
 func Rule(id string) string { return find(id).rule }
 
 // Check runs one case, of a backend or of a store, against tb, which may be a recorder.
-func Check(tb testing.TB, h Harness, id string) { find(id).on(tb, h.withDefaults(), new(outcome)) }
+// It returns the mistake that the report would say the case could not have found.
+func Check(tb testing.TB, h Harness, id string) (wouldPass string) {
+	var o outcome
+	find(id).on(tb, h.withDefaults(), &o)
+	return o.Seen.WouldPass
+}
 
 func find(id string) check {
 	for _, c := range append(storeChecks(), checks()...) {
@@ -76,6 +81,9 @@ func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 	h.pace = o.pace
 	return h, h.estimate(append(storeChecks(), checks()...), 1)
 }
+
+// TimeOf returns the forecast of one case. The harness is one that Forecast has returned.
+func TimeOf(h Harness, id string) time.Duration { return h.timeOf(find(id)) }
 
 // RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
 func RunCutOff(t *testing.T, h Harness, last string) {

@@ -79,12 +79,16 @@ func virtualForecast(all []check) string {
 
 // estimate adds up the cases as the runner schedules them.
 func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
+	var lengthyEnd time.Duration // of the case in the background
 	for _, g := range groupsOf(all) {
 		var together, longest time.Duration
 		for _, c := range g.cases {
 			switch d := h.timeOf(c); {
 			case c.needs&lengthy != 0 && parallel > 1:
-			case h.runsAlone(c), c.needs&storing != 0:
+				lengthyEnd = total + d
+			case h.runsAlone(c):
+				total = max(total, lengthyEnd) + d
+			case c.needs&storing != 0:
 				total += d
 			default:
 				together += d
@@ -93,13 +97,17 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 		}
 		total += max(longest, together/time.Duration(parallel))
 	}
-	return total
+	return max(total, lengthyEnd)
 }
 
 // timeOf estimates one case. Only the sum over many cases is accurate.
 func (h Harness) timeOf(c check) time.Duration {
 	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
 		return h.pace.clients / 2 // they are hardly used
+	}
+	if c.id == "expiry/calls" {
+		rounds, period := roundsOfLane(roomyTerm(h.Term, h.pace.call), h.Late, h.pace.call, aimTime)
+		return h.pace.clients + time.Duration(rounds)*period
 	}
 	calls := 20
 	waits := 30 * time.Millisecond
@@ -134,7 +142,7 @@ var loads = map[string]struct {
 	"busy/list":         {busyRounds, busyTime},
 	"churn/holds":       {3 * thousands / 2, churnTime},
 	"churn/renewals":    {thousands, churnTime},
-	"churn/cancels":     {2 * hundreds, churnTime},
+	"churn/cancels":     {4 * hundreds, churnTime},
 	"size/waits":        {2 * hundreds / writers, 2 * waitsTime},
 	"longest/hold":      {500, longestHoldTime},
 	"size/keys":         {3 * thousands / writers, 3 * fillTime},
@@ -147,7 +155,6 @@ var longWaits = map[string]time.Duration{
 	"term/default":        defaultTerm,
 	"term/lasts":          2 * time.Second,
 	"model/leases":        6 * time.Second,
-	"expiry/calls":        3 * time.Second,
 	"size/waits":          3 * waitsPause,
 	"history/lapses":      3 * time.Second,
 	"history/long":        2 * time.Second,
@@ -172,7 +179,6 @@ var manyCalls = map[string]int{
 	"list/many":             300,
 	"lost/every-request":    150,
 	"late/every-request":    300,
-	"expiry/calls":          250,
 	"crash/client":          200,
 	"endings/nothing-stays": 120,
 }

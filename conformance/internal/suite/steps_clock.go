@@ -19,7 +19,7 @@ func fastClock(t *trial) caseClock {
 	}
 	c := &movedClock{t: t}
 	t.atEnd = append(t.atEnd, c.restore)
-	if !c.endsTerms() {
+	if !c.endsTerms(0) {
 		t.notChecked("Faults.MoveClock ends no term, so long terms can pass only in virtual time")
 	}
 	return c
@@ -65,8 +65,8 @@ func (c *movedClock) restore() {
 }
 
 // endsTerms reports whether terms follow the clock. They don't if the store counts them by a
-// monotonic clock, or if the fault hits only a minority of its nodes.
-func (c *movedClock) endsTerms() bool {
+// monotonic clock, or if the fault hits only a minority of its nodes. It waits that long for the store's next sweep.
+func (c *movedClock) endsTerms(sweep time.Duration) bool {
 	t := c.t
 	t.faults.recovered()
 	want := t.lease(long)
@@ -75,6 +75,6 @@ func (c *movedClock) endsTerms() bool {
 	defer t.faults.recovered()
 	defer c.restore()
 	c.advanceTo(c.now().Add(held.TTL + t.late + soon))
-	ended := stall.Eventually(10*briefly, func() bool { return peerGets(t, ":clock") })
+	ended := stall.Eventually(sweep+10*briefly, func() bool { return peerGets(t, ":clock") })
 	return ended && time.Now().Before(held.Until())
 }

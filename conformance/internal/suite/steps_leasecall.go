@@ -9,10 +9,18 @@ import (
 
 // leaseCall is a call that changes a lease.
 type leaseCall struct {
-	verb string
+	verb   string
+	reader bool // the lease is a reader's
 
 	// make returns the lease that keeps others out if the call succeeds, or the zero lease.
 	make func(t *trial, held backend.Lease) (kept backend.Lease, err error)
+}
+
+func (c leaseCall) String() string {
+	if c.reader {
+		return c.verb + " of a shared lease"
+	}
+	return c.verb
 }
 
 // leaseCalls returns those that the backend offers.
@@ -21,20 +29,35 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 		needs
 		leaseCall
 	}{
-		{0, leaseCall{"Release", callRelease}},
-		{0, leaseCall{"Renew", callRenew}},
-		{0, leaseCall{"Acquire", callAcquire}},
-		{batching, leaseCall{"AcquireBatch", callAcquireBatch}},
-		{transferring, leaseCall{"Transfer", callTransfer}},
-		{parking, leaseCall{"Park", callPark}},
-		{revoking | fencing, leaseCall{"Revoke", callRevoke}},
-		{describing, leaseCall{"Describe", callDescribe}},
+		{0, leaseCall{verb: "Release", make: callRelease}},
+		{0, leaseCall{verb: "Renew", make: callRenew}},
+		{0, leaseCall{verb: "Acquire", make: callAcquire}},
+		{batching, leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
+		{transferring, leaseCall{verb: "Transfer", make: callTransfer}},
+		{parking, leaseCall{verb: "Park", make: callPark}},
+		{revoking | fencing, leaseCall{verb: "Revoke", make: callRevoke}},
+		{describing, leaseCall{verb: "Describe", make: callDescribe}},
 	} {
 		if c.needs.met(t) {
 			offered = append(offered, c.leaseCall)
 		}
 	}
+	if mayShare(t) {
+		offered = append(offered, leaseCall{"Release", true, callRelease}, leaseCall{"Renew", true, callRenew})
+	}
 	return offered
+}
+
+// mayShare is like shares, but an error of the store fails nothing. Every backend takes a reader's calls.
+func mayShare(t *trial) bool {
+	want := t.readers.attempt(long)
+	want.Key = newKey(t)
+	got, err := attemptOnce(t, t.b, want)
+	if err != nil {
+		return true
+	}
+	giveUp(t.ctx, t.b, got)
+	return got.Shared
 }
 
 func callRelease(t *trial, held backend.Lease) (backend.Lease, error) {

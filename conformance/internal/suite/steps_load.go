@@ -230,11 +230,15 @@ func (s *suspects) blame(t *trial) {
 // newKey returns a key that was never used.
 func newKey(t *trial) string { return t.key + ":" + crand.Text()[:12] }
 
-// take makes one attempt for a new owner, and undoes it if its outcome is unknown. The caller releases a grant, or
-// lets it expire.
+// take makes one attempt for a new owner.
 func take(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
 	want := t.lease(ttl)
 	want.Key = key
+	return attemptOnce(t, b, want)
+}
+
+// attemptOnce makes one Acquire, and undoes it if its outcome is unknown. The caller releases a grant, or lets it expire.
+func attemptOnce(t *trial, b backend.Backend, want backend.Lease) (backend.Lease, error) {
 	got, err := b.Acquire(t.ctx, want)
 	if err != nil && !backend.IsDefinite(err) {
 		giveUp(t.ctx, b, want)

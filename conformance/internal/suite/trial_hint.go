@@ -77,11 +77,18 @@ var hints = map[string]string{
 func (r *referee) hint(args []any) string {
 	advice := hintFor(r.id, args)
 	verb := r.calls.CutOffVerb()
-	if verb == "" || r.needs&faults != 0 { // the rule of such a case names what it cuts off
+	namesCutOff := r.needs&faults != 0 // in the rule of the case
+	if verb == "" || namesCutOff || slices.ContainsFunc(args, isNoReply) {
 		return advice
 	}
 	return strings.TrimPrefix(advice+"\n", "\n") + "an earlier " + verb + " was cancelled. If that left its reply unread, " +
 		"the next call on the connection takes it for its own. Close such a connection, or read the reply first"
+}
+
+// isNoReply reports whether arg is the error of a call that got no reply, and so not that of another call either.
+func isNoReply(arg any) bool {
+	err, _ := arg.(error)
+	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
 func hintFor(id string, args []any) string {
