@@ -116,6 +116,4 @@ func answer(j job, o order) *report {
 
 func itoa(n int) string { return strconv.Itoa(n) }
 
-func fromMicros(us float64) time.Duration { return time.Duration(us * float64(time.Microsecond)) }
-
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
