@@ -29,6 +29,7 @@ var needNoRow = []string{
 	"the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
+	"the server hangs up (if", "the server does not answer (if", "the server wants a password", "the lock's keys arrive in different slots",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
 	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO", "a statement that was given up may go on",
 	// They name a cause whose cure is plain.
