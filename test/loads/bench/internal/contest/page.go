@@ -16,18 +16,22 @@ type section struct {
 
 func sections() []section {
 	return []section{
-		{"waits", namesOf(usualHolds), func(a results) string { return a.waitTable(usualHolds) }},
-		{"short holds", namesOf(shortHolds), func(a results) string { return a.waitTable(shortHolds) }},
-		{"times", scenariosOf(redisRates), redisRateTable},
-		{"own locks", scenariosOf(ownLockRates), ownLockTable},
+		{"waits", namesOf(openLoads), waitsOfAll},
+		{"times", overview.scenarios(), overview.tables},
+		{"deployments", deployments.scenarios(), deployments.tables},
+		{"own locks", scenariosOf(ownLockRates, ownLockWaits), ownLockTables},
 		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
+		{"instructions", []string{instructions}, func(a results) string { return a.byPeer(instructions, "a free cycle") }},
 	}
 }
 
 // readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
 // run rewrites both or neither.
 func readmeSections() []section {
-	return []section{{"waits", namesOf(usualHolds), waitsInBrief}}
+	return []section{
+		{"waits", namesOf(openLoads), waitsInBrief},
+		{"times", overview.scenarios(), ratesInBrief},
+	}
 }
 
 // pageScenarios returns the scenarios that the page shows, section by section.
@@ -47,7 +51,7 @@ func (a results) has(scenarios ...string) bool {
 }
 
 // publish puts the tables into the page and, if it has a path, into the README. It writes the plot
-// beside the page, unless rows would be missing.
+// beside the page, unless a panel would be missing.
 func publish(a results, page, readme string) error {
 	if err := paste(a, sections(), page); err != nil {
 		return err
@@ -57,7 +61,7 @@ func publish(a results, page, readme string) error {
 			return err
 		}
 	}
-	if !a.has(namesOf(usualHolds)...) {
+	if slices.ContainsFunc(panels, func(p panel) bool { return !a.has(p.scenario) }) {
 		return nil
 	}
 	return os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(plot(a)), 0o666)
