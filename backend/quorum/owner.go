@@ -32,6 +32,7 @@ type ownerState struct {
 	description *description // the last description that a majority has stored
 
 	parkEnds time.Time // when the last park that a node may have is over; zero if there was no Park
+	lostPark bool      // a park was lost, and the owner has not asked for the lease since
 
 	repair           *repair // nil if none is planned or running
 	repairsCancelled bool    // only the caller's renewals repair nodes from now on
@@ -140,6 +141,7 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 	now := time.Now()
 	again = now.Before(s.ends)
 	s.askedUntil = latest(s.askedUntil, now.Add(want.TTL))
+	s.lostPark = false
 
 	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
 	if isNew && firstSeen {
@@ -250,6 +252,25 @@ func (c *call) keepParked(until time.Time) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.keepParked(until)
+}
+
+// noteLostPark records that too few nodes had the lease to park it again.
+func (c *call) noteLostPark() {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	c.owner.lostPark = true
+}
+
+// giveUpLostPark marks the owner as released, so that it is granted nothing until the release is done. It does
+// nothing and reports false if the owner has asked for the lease since the loss.
+func (c *call) giveUpLostPark() bool {
+	c.order.mu.Lock()
+	defer c.order.mu.Unlock()
+	if !c.owner.lostPark {
+		return false
+	}
+	c.owner.released = true
+	return true
 }
 
 // ownerView is a snapshot of an owner on one node.

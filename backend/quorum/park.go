@@ -14,7 +14,7 @@ import (
 // are set aside (see Options.NodeTimeout).
 //
 // The key stays locked only while a majority keeps its data. After ErrLost, the quorum releases the
-// nodes that still have the lease. If a node can't park, the error is errors.ErrUnsupported.
+// nodes that still have the lease, unless its owner acquires it again. If a node can't park, the error is errors.ErrUnsupported.
 func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	held, by = held.Clone(), by.Clone()
 	if err := backend.ValidatePark(held, d); err != nil {
@@ -52,13 +52,24 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	case err == nil:
 		q.awaitRequests(ctx, c)
 	case errors.Is(err, backend.ErrLost) && repeated:
-		// Release the remaining nodes only after a delay. Another process may be halfway through a Transfer,
-		// and need those nodes.
-		time.AfterFunc(q.opts.NodeTimeout, func() { _ = q.Release(context.WithoutCancel(ctx), held) })
+		q.releaseLater(context.WithoutCancel(ctx), held)
 	case errors.Is(err, backend.ErrLost):
 		q.releaseInBackground(ctx, c, held, q.allNodes())
 	}
 	return err
+}
+
+// releaseLater releases a lost park after a delay, since another process may be halfway through a Transfer and
+// need the remaining nodes. If the owner asks for the lease again meanwhile, those nodes belong to its new attempt.
+func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
+	c := q.order.begin(held.Key, held.Owner)
+	c.noteLostPark()
+	time.AfterFunc(q.opts.NodeTimeout, func() {
+		defer c.end()
+		if c.giveUpLostPark() {
+			_ = q.Release(ctx, held) // a node that misses it gets it later
+		}
+	})
 }
 
 // repairEvery is the time after which a session should repeat a Park. A node that has restarted is

@@ -174,6 +174,34 @@ func TestLostParkLeavesNoLeftover(t *testing.T) {
 	}
 }
 
+// The quorum releases a lost park after a delay. That must not free a lease that its owner has got meanwhile.
+func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newRemotes(3)
+		q := quorumOf(t, nodes...)
+		held := mustPark(t, q, lease("a"))
+		nodes[0].restartEmpty()
+		nodes[1].restartEmpty()
+		if err := park(q, held, time.Hour); !errors.Is(err, backend.ErrLost) {
+			t.Fatalf("Park: got %v, want ErrLost", err)
+		}
+		again, err := q.Acquire(t.Context(), lease("a"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		time.Sleep(time.Until(again.Until()) - ms)
+		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+			t.Errorf("a rival's Acquire: got %v, want ErrHeld", err)
+		}
+		if err := q.Release(t.Context(), again); err != nil {
+			t.Errorf("Release: %v", err)
+		}
+		synctest.Wait()
+		wantFree(t, nodes, "k")
+	})
+}
+
 func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *quorum.Backend, backend.Lease) error{
 		"Release": func(t *testing.T, q *quorum.Backend, held backend.Lease) error { return q.Release(t.Context(), held) },
