@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/stack"
 )
 
 // The steps of an Acquire, in the order in which they run:
@@ -163,7 +164,7 @@ func (q *Backend) sendInOrder(request *queued, f func()) {
 	go func() {
 		defer q.inFlight.End()
 		defer request.done()
-		growStack()
+		stack.Grow()
 		request.wait()
 		if q.beforeRequest != nil {
 			q.beforeRequest(request.call.key.key)

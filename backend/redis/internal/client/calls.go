@@ -8,6 +8,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/internal/inflight"
+	"github.com/distmutex/distmutex/internal/stack"
 )
 
 // Begin counts a call until Done. After Drain it fails with goredis.ErrClosed.
@@ -30,6 +31,7 @@ func spawn(calls *inflight.Counter, f func()) {
 		if counted {
 			defer calls.End()
 		}
+		stack.Grow()
 		f()
 	}()
 }

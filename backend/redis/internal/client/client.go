@@ -155,7 +155,7 @@ func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
 	case ctx.Done() == nil:
 		send(ctx)
 	default:
-		return leaveToFinish(ctx, &c.calls, send)
+		return leaveToFinish(ctx, &c.calls, fullGrace, send)
 	}
 	return nil
 }

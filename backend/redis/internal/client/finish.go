@@ -32,40 +32,37 @@ func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// withDeadlineOf returns a child of longer that is cancelled when ctx has ended at its deadline. It has no timer of
-// its own, since that could fire first and fail a request whose caller still waits.
-func withDeadlineOf(ctx, longer context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); !ok {
-		return longer, func() {}
-	}
-	limited, cancel := context.WithCancel(longer)
-	stop := context.AfterFunc(ctx, func() {
-		if ctx.Err() == context.DeadlineExceeded {
-			cancel()
-		}
-	})
-	return limited, func() {
-		stop()
-		cancel()
-	}
-}
-
-// leaveToFinish calls send on another goroutine, with a context from Outlast, and waits for it until ctx ends. It
-// returns an error if ctx has ended by then, even if send has finished too, since the caller may have left.
-func leaveToFinish(ctx context.Context, calls *inflight.Counter, send func(context.Context)) error {
+// leaveToFinish calls send on another goroutine, and waits for it until ctx ends. It returns an error if ctx has
+// ended by then, even if send has finished too, since the caller may have left.
+//
+// The context of send has the values of ctx and no deadline. It ends when ctx has been over for the time that
+// grace returns.
+func leaveToFinish(ctx context.Context, calls *inflight.Counter, grace func(ended context.Context) time.Duration, send func(context.Context)) error {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan struct{})
 	spawn(calls, func() {
 		defer close(done)
-		longer, cancel := Outlast(ctx)
 		defer cancel()
 		send(longer)
 	})
 	select {
 	case <-done:
 	case <-ctx.Done():
+		time.AfterFunc(grace(ctx), cancel)
 	}
 	if err := ctx.Err(); err != nil {
 		return &abandoned{done, err}
 	}
 	return nil
+}
+
+// fullGrace lets a request finish, however its context has ended.
+func fullGrace(context.Context) time.Duration { return finishWithin }
+
+// graceUnlessTimedOut lets a request finish, unless its context has ended at its deadline.
+func graceUnlessTimedOut(ended context.Context) time.Duration {
+	if _, ok := ended.Deadline(); ok && ended.Err() == context.DeadlineExceeded {
+		return 0
+	}
+	return finishWithin
 }

@@ -59,10 +59,8 @@ func (p *pipeliner) do(ctx context.Context, cmds []goredis.Cmder) error {
 		p.sendDedicated(ctx, client, cmds)
 		return nil
 	}
-	return leaveToFinish(ctx, p.calls, func(longer context.Context) {
-		// Keep the deadline. The connection may be dead, and the owner's next attempt waits for this request.
-		longer, cancel := withDeadlineOf(ctx, longer)
-		defer cancel()
+	// Keep the deadline. The connection may be dead, and the owner's next attempt waits for this request.
+	return leaveToFinish(ctx, p.calls, graceUnlessTimedOut, func(longer context.Context) {
 		p.sendDedicated(longer, client, cmds)
 	})
 }
