@@ -300,7 +300,8 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 		}}
 		for kind, q := range map[string]queued{"sentinels": queuedBehind(sentinels), "ring": ring} {
 			for name, test := range map[string]func(*listeners){
-				"all in the queue":       (*listeners).broadcastsNothing,
+				"all in the queue":       (*listeners).announcesNoTurn,
+				"a lost entry":           (*listeners).wakesAWaiterWhoseEntryIsGone,
 				"an earlier release":     (*listeners).wakesABareSubscriber,
 				"unordered":              (*listeners).wakesAnUnorderedWaiter,
 				"inside and outside":     (*listeners).wakesAProcessThatAlsoWaitsOutside,
@@ -375,9 +376,26 @@ func (l *listeners) awaitSubscribers(channel string, n int64) {
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
-func (l *listeners) broadcastsNothing() {
+// Only the last release, which has nobody to name, uses the lock's channel.
+func (l *listeners) announcesNoTurn() {
 	b := l.as(append(queueRights, "+pubsub|numsub")...)
-	l.handOver(b, l.process(l.t), func() {})
+	l.handOver(b, l.process(l.t), func() {}, "")
+}
+
+// The waiter still counts as one of the queue, so it would sleep until its next poll.
+func (l *listeners) wakesAWaiterWhoseEntryIsGone() {
+	ctx, holder := l.t.Context(), l.process(l.t)
+	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
+	l.waitInQueue(ctx, l.process(l.t), lease(l.key, held.TTL))
+	l.awaitLength(l.t, l.key, 1)
+	heard := l.spy()
+	l.admin.Del(ctx, redis.WaitersKey(l.key))
+	mustRelease(l.t, holder, held)
+	// A poll may have put the entry back, and then the waiter has a turn.
+	hasTurn := l.admin.Exists(ctx, redis.NextKey(l.key)).Val() == 1
+	if got := heard(); !hasTurn && !slices.Equal(got, []string{""}) {
+		l.t.Errorf("the release has sent %q, want one message for all waiters", got)
+	}
 }
 
 // The waiters of earlier releases subscribe to the lock's channel alone, in the queue or not.
@@ -438,9 +456,9 @@ func (l *listeners) broadcastsWithoutTheRightToCount() {
 	}
 }
 
-// The first waiter learns of this release only from the lock's channel.
+// The first waiter learns of the first release only from the lock's channel.
 func (l *listeners) wakesTheQueueWithoutATurn() {
-	l.handOver(l.as("+pubsub|numsub"), l.process(l.t), func() {}, "")
+	l.handOver(l.as("+pubsub|numsub"), l.process(l.t), func() {}, "", "")
 }
 
 // A client of a cluster may subscribe at any node, where the key's primary does not count it.

@@ -49,13 +49,9 @@ if free then
   if untold or not turn and (awaited or ticket ~= '') then
     message = ''
   elseif turn and announceUpTo ~= '-1' and not redis.pcall('ZRANGE', queueKey, announceUpTo, announceUpTo)[1] then
-    message = 'reserved'
-  end
-  if message and countable and not untold then
     --#include lib/listeners
-    local queueIsServed = turn or redis.call('PTTL', queueKey) == -2 -- a user may lack the right to give turns
-    if queueIsServed and allListenersQueue(wakeChannel) then
-      message = nil
+    if not (countable and allListenersQueue(wakeChannel)) then
+      message = 'reserved'
     end
   end
   if message then
