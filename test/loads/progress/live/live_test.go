@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -107,7 +108,7 @@ func TestEtcd(t *testing.T) {
 
 	// On a busy machine, the two processes of this load can overload etcd together.
 	t.Run("1000 waiters with MaxInFlight", func(t *testing.T) {
-		perSecond := writesPerSecond(t, etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints}))
+		perSecond := s.requestsPerSecond(t)
 		load := progress.Named("1000 waiters")
 		load.MaxInFlight = map[int]int{
 			0: progress.MaxInFlight(perSecond, 2, 10*time.Second, 1000),
@@ -118,15 +119,22 @@ func TestEtcd(t *testing.T) {
 	})
 }
 
-// writesPerSecond measures what etcd serves to many callers.
-func writesPerSecond(t *testing.T, client *clientv3.Client) int {
-	const callers, writes = 64, 50
+// requestsPerSecond measures the server as doc/limits.md says: many goroutines lock and unlock free keys, and
+// a cycle counts as two requests. etcd serves several times as many plain writes.
+func (s server) requestsPerSecond(t *testing.T) int {
+	const callers, cycles = 64, 25
+	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close(t.Context())
 	began := time.Now()
 	var running sync.WaitGroup
-	for range callers {
+	for i := range callers {
+		m := session.Mutex("capacity" + strconv.Itoa(i))
 		running.Go(func() {
-			for range writes {
-				if _, err := client.Put(t.Context(), "capacity", ""); err != nil {
+			for range cycles {
+				if err := m.Do(t.Context(), func(context.Context) error { return nil }); err != nil {
 					t.Error(err)
 					return
 				}
@@ -134,7 +142,7 @@ func writesPerSecond(t *testing.T, client *clientv3.Client) int {
 		})
 	}
 	running.Wait()
-	return int(callers * writes / time.Since(began).Seconds())
+	return int(2 * callers * cycles / time.Since(began).Seconds())
 }
 
 func TestPostgreSQL(t *testing.T) {
