@@ -6,7 +6,7 @@
 # make search  gives each request of short programs each fault, in virtual time; part of make check
 # make long    every test, with chaos, storms, planted faults and every flavour; also make test LONG=1
 # make long-redis  one of its parts: see LONG_PARTS
-# make bench   distmutex and its peers on real servers: rewrites doc/performance.md's tables and plot, and the README's tables
+# make bench   distmutex and its peers on real servers: rewrites doc/performance.md's tables and plot, and the README's table
 # make micro   the benchmarks of single packages
 # make fuzz    each fuzz test for FUZZTIME
 # make soak    simulated schedules on all cores for SOAKTIME, without the race detector

@@ -6,9 +6,12 @@ import (
 	"time"
 )
 
-// pace is what a hold and a round trip really take on this machine. The rate of an open load
-// follows from it.
-type pace struct{ Hold, Trip time.Duration }
+// traffic is the calls of one round of an open load.
+type traffic struct {
+	Calls     int // of all processes
+	PerSecond int
+	Seed      uint64
+}
 
 // arrival is one call of an open load.
 type arrival struct {
@@ -16,18 +19,20 @@ type arrival struct {
 	process int
 }
 
+func (t traffic) length() time.Duration {
+	return time.Duration(t.Calls) * time.Second / time.Duration(t.PerSecond)
+}
+
 // arrivals returns calls at random times, in order: a Poisson process with a given number of events.
-// They keep the ideal lock held, or on its way to the next holder, for the share busy of the time.
-// The seed is fixed, so every process, peer and round gets the same calls, scaled to the pace.
-func arrivals(calls, processes int, busy float64, p pace) []arrival {
-	dice := rand.New(rand.NewPCG(1, 0))
-	span := float64(calls) * float64(p.Hold+p.Trip) / busy
-	times := make([]time.Duration, calls)
+// They follow from the seed, so every process, peer and machine gets the same calls.
+func (t traffic) arrivals(processes int) []arrival {
+	dice := rand.New(rand.NewPCG(t.Seed, 0))
+	times := make([]time.Duration, t.Calls)
 	for i := range times {
-		times[i] = time.Duration(dice.Float64() * span)
+		times[i] = time.Duration(dice.Float64() * float64(t.length()))
 	}
 	slices.Sort(times)
-	all := make([]arrival, calls)
+	all := make([]arrival, t.Calls)
 	for i, at := range times {
 		all[i] = arrival{at, dice.IntN(processes)}
 	}
@@ -36,12 +41,12 @@ func arrivals(calls, processes int, busy float64, p pace) []arrival {
 
 // idealWaits returns the waits, in microseconds, of a lock that serves calls in their order and
 // needs no processor. A free lock takes one round trip, and so does a hand-over.
-func idealWaits(calls []arrival, p pace) []float64 {
+func idealWaits(calls []arrival, hold, trip time.Duration) []float64 {
 	var waits []float64
 	var released time.Duration
 	for _, call := range calls {
-		granted := max(call.at, released) + p.Trip
-		released = granted + p.Hold
+		granted := max(call.at, released) + trip
+		released = granted + hold
 		waits = append(waits, micros(granted-call.at))
 	}
 	return waits

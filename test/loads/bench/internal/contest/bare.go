@@ -66,8 +66,7 @@ func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) erro
 }
 
 // bareNodes sends the same two commands to several servers at once, and continues when a majority
-// has answered: the lower bound for a quorum. Each server gets its commands in order, so that no
-// late SET outlives its own release.
+// has answered. Each server gets its commands in order, so that no late SET outlives its own release.
 type bareNodes struct {
 	all    []goredis.UniversalClient
 	queues []chan func()

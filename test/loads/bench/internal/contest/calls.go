@@ -60,7 +60,7 @@ func (j *calls) round(o order, r *report) error {
 	var due time.Time
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, call := range arrivals(o.Calls, j.s.Processes, j.s.Busy, o.Pace) {
+	for _, call := range o.Traffic.arrivals(j.s.Processes) {
 		due = o.At.Add(call.at)
 		if call.process != j.s.First {
 			continue

@@ -29,8 +29,6 @@ func newJob(s *spec) (job, error) {
 		return newCycles(s)
 	case "calls":
 		return newCalls(s)
-	case "ideal":
-		return newIdeal(s)
 	case "tight":
 		return newTight(s)
 	}
@@ -117,7 +115,5 @@ func answer(j job, o order) *report {
 }
 
 func itoa(n int) string { return strconv.Itoa(n) }
-
-func fromMicros(us float64) time.Duration { return time.Duration(us * float64(time.Microsecond)) }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }

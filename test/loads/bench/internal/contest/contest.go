@@ -34,7 +34,7 @@ type settings struct {
 	reportOnly       bool
 	profile          bool
 	page             string // to paste the results into; empty for none
-	readme           string // likewise, for the short tables
+	readme           string // likewise, for the short table
 	machine          string // describes it
 	log              io.Writer
 }
@@ -87,13 +87,13 @@ func parse() settings {
 
 	flags := flag.NewFlagSet("bench", flag.ExitOnError)
 	s := settings{log: os.Stderr}
-	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; all if empty: "+strings.Join(namesOf(scenarios), ", "))
+	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; if empty, those of the page. All are: "+strings.Join(namesOf(scenarios), ", "))
 	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
-	flags.IntVar(&s.rounds, "rounds", leastRounds, "rounds that count, after one that does not")
-	seconds := flags.Float64("seconds", 0.15, "length of a round, unless the scenario needs longer ones")
+	flags.IntVar(&s.rounds, "rounds", 5, "rounds that count, after one that does not")
+	seconds := flags.Float64("seconds", 0.2, "length of a round, unless the scenario needs longer ones")
 	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
 	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
-	flags.StringVar(&s.readme, "readme", "", "paste the short tables into this file; only with -page")
+	flags.StringVar(&s.readme, "readme", "", "paste the short table into this file; only with -page")
 	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores/command makes, for the scenario stores")
 	flavour := flags.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
 	flags.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")

@@ -35,10 +35,10 @@ func TestRun(t *testing.T) {
 	effort.Long(t, "the benchmark on real servers")
 	redistest.NeedsControl(t, redistest.Redis8)
 	few := []scenario{ // of each kind, smaller
-		small(t, "open", 2, 1),
-		small(t, "open-sentinels", 2, 1),
-		small(t, "open-cluster", 2, 1),
-		small(t, "open-quorum", 2, 1),
+		small(t, "open-5ms", 2, 1),
+		small(t, "open-sentinels-5ms", 2, 1),
+		small(t, "open-cluster-5ms", 2, 1),
+		small(t, "open-quorum-5ms", 2, 1),
 		small(t, "one", 1, 1),
 		small(t, "distinct-0.2ms", 1, 1),
 		small(t, "processes", 3, 1),
@@ -81,7 +81,7 @@ func TestRun(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range namesOf(onEachDeployment) { // a client that bypassed the links would send nothing over them
+	for _, name := range namesOf(usualHolds) { // a client that bypassed the links would send nothing over them
 		for peer := range all[name] {
 			if n := quantile(all.values(name, peer, requestsEach.key), 0); !(n > 0) {
 				t.Errorf("%s: %s sent %v requests for a lock", name, peer, n)
@@ -107,7 +107,7 @@ func small(t *testing.T, name string, processes, goroutines int) scenario {
 	}
 	sc := chosen[0]
 	sc.processes, sc.job.Goroutines, sc.length = processes, goroutines, 0
-	sc.calls = min(sc.calls, 20)
+	sc.traffic.Calls = min(sc.traffic.Calls, 20)
 	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
 		sc.length = time.Second
 	}
@@ -165,28 +165,21 @@ func TestRatiosAreOfTheSameRound(t *testing.T) {
 	}
 }
 
-// A multiple refers to the library that is hardest to match, with any of its settings, and the
-// plot has the row in which it is lowest.
-func TestOverviewIsAboutTheFastestLibrary(t *testing.T) {
-	of := func(rate float64) []record { return []record{{Round: 1, Values: map[string]float64{"rate": rate}}} }
-	a := results{
-		"free":            {ours: of(30), oursUnsharded: of(60), redsyncPeer: of(10), redsyncPeer + tuned: of(12), redsyncPeer + duplex: of(20), bare: of(40), bare + pipelined: of(90)},
-		"processes-0.2ms": {ours: of(30), redsyncPeer: of(40), listPeer: of(50)},
-		"nodes":           {ours: of(10), redsyncPeer: of(40)},
-	}
-	got := overview.tables(a)
-	for _, want := range []string{
-		"| **64 goroutines, free keys** | 40 / 90 | – | 10 / 20 | – | – | 30 | 1.5 |",
-		"| – `Unsharded` |  |  |  |  |  | 60 | 3.0 |",
-		"| over 0.2 ms | – | 50 | 40 | – | – | 30 | 0.75 |",
-	} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the table lacks %q:\n%s", want, got)
+// A ratio refers to the library that is hardest to match, with any of its settings.
+func TestRatesAreComparedWithTheFastestLibrary(t *testing.T) {
+	of := func(rates ...float64) (rounds []record) {
+		for _, rate := range rates {
+			rounds = append(rounds, record{Values: map[string]float64{"rate": rate}})
 		}
+		return rounds
 	}
-	if _, last, _ := strings.Cut(plot(a), "5 nodes, 1 goroutine"); !strings.Contains(last, "worst row") {
-		t.Errorf("the plot lacks the worst row:\n%s", plot(a))
-	}
+	a := results{"free": {
+		ours: of(30, 10, 40), oursUnsharded: of(60), bare: of(90),
+		redsyncPeer: of(10), redsyncPeer + tuned: of(12), redislockPeer + duplex: of(50, 20, 15),
+	}}
+	wantParts(t, redisRateTable(a),
+		"| 64 goroutines, free keys | 30 (10–40) | 20 (15–50) | 1.5 | redislock/tuned | 10 (10–10) |",
+		"| the same with `Unsharded` | 60 (60–60) | 20 (15–50) | 3.0 |")
 }
 
 // A link passes everything on in order, and nothing early.
@@ -223,17 +216,12 @@ func TestLink(t *testing.T) {
 	}
 }
 
-func TestOverviewHasRoundedFigures(t *testing.T) {
+func TestFiguresAreRounded(t *testing.T) {
 	for v, want := range map[float64]string{
 		0: "0", 5.27: "5.3", 9.96: "10", 99.6: "100", 351.4: "351", 7244: "7,240", 50379: "50,400", 1099375: "1,100,000", 999.6: "1,000", math.NaN(): "–",
 	} {
 		if got := rounded(v); got != want {
 			t.Errorf("%v is shown as %q, want %q", v, got, want)
 		}
-	}
-	a := results{"dead1": {ours: {{Round: 1, Values: map[string]float64{"cycle median": 428_800}}}}}
-	want := "| **a cycle**, one of 5 nodes dead | – | – | – | – | – | 429 |\n"
-	if got := overview.tables(a); !strings.Contains(got, want) {
-		t.Errorf("the overview lacks %q:\n%s", want, got)
 	}
 }

@@ -20,8 +20,7 @@ type fleet struct {
 	servers        *servers
 	length         time.Duration // the shortest round
 	faulty         bool          // some of the servers will not answer
-	calls          int           // of the next round, under an open load
-	pace           pace
+	traffic        traffic       // of the next round, under an open load
 	all            []*process
 	checks         *checks
 	overlong       int // rounds so far that took far too long
@@ -47,13 +46,7 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 	each := sc.job
 	each.Processes = sc.processes
 	each.Peer, each.Shared, each.Profile, each.Addrs = peer, shared, profile, s.addrs
-	processes := sc.processes
-	if peer == idealPeer { // one process computes the waits of all
-		processes = 1
-		each.Job = "ideal"
-		each.Addrs = []string{s.links[0].addr}
-	}
-	for i := range processes {
+	for i := range sc.processes {
 		each.First = i * each.Clients * each.Goroutines
 		p, err := spawn(ctx, each)
 		each.Profile = ""
@@ -132,7 +125,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	sent := f.servers.requests()
 	inTime := f.bound(patience/2 + 10*length)
 	defer inTime()
-	o := order{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.all))*time.Millisecond/2), For: length, Calls: f.calls, Pace: f.pace}
+	o := order{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.all))*time.Millisecond/2), For: length, Traffic: f.traffic}
 	for _, p := range f.all {
 		if err := p.enc.Encode(&o); err != nil {
 			return r, err
@@ -161,7 +154,7 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 		return r, err
 	}
 	all.Sums["seconds"] /= float64(len(f.all))
-	if f.calls > 0 && f.peer != idealPeer {
+	if f.traffic.Calls > 0 {
 		all.Sums["requests"] = float64(f.servers.requests() - sent)
 	}
 	if middle.cycles == 0 {
@@ -194,7 +187,7 @@ func (f *fleet) tidy(ctx context.Context) error {
 // cut off, cost commands that belong to no cycle. An open load has no such waiters, and the
 // measurement would delay its calls.
 func (f *fleet) middle(ctx context.Context, o order) (info, error) {
-	if f.faulty || f.calls > 0 || len(f.servers.clients) == 0 {
+	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return info{}, nil
 	}
 	sleep(ctx, time.Until(o.At.Add(o.For/4)))

@@ -101,6 +101,9 @@ func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Write
 		return nil, err
 	}
 	for _, peer := range sc.peers {
+		if peer == idealPeer { // it is computed
+			continue
+		}
 		profile := ""
 		if s.profile {
 			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(peer, "/", "-"))

@@ -2,7 +2,6 @@ package contest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -16,63 +15,59 @@ var (
 	tunedRedsync  = []string{redsyncPeer + gated, redsyncPeer + relaxed}
 	tunedForCalls = append(slices.Clone(tunedRedsync), redislockPeer+gated, rueidisPeer+gated)
 
-	// To save time, the libraries run with their defaults on one server alone.
-	withDefaults = slices.Concat(tunedForCalls, []string{redsyncPeer, redislockPeer, rueidisPeer})
-
-	onEachDeployment = []scenario{
-		openLoad("open", "one server", independent, 1, withDefaults),
-		openLoad("open-sentinels", "sentinels", sentinels, 1, tunedForCalls),
-		openLoad("open-cluster", "cluster", cluster, 1, tunedForCalls),
-		openLoad("open-quorum", "quorum of three", independent, 3, tunedRedsync),
-	}
-	openLoads = append(slices.Clone(onEachDeployment), longHolds())
+	// To save time, libraries run with their defaults only in the first scenario.
+	usualHolds = onEachDeployment(5*time.Millisecond, traffic{Calls: 250, PerSecond: 100}, redsyncPeer, redislockPeer)
+	shortHolds = onEachDeployment(time.Millisecond, traffic{Calls: 330, PerSecond: 330})
 )
 
-// openLoad returns a scenario in which calls for one key arrive at random in eight processes.
-func openLoad(name, where string, t topology, servers int, libraries []string) scenario {
-	return scenario{name: name, what: where, servers: servers, link: openLink, processes: 8, calls: 600, length: 2 * time.Second,
-		peers:   append([]string{idealPeer, ours}, libraries...),
-		job:     spec{Job: "calls", Topology: t, Clients: 1, Goroutines: 1, Hold: time.Millisecond, Busy: 0.6},
-		columns: []column{waitMedian, waitTail, failedCalls, requestsEach, handOver, clientTime, serverTime}}
-}
-
-// longHolds is the open load with a long queue. It has fewer calls, since each takes long.
-func longHolds() scenario {
-	sc := openLoad("open-long", "one server, holds of 10 ms, 90 % busy", independent, 1, tunedForCalls)
-	sc.job.Hold = 10 * time.Millisecond
-	sc.job.Busy = 0.9
-	sc.calls = 250
-	sc.length = 3 * time.Second
-	return sc
+// onEachDeployment returns scenarios in which calls for one key arrive at random in eight processes.
+// The further peers run on one server alone.
+func onEachDeployment(hold time.Duration, round traffic, further ...string) []scenario {
+	on := func(name, where string, t topology, servers int, libraries []string) scenario {
+		return scenario{
+			name:    fmt.Sprintf("%s-%v", name, hold),
+			what:    fmt.Sprintf("%s, holds of %d ms", where, hold.Milliseconds()),
+			where:   where,
+			servers: servers, link: openLink, processes: 8, traffic: round, length: round.length(),
+			peers:   append([]string{idealPeer, ours}, libraries...),
+			job:     spec{Job: "calls", Topology: t, Clients: 1, Goroutines: 1, Hold: hold},
+			columns: []column{waitMedian, waitTail, failedCalls, requestsEach, handOver, clientTime, serverTime},
+		}
+	}
+	return []scenario{
+		on("open", "one server", independent, 1, slices.Concat(tunedForCalls, further)),
+		on("open-sentinels", "sentinels", sentinels, 1, tunedForCalls),
+		on("open-cluster", "cluster", cluster, 1, tunedForCalls),
+		on("open-quorum", "quorum of three", independent, 3, tunedRedsync),
+	}
 }
 
 // isOpen says whether calls arrive on their own. In a closed loop, each call follows the last one.
-func (sc scenario) isOpen() bool { return sc.calls > 0 }
+func (sc scenario) isOpen() bool { return sc.traffic.Calls > 0 }
 
-// openTurn is one round of each peer under an open load. The ideal lock goes first, and the pace that
-// it measures sets the rate for the others.
+// openTurn is one round of each peer under an open load. Each round has other calls, or a single
+// burst would decide the 99th percentile of all rounds.
 func openTurn(ctx context.Context, s settings, sc scenario, fleets []*fleet, n int, raw io.Writer) error {
-	ideal, others := fleets[0], fleets[1:]
-	if ideal.peer != idealPeer {
-		return errors.New("the process that measures the pace did not start")
-	}
-	ideal.calls = sc.calls
+	round := sc.traffic
+	round.Seed = uint64(n)
 	if n == 0 {
-		ideal.calls = max(sc.calls/8, 1) // enough to connect, and to load the scripts
+		round.Calls = max(round.Calls/5, 1) // enough to connect, and to load the scripts
+	} else if err := s.keep(raw, idealRound(sc, round, n)); err != nil {
+		return err
 	}
-	r, err := ideal.round(ctx, 0)
-	if err != nil {
-		return fmt.Errorf("measure the pace: %w", errors.Join(context.Cause(ctx), err))
+	for _, f := range fleets {
+		f.traffic = round
 	}
-	if n > 0 {
-		r.Round = n
-		if err := s.keep(raw, r); err != nil {
-			return err
-		}
-	}
-	for _, f := range others {
-		f.calls = ideal.calls
-		f.pace = pace{Hold: fromMicros(r.Values[holdTime.key]), Trip: fromMicros(r.Values[tripTime.key])}
-	}
-	return turn(ctx, s, others, n, raw)
+	return turn(ctx, s, fleets, n, raw)
+}
+
+// idealRound computes the record of the ideal lock.
+func idealRound(sc scenario, round traffic, n int) record {
+	r := record{Scenario: sc.name, Peer: idealPeer, Round: n, When: time.Now().UTC(), Load: loadAverage()}
+	r.fill(report{
+		Workers: []worker{{Cycles: round.Calls}},
+		Sums:    map[string]float64{"seconds": round.length().Seconds(), "requests": float64(2 * round.Calls)},
+		Samples: map[string][]float64{"wait": idealWaits(round.arrivals(sc.processes), sc.job.Hold, sc.link)},
+	}, info{}, delays{})
+	return r
 }

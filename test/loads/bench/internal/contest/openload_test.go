@@ -3,6 +3,7 @@ package contest
 import (
 	"cmp"
 	"math"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -11,23 +12,26 @@ import (
 	"time"
 )
 
-// At any pace, the ideal lock has the mean wait that queueing theory gives for random arrivals and a
-// constant time of service.
-func TestArrivalsKeepTheLockAsBusyAsAsked(t *testing.T) {
-	const busy = 0.6
-	for _, p := range []pace{{time.Millisecond, 500 * time.Microsecond}, {10 * time.Millisecond, 2 * time.Millisecond}} {
-		calls := arrivals(50_000, 8, busy, p)
-		if !slices.IsSortedFunc(calls, func(a, b arrival) int { return cmp.Compare(a.at, b.at) }) {
-			t.Fatal("the calls are out of order")
-		}
-		if !slices.Equal(calls, arrivals(len(calls), 8, busy, p)) {
-			t.Fatal("two processes would get different calls")
-		}
-		got := sum(idealWaits(calls, p)) / float64(len(calls))
-		want := micros(p.Trip) + micros(p.Hold+p.Trip)*busy/(2*(1-busy))
-		if math.Abs(got/want-1) > 0.05 {
-			t.Errorf("at the pace %v the mean wait is %.0f µs, want %.0f", p, got, want)
-		}
+// The ideal lock has the mean wait that queueing theory gives for random arrivals and a constant time of service.
+func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
+	const hold, trip = 5 * time.Millisecond, time.Millisecond
+	round := traffic{Calls: 50_000, PerSecond: 100, Seed: 1}
+	calls := round.arrivals(8)
+	if !slices.IsSortedFunc(calls, func(a, b arrival) int { return cmp.Compare(a.at, b.at) }) {
+		t.Fatal("the calls are out of order")
+	}
+	if !slices.Equal(calls, round.arrivals(8)) {
+		t.Fatal("two processes would get different calls")
+	}
+	busy := float64(round.PerSecond) * (hold + trip).Seconds()
+	got := sum(idealWaits(calls, hold, trip)) / float64(len(calls))
+	want := micros(trip) + micros(hold+trip)*busy/(2*(1-busy))
+	if math.Abs(got/want-1) > 0.05 {
+		t.Errorf("the mean wait is %.0f µs, want %.0f", got, want)
+	}
+	round.Seed++
+	if slices.Equal(calls, round.arrivals(8)) {
+		t.Error("the next round has the same calls")
 	}
 }
 
@@ -46,49 +50,57 @@ func TestCountRequests(t *testing.T) {
 	}
 }
 
-// withTails returns rounds with these 99th percentiles, in ms. One call of the first round has failed.
-func withTails(tails ...float64) (rounds []record) {
-	for _, tail := range tails {
-		values := map[string]float64{waitMedian.key: 2000, waitTail.key: 1000 * tail, requestsEach.key: 3}
-		rounds = append(rounds, record{Values: values})
-	}
-	rounds[0].Values[failedCalls.key] = 1
-	return rounds
+// roundWith returns a round of 100 calls. Two of them wait for the tail, and the others for the median, both in ms.
+func roundWith(median, tail float64) record {
+	waits := append(slices.Repeat([]float64{1000 * median}, 98), 1000*tail, 1000*tail)
+	return record{Waits: waits, Values: map[string]float64{requestsEach.key: 3, failedCalls.key: 1}}
 }
 
-func TestOnlyWaitsThatRepeatArePublished(t *testing.T) {
-	a := results{"open": {
-		ours:                  withTails(20, 21, 22, 23, 900), // one round may be disturbed
-		redsyncPeer + gated:   withTails(11, 11, 17, 17, 17),
-		redsyncPeer + relaxed: withTails(55, 55, 55, 55, 55), // repeats, but is not the best tuning
-		redislockPeer + gated: withTails(33, 33, 33, 33),     // too few
-		rueidisPeer + gated:   withTails(44, 44, 44, 44, 44),
+func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
+	a := results{usualHolds[0].name: {
+		ours:                  {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
+		redsyncPeer + gated:   {roundWith(5, 11), roundWith(5, 17)},
+		redsyncPeer + relaxed: {roundWith(5, 55)}, // not the best tuning
+		redislockPeer + gated: {roundWith(3, 33)},
+		redislockPeer:         {roundWith(4, 777)},
 	}}
-	wantParts(t, waitsOfAll(a),
-		"| **distmutex** | 2 | 22 | 1 | 3.0 |",
-		"| redsync/tuned | – | does not repeat | – | – |",
-		"| redislock/tuned | – | does not repeat | – | – |",
-		"| rueidislock/tuned | 2 | 44 | 1 | 3.0 |")
-	if table := waitsOfAll(a); strings.Contains(table, "55") {
+	table := a.waitTable(usualHolds)
+	wantParts(t, table,
+		"| **distmutex** | 8 (6–9) | 22 (20–900) | 5 | 3.0 |",
+		"| redsync/tuned | 5 (5–5) | 11 (11–17) | 2 | 3.0 |",
+		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
+	if strings.Contains(table, "55") {
 		t.Errorf("the table has the worse tuning of a library:\n%s", table)
 	}
-	if svg := plot(a); strings.Count(svg, unsteadyCell) != 2 || strings.Contains(svg, ">17") {
-		t.Errorf("the plot shows waits that don't repeat:\n%s", svg)
-	}
-	if brief := waitsInBrief(a); !strings.Contains(brief, "redsync/tuned") || strings.Contains(brief, "rueidislock") {
-		t.Errorf("the README's table does not name the library with the shortest waits:\n%s", brief)
+	wantParts(t, waitsInBrief(a), "| one server | 8 | 3 | 22 | 11 |")
+	wantParts(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
+
+	// Without pooling, the middle round would give a 99th percentile of 1.
+	a[usualHolds[0].name][ours] = []record{roundWith(1, 1), roundWith(1, 1), roundWith(50, 50)}
+	wantParts(t, a.waitTable(usualHolds), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
+
+	a[usualHolds[0].name][redsyncPeer+relaxed] = []record{{Err: "it hung"}}
+	wantParts(t, waitsInBrief(a), "| one server | 1 | failed | 50 | failed |")
+	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
+		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)
 	}
 }
 
 // make bench writes both files, so a figure that differs was changed by hand.
 func TestReadmeHasTheWaitsOfThePage(t *testing.T) {
-	page := contents(t, "../../../../../doc/performance.md")
-	_, table, _ := strings.Cut(contents(t, "../../../../../README.md"), "<!-- waits -->")
-	table, _, found := strings.Cut(table, "<!-- end of waits -->")
-	if !found || !strings.Contains(table, ours) {
+	figuresOf := func(path string) []string {
+		_, table, _ := strings.Cut(contents(t, path), "<!-- waits -->")
+		table, _, _ = strings.Cut(table, "<!-- end of waits -->")
+		return regexp.MustCompile(`\| [0-9.,]+ `).FindAllString(table, -1)
+	}
+	page := figuresOf("../../../../../doc/performance.md")
+	readme := figuresOf("../../../../../README.md")
+	if len(readme) == 0 {
 		t.Fatal("the README has no table of waits")
 	}
-	for row := range strings.Lines(table) {
-		wantParts(t, page, row)
+	for _, cell := range readme {
+		if !slices.Contains(page, cell) {
+			t.Errorf("the page lacks the README's cell %q", cell)
+		}
 	}
 }

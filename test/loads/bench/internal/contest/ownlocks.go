@@ -3,7 +3,6 @@ package contest
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -14,7 +13,7 @@ const readerHold = 20 * time.Millisecond
 func besideOwnLock(on store, processes int) scenario {
 	sc := scenario{servers: 1, link: farLink, processes: processes, length: time.Second,
 		job:     spec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
-		columns: []column{rate, perFloor, inReads, inWrites, jain, longest}}
+		columns: []column{rate, perFirst, inReads, inWrites, jain, longest}}
 	who := fmt.Sprintf("%d processes, one key, over 1 ms", processes)
 	if processes == 1 {
 		who = "free key, over 1 ms"
@@ -44,44 +43,22 @@ func (sc scenario) reading(goroutines int) scenario {
 	return sc
 }
 
-// The page's tables of PostgreSQL and etcd.
-var (
-	ownLockRates = []line{
-		{what: "**PostgreSQL**, free key", scenario: "postgres-1", column: rate},
-		{what: "8 processes, one key", scenario: "postgres-8", column: rate},
-		{what: "readers alone: 8 processes", scenario: "postgres-8-readers-1", column: rate},
-		{what: "– 32 processes", scenario: "postgres-32-readers-1", column: rate},
-		{what: "– 8 processes of 4 goroutines", scenario: "postgres-8-readers-4", column: rate},
-		{what: "**etcd**, free key", scenario: "etcd-1", column: rate},
-		{what: "32 processes, one key", scenario: "etcd-32", column: rate},
-	}
-	ownLockWaits = []line{
-		{what: "PostgreSQL, 8 processes", scenario: "postgres-8", column: longest},
-		{what: "etcd, 32 processes", scenario: "etcd-32", column: longest},
-	}
-)
-
-// ownLockTables has the medians over the rounds, and how they were measured. It is empty if none was.
-func ownLockTables(a results) string {
-	const own = "the store's own lock"
-	text := a.table("cycles/s", []string{own, ours, "× own lock"}, ownLockRates, a.ownLockCells)
-	text += a.table("longest wait, ms", []string{own, ours}, ownLockWaits, a.ownLockCells)
-	return text + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
+var ownLockRates = []line{
+	{"**PostgreSQL**: free key", "postgres-1", ours},
+	{"8 processes, one key", "postgres-8", ours},
+	{"the same with `Listen`", "postgres-8", oursListening},
+	{"32 processes that only read", "postgres-32-readers-1", ours},
+	{"**etcd**: free key", "etcd-1", ours},
+	{"32 processes, one key", "etcd-32", ours},
 }
 
-func (a results) ownLockCells(l line) []string {
-	sc, _ := find(l.scenario)
-	own := sc.peers[0]
-	var figures, multiples []string
-	for _, peer := range sc.peers[1:] {
-		figures = append(figures, a.figure(l.scenario, peer, l.column))
-		multiples = append(multiples, multiple(quantile(a.ratios(l.scenario, peer, own, rate.key), 0.5)))
-	}
-	cells := []string{a.figure(l.scenario, own, l.column), strings.Join(figures, " / ")}
-	if l.column == rate {
-		cells = append(cells, strings.Join(multiples, " / "))
-	}
-	return cells
+// ownLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
+func ownLockTable(a results) string {
+	text := a.rateTable([]string{ours, "the store's own lock", "ratio"}, ownLockRates, func(l line) []string {
+		sc, _ := find(l.scenario)
+		return a.compare(l, sc.peers[0])
+	})
+	return text + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
 }
 
 // delaysOf says how long the cheapest requests to a store took. It is empty if none was measured.
@@ -101,6 +78,6 @@ func (a results) delaysOf(on store) string {
 	if len(reads) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s: a round trip took %.1f to %.1f ms, and with a write %.1f to %.1f ms.\n",
+	return fmt.Sprintf("%s: a round trip took %.2f to %.2f ms, and with a write %.2f to %.2f ms.\n",
 		server, slices.Min(reads), slices.Max(reads), slices.Min(writes), slices.Max(writes))
 }

@@ -16,22 +16,18 @@ type section struct {
 
 func sections() []section {
 	return []section{
-		{"waits", namesOf(openLoads), waitsOfAll},
-		{"times", overview.scenarios(), overview.tables},
-		{"deployments", deployments.scenarios(), deployments.tables},
-		{"own locks", scenariosOf(ownLockRates, ownLockWaits), ownLockTables},
+		{"waits", namesOf(usualHolds), func(a results) string { return a.waitTable(usualHolds) }},
+		{"short holds", namesOf(shortHolds), func(a results) string { return a.waitTable(shortHolds) }},
+		{"times", scenariosOf(redisRates), redisRateTable},
+		{"own locks", scenariosOf(ownLockRates), ownLockTable},
 		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
-		{"instructions", []string{instructions}, func(a results) string { return a.byPeer(instructions, "a free cycle") }},
 	}
 }
 
 // readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
 // run rewrites both or neither.
 func readmeSections() []section {
-	return []section{
-		{"waits", namesOf(openLoads), waitsInBrief},
-		{"times", overview.scenarios(), ratesInBrief},
-	}
+	return []section{{"waits", namesOf(usualHolds), waitsInBrief}}
 }
 
 // pageScenarios returns the scenarios that the page shows, section by section.
@@ -51,7 +47,7 @@ func (a results) has(scenarios ...string) bool {
 }
 
 // publish puts the tables into the page and, if it has a path, into the README. It writes the plot
-// beside the page, unless a panel would be missing.
+// beside the page, unless rows would be missing.
 func publish(a results, page, readme string) error {
 	if err := paste(a, sections(), page); err != nil {
 		return err
@@ -61,7 +57,7 @@ func publish(a results, page, readme string) error {
 			return err
 		}
 	}
-	if slices.ContainsFunc(panels, func(p panel) bool { return !a.has(p.scenario) }) {
+	if !a.has(namesOf(usualHolds)...) {
 		return nil
 	}
 	return os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(plot(a)), 0o666)

@@ -1,8 +1,10 @@
 package contest
 
 import (
+	"bytes"
 	"errors"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -43,13 +45,13 @@ func wantParts(t *testing.T, text string, parts ...string) {
 func uniform(v float64) results {
 	a := results{}
 	for _, sc := range pageScenarios() {
-		r := record{Round: 1, Values: map[string]float64{}}
+		r := record{Round: 1, Waits: []float64{1000 * v}, Values: map[string]float64{}}
 		for _, c := range sc.columns {
 			r.Values[c.key] = v * c.unit
 		}
 		a[sc.name] = map[string][]record{}
 		for _, peer := range sc.peers {
-			a[sc.name][peer] = slices.Repeat([]record{r}, leastRounds)
+			a[sc.name][peer] = []record{r}
 		}
 	}
 	return a
@@ -59,13 +61,14 @@ func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 	path := copyOfPage(t)
 	partial := uniform(222e6)
 	delete(partial, "etcd-32")
-	delete(partial, "open-cluster")
+	delete(partial, "open-cluster-5ms")
 	if err := errors.Join(publish(uniform(111e6), path, ""), publish(partial, path, "")); err != nil {
 		t.Fatal(err)
 	}
 	page := contents(t, path)
-	wantParts(t, page, "free key** | 222,000,000", "client | 222,000,000", "| a cycle | 222,000,000", "**etcd**, free key | 111,000,000")
-	if strings.Contains(page, "free key** | 111,000,000") {
+	wantParts(t, page, "1 goroutine | 222,000,000", "| a cycle | 222,000,000", "**etcd**: free key | 111,000,000",
+		"| **distmutex** | 111,000,000", "| **distmutex** | 222,000,000")
+	if strings.Contains(page, "1 goroutine | 111,000,000") {
 		t.Errorf("the page keeps a table that was replaced:\n%s", page)
 	}
 	wantParts(t, contents(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
@@ -79,45 +82,48 @@ func TestPublishRewritesTheReadme(t *testing.T) {
 	if err := publish(uniform(777), copyOfPage(t), readme); err != nil {
 		t.Fatal(err)
 	}
-	wantParts(t, contents(t, readme), "| **distmutex** | 777 | 777 |", "| 8 processes on one key | 777 | 777 | 777 |")
+	wantParts(t, contents(t, readme), "| quorum of three | 777 | 777 | 777 | 777 |")
 }
 
-func TestDeploymentsCanBeMeasuredAlone(t *testing.T) {
-	path := copyOfPage(t)
-	before, _, _ := strings.Cut(contents(t, path), "<!-- deployments -->")
-	_, after, _ := strings.Cut(contents(t, path), "<!-- end of deployments -->")
-	a := results{}
-	for _, name := range deployments.scenarios() {
-		a[name] = uniform(7)[name]
+func TestSavedResultsRewriteThePage(t *testing.T) {
+	s := settings{reportOnly: true, out: t.TempDir(), page: copyOfPage(t)}
+	var saved bytes.Buffer
+	for _, sc := range usualHolds {
+		r := roundWith(444, 888)
+		r.Scenario, r.Peer = sc.name, ours
+		if err := r.write(&saved); err != nil {
+			t.Fatal(err)
+		}
 	}
-	if err := publish(a, path, ""); err != nil {
+	if err := os.WriteFile(filepath.Join(s.out, "saved.jsonl"), saved.Bytes(), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	wantParts(t, contents(t, path), before, after,
-		"| **cluster**, 64 goroutines, free keys | 7 / 7 | 7 / 7 | 7 | 7 | 1.0 |",
-		"| **quorum**, 1 goroutine, free key | 7 / 7 | – | – | 7 | 1.0 |\n")
+	_, otherTables, _ := strings.Cut(contents(t, s.page), "<!-- end of waits -->")
+	if err := run(t.Context(), s, io.Discard); err != nil {
+		t.Fatal(err)
+	}
+	wantParts(t, contents(t, s.page), "| **cluster** | **distmutex** | 444 (444–444) | 888 (888–888) |", otherTables)
 }
 
-func TestThePageShowsEveryScenario(t *testing.T) {
-	shown := map[string]bool{}
-	for _, sc := range pageScenarios() {
-		shown[sc.name] = true
-	}
-	for _, sc := range scenarios {
-		if !shown[sc.name] {
-			t.Errorf("no table shows the scenario %q", sc.name)
+func TestTablesNameScenariosAndTheirPeers(t *testing.T) {
+	for _, l := range slices.Concat(redisRates, ownLockRates) {
+		if sc, _ := find(l.scenario); !slices.Contains(sc.peers, l.ours) {
+			t.Errorf("no scenario %q measures %s", l.scenario, l.ours)
 		}
-		delete(shown, sc.name)
-	}
-	if len(shown) > 0 {
-		t.Error("a table names a scenario that does not exist")
 	}
 }
 
-func TestMultiplesHaveTwoDigits(t *testing.T) {
-	for v, want := range map[float64]string{0.062: "0.06", 0.946: "0.95", 0.999: "1.0", 1.39: "1.4", 9.97: "10", 133.69: "130"} {
-		if got := multiple(v); got != want {
-			t.Errorf("%v is shown as %q, want %q", v, got, want)
+func TestRatiosFollowFromTheCells(t *testing.T) {
+	for _, c := range []struct {
+		ours, other float64
+		want        string
+	}{
+		{62, 1000, "0.06"}, {999, 1000, "1.0"}, {139, 100, "1.4"}, {997, 100, "10"}, {13369, 100, "130"},
+		{1.04, 1.96, "0.50"}, // shown as 1.0 and 2.0
+		{math.NaN(), 1, "–"}, {1, math.NaN(), "–"},
+	} {
+		if got := (figure{value: c.ours}).dividedBy(figure{value: c.other}); got != c.want {
+			t.Errorf("%v by %v is shown as %q, want %q", c.ours, c.other, got, c.want)
 		}
 	}
 }
@@ -134,17 +140,16 @@ func TestTableOfOwnLocks(t *testing.T) {
 		"postgres-8": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
 		"etcd-32":    {concurrencyPeer: of(100), ours: of(200)},
 	}
-	wantParts(t, ownLockTables(a),
-		"| **PostgreSQL**, free key | 100 | 20 / 50 | 0.20 / 0.50 |",
-		"| 8 processes, one key | 400 | 10 / failed | 0.03 / – |",
-		"| etcd, 32 processes | 10 | 5 |\n",
-		"a round trip took 2.0 to 2.0 ms, and with a write 4.0 to 4.0 ms")
+	wantParts(t, ownLockTable(a),
+		"| **PostgreSQL**: free key | 20 (20–20) | 100 (100–100) | 0.20 |",
+		"| the same with `Listen` | failed | 400 (400–400) | – |",
+		"a round trip took 2.00 to 2.00 ms, and with a write 4.00 to 4.00 ms")
 }
 
 func TestFailedTuningDoesNotFlatterUs(t *testing.T) {
 	a := uniform(7)
 	a["free"][redislockPeer+duplex] = []record{{Err: "it hung"}}
-	wantParts(t, overview.tables(a), "| **64 goroutines, free keys** | 7 / 7 | – | 7 / 7 | 7 / failed | 7 | 7 | – |")
+	wantParts(t, redisRateTable(a), "| 64 goroutines, free keys | 7 (7–7) | failed | – | redislock/tuned |")
 }
 
 func TestPeerThatFailsLeavesTheOthers(t *testing.T) {

@@ -9,12 +9,10 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// The names of the peers. bare is the lower bound: a client that only sends SET NX PX and a script
-// that compares and deletes.
+// The names of the peers. bare is no library: it only sends SET NX PX and a script that compares and deletes.
 const (
 	bare            = "bare"
 	idealPeer       = "ideal" // computed, for an open load
-	listPeer        = "list"  // the lower bound for a fair lock
 	redsyncPeer     = "redsync"
 	redislockPeer   = "redislock"
 	rueidisPeer     = "rueidislock"
@@ -27,7 +25,10 @@ const (
 	concurrencyPeer = "concurrency.Mutex"
 )
 
-func isOurs(peer string) bool { return strings.HasPrefix(peer, ours) }
+// isLibrary says whether a peer is a lock that a program could use in place of distmutex.
+func isLibrary(peer string) bool {
+	return !strings.HasPrefix(peer, ours) && peer != idealPeer && peer != bare
+}
 
 // Client is one program's connection to a lock server.
 type Client interface {
@@ -64,8 +65,6 @@ func openPeer(s *spec) (Client, error) {
 			return newBareNodes(s), nil
 		}
 		return newBare(s)
-	case listPeer:
-		return newList(s), nil
 	case redsyncPeer:
 		return newRedsync(s)
 	case redislockPeer:

@@ -23,6 +23,7 @@ type record struct {
 	Server         string             `json:",omitempty"` // its version
 	Err            string             `json:",omitempty"` // why the peer has no figures in this scenario
 	Values         map[string]float64 // what columns show; times are in µs
+	Waits          []float64          `json:",omitempty"` // of each call of an open load, in µs
 	Commands       map[string]float64 `json:",omitempty"` // a cycle, by name
 }
 
@@ -55,10 +56,13 @@ func (r *record) fill(rep report, server info, link delays) {
 				samples = samples[1:]
 			}
 		}
-		v[name+" median"], v[name+" p99"] = quantile(samples, 0.5), quantile(samples, 0.99)
+		v[name+" median"], v[name+" p99"] = percentile(samples, half), percentile(samples, nearlyAll)
 		v[name+" max"] = quantile(samples, 1)
 	}
 	if len(rep.Samples["wait"]) > 0 {
+		for _, wait := range rep.Samples["wait"] {
+			r.Waits = append(r.Waits, math.Round(wait))
+		}
 		v[failedCalls.key] = rep.Sums[failedCalls.key] // also if there were none
 		v[requestsEach.key] = v["requests"] / cycles
 	}
@@ -105,7 +109,7 @@ func (r record) String() string {
 		return failedCell + ": " + r.Err
 	}
 	var s strings.Builder
-	for _, c := range append([]column{rate, median, waitMedian, waitTail, handOver, holdTime, tripTime, longest, clientInstructions, serverInstructions}, storeColumns...) {
+	for _, c := range append([]column{rate, median, waitMedian, waitTail, handOver, longest, clientInstructions, serverInstructions}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
 			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
 		}
@@ -143,9 +147,6 @@ func load(dir string) (results, error) {
 	}
 	return all, nil
 }
-
-// failedCell stands in a table for the figure of a peer that has failed.
-const failedCell = "failed"
 
 func (a results) failed(scenario, peer string) bool {
 	records := a[scenario][peer]
@@ -186,9 +187,10 @@ func (a results) values(scenario, peer, key string) []float64 {
 	return vs
 }
 
-// median of a figure over the rounds, in the column's unit; NaN if none has it.
-func (a results) median(scenario, peer string, c column) float64 {
-	return quantile(a.values(scenario, peer, c.key), 0.5) / c.unit
+// median returns the middle one of a peer's rounds, in the column's unit.
+func (a results) median(scenario, peer string, c column) figure {
+	rounds := a.values(scenario, peer, c.key)
+	return figure{quantile(rounds, 0.5) / c.unit, quantile(rounds, 0) / c.unit, quantile(rounds, 1) / c.unit, a.failed(scenario, peer)}
 }
 
 // ratios of one peer's figure to another's of the same round.

@@ -17,7 +17,7 @@ type column struct {
 
 var (
 	rate        = column{head: "cycles/s", key: "rate", unit: 1}
-	perFloor    = column{head: "× floor", key: "rate", unit: 1, digits: 2, ratio: true}
+	perFirst    = column{head: "× first row", key: "rate", unit: 1, digits: 2, ratio: true}
 	clientTime  = column{head: "client CPU a cycle, µs", key: "client cpu", unit: 1, digits: 1}
 	serverTime  = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
 	serverReads = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
@@ -30,19 +30,16 @@ var (
 	inReads  = column{head: "from grant to grant, in round trips", key: "in reads", unit: 1, digits: 1}
 	inWrites = column{head: "in writes", key: "in writes", unit: 1, digits: 1}
 
-	median       = column{head: "median, µs", key: "cycle median", unit: 1}
-	medianMillis = column{head: "median, ms", key: "cycle median", unit: 1000, digits: 1}
-	tail         = column{head: "99 %, µs", key: "cycle p99", unit: 1}
-	slowest      = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
-	first        = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
+	median  = column{head: "median, µs", key: "cycle median", unit: 1}
+	tail    = column{head: "99 %, µs", key: "cycle p99", unit: 1}
+	slowest = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
+	first   = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
 
 	waitMedian   = column{head: "median, ms", key: "wait median", unit: 1000, digits: 1}
 	waitTail     = column{head: "99th percentile, ms", key: "wait p99", unit: 1000, digits: 1}
 	failedCalls  = column{head: "failed calls", key: "failed calls", unit: 1}
 	requestsEach = column{head: "requests for a lock", key: "requests each", unit: 1, digits: 1}
 	handOver     = column{head: "hand-over between processes, µs", key: "handover median", unit: 1}
-	holdTime     = column{head: "a hold, µs", key: "hold", unit: 1}
-	tripTime     = column{head: "a round trip, µs", key: "trip", unit: 1}
 
 	clientInstructions = column{head: "thousand instructions of the client", key: "client instructions", unit: 1000, digits: 1}
 	serverInstructions = column{head: "thousand instructions of the server", key: "server instructions", unit: 1000, digits: 1}
@@ -80,6 +77,7 @@ func markdown(a results) string {
 			s.WriteString("\n" + table)
 		}
 	}
+	s.WriteString("\nIn the tables below, a figure is the median of the rounds, with their quartiles in brackets.\n")
 	for _, sc := range scenarios {
 		if len(a.peers(sc)) == 0 {
 			continue

@@ -9,11 +9,12 @@ import (
 // scenario is one measurement of several peers.
 type scenario struct {
 	name, what string
+	where      string   // the deployment, under an open load
 	peers      []string // ratios are relative to the first
 	servers    int
 	link       time.Duration // added to each round trip
 	processes  int
-	calls      int           // of a round, under an open load; 0 in a closed loop
+	traffic    traffic       // of a round, under an open load
 	length     time.Duration // of a round, where one has to be longer than the others
 	job        spec          // what each process does
 	fault      func(*servers)
@@ -24,13 +25,13 @@ var (
 	onServer   = []string{bare, redsyncPeer, redislockPeer, rueidisPeer, ours, oursNew}
 	libraries  = []string{redsyncPeer, redsyncPeer + tuned, redislockPeer, redislockPeer + tuned, rueidisPeer}
 	concurrent = append(allTunings(redsyncPeer, redislockPeer), rueidisPeer) // for processes whose requests overlap
-	contending = slices.Concat([]string{listPeer}, libraries, []string{ours})
+	contending = append(slices.Clone(libraries), ours)
 	onNodes    = []string{bare, redsyncPeer, redsyncPeer + tuned, ours}
 	counted    = []string{bare, redsyncPeer, redislockPeer, ours, oursNew} // rueidislock did not finish under valgrind
 
-	cycleColumns   = []column{rate, perFloor, commands, clientTime, serverTime, allocs, allocBytes}
-	contendColumns = []column{rate, perFloor, commands, serverReads, clientTime, serverTime, jain, longest}
-	nodeColumns    = []column{rate, perFloor, commands, clientTime, serverTime, median, tail, slowest, first}
+	cycleColumns   = []column{rate, perFirst, commands, clientTime, serverTime, allocs, allocBytes}
+	contendColumns = []column{rate, perFirst, commands, serverReads, clientTime, serverTime, jain, longest}
+	nodeColumns    = []column{rate, perFirst, commands, clientTime, serverTime, median, tail, slowest, first}
 )
 
 // instructions is the scenario that counts under valgrind.
@@ -50,7 +51,7 @@ var (
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true, Patient: true}, columns: append(slices.Clone(cycleColumns), median, tail)}
 	distinctKeys = scenario{name: "distinct", what: "1 goroutine, distinct keys", peers: slices.Concat(concurrent, []string{rueidisPeer + tuned, ours, oursAsync}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Distinct: true, Patient: true}, columns: cycleColumns}
-	freeKeys = scenario{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat(allTunings(bare), concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
+	freeKeys = scenario{name: "free", what: "64 goroutines, 64 free keys", peers: slices.Concat([]string{bare}, concurrent, []string{ours, oursNew, oursUnsharded}), servers: 1, processes: 1,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 64, OwnKeys: true, Patient: true}, columns: cycleColumns}
 	eightProcesses = scenario{name: "processes", what: "8 processes, one key", peers: contending, servers: 1, processes: 8, length: contendedRound,
 		job: spec{Job: "cycles", Clients: 1, Goroutines: 1}, columns: contendColumns}
@@ -63,14 +64,14 @@ func (sc scenario) over(link time.Duration) scenario {
 	return sc
 }
 
-// on returns a scenario of one server for sentinels or a cluster. It leaves out the bounds and
+// on returns a scenario of one server for sentinels or a cluster. It leaves out the bare client and
 // Unsharded, which one server shows.
 func (sc scenario) on(t topology) scenario {
 	sc.name = fmt.Sprintf("%s-%s", t, sc.name)
 	sc.what = fmt.Sprintf("%s, %s", t, sc.what)
 	sc.job.Topology = t
 	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool {
-		return untuned(peer) == bare || peer == listPeer || peer == oursUnsharded
+		return peer == bare || peer == oursUnsharded
 	})
 	return sc
 }
@@ -101,8 +102,8 @@ func find(name string) (sc scenario, found bool) {
 	return scenarios[i], true
 }
 
-// scenarios are those that doc/performance.md shows.
-var scenarios = slices.Concat(openLoads, closedLoops)
+// scenarios are all that -scenario can name. The page shows those of pageScenarios.
+var scenarios = slices.Concat(usualHolds, shortHolds, closedLoops)
 
 var closedLoops = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),
@@ -122,7 +123,7 @@ var closedLoops = []scenario{
 		job: oneGoroutine.job, columns: nodeColumns},
 	// This job is not patient, since a Lock may wait for the dead node for long.
 	{name: "dead1", what: "5 nodes, one dead", peers: onNodes, servers: 5, processes: 1, fault: func(s *servers) { s.all[0].Kill() },
-		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: []column{rate, perFloor, median, tail, slowest, first}},
+		job: spec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: []column{rate, perFirst, median, tail, slowest, first}},
 	{name: "nodes-processes", what: "5 nodes, 16 processes, one key", peers: onNodes[1:], servers: 5, processes: 16, length: 2 * contendedRound,
 		job: eightProcesses.job, columns: contendColumns},
 

@@ -22,10 +22,9 @@ type spec struct {
 	Patient    bool // the end of a round cancels no Lock, which would cost a connection or leave work for the next round
 	Cycles     int  // of a tight loop
 	Hold       time.Duration
-	Busy       float64 // under an open load: the share of the time that the ideal lock is held or on its way
-	Samples    bool    // keep how long each cycle took
-	Profile    string  // prefix of the profiles' file names; empty for none
-	Shared     string  // the file by which the processes check each other
+	Samples    bool   // keep how long each cycle took
+	Profile    string // prefix of the profiles' file names; empty for none
+	Shared     string // the file by which the processes check each other
 }
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
@@ -52,11 +51,9 @@ const ttl = 8 * time.Second
 
 // order begins a round in a process, at a moment that all share.
 type order struct {
-	At  time.Time
-	For time.Duration // of a closed loop
-
-	Calls int // of all processes, under an open load
-	Pace  pace
+	At      time.Time
+	For     time.Duration // of a closed loop
+	Traffic traffic       // of an open load
 }
 
 // report is what a process says of a round.

@@ -19,6 +19,16 @@ func quantile(values []float64, q float64) float64 {
 	return s[low] + (at-float64(low))*(s[low+1]-s[low])
 }
 
+// percentile returns the least value that a share of the values don't exceed; NaN of none. Unlike
+// an interpolated one, the percentile of pooled rounds lies between those of the single rounds.
+func percentile(values []float64, share float64) float64 {
+	if len(values) == 0 {
+		return math.NaN()
+	}
+	rank := int(math.Ceil(share * float64(len(values))))
+	return slices.Sorted(slices.Values(values))[rank-1]
+}
+
 func sum(values []float64) (total float64) {
 	for _, v := range values {
 		total += v

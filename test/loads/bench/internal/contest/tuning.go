@@ -63,21 +63,12 @@ func untuned(peer string) string {
 	return library
 }
 
-// bestTuned returns the name of a library with the tuning that gave it the most cycles. If one has
-// failed, the best is unknown, and it returns that one.
-func (a results) bestTuned(scenario, library string) string {
-	best := library + tuned
-	most := 0.0
-	for _, tuning := range tunings {
-		if a.failed(scenario, library+tuning) {
-			return library + tuning
-		}
-		if cycles := a.median(scenario, library+tuning, rate); cycles > most {
-			best = library + tuning
-			most = cycles
-		}
+// label returns a peer's name for the page, which calls every tuning tuned.
+func label(peer string) string {
+	if isTuned(peer) {
+		return untuned(peer) + tuned
 	}
-	return best
+	return peer
 }
 
 // dialAll returns the clients of a peer: several for a quorum, and else one.

@@ -1,0 +1,68 @@
+package contest
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// figure is what a cell of the page shows.
+type figure struct {
+	value     float64 // of all rounds; NaN if none has it
+	low, high float64 // of single rounds
+	failed    bool
+}
+
+// failedCell stands in a table for the figure of a peer that has failed.
+const failedCell = "failed"
+
+func (f figure) String() string {
+	if f.failed {
+		return failedCell
+	}
+	return rounded(f.value)
+}
+
+// withRange also shows the lowest and the highest round.
+func (f figure) withRange() string {
+	if math.IsNaN(f.value) {
+		return f.String()
+	}
+	return fmt.Sprintf("%s (%s–%s)", f, rounded(f.low), rounded(f.high))
+}
+
+// dividedBy divides the figures as they are shown, so that a reader can check the ratio. It has two
+// digits, but at most two decimals, and is "–" if a figure is missing.
+func (f figure) dividedBy(other figure) string {
+	shown := func(f figure) float64 { return number(strings.ReplaceAll(rounded(f.value), ",", "")) }
+	v := shown(f) / shown(other)
+	switch {
+	case math.IsNaN(f.value) || math.IsNaN(v) || math.IsInf(v, 0):
+		return "–"
+	case v < 0.995:
+		return fmt.Sprintf("%.2f", v)
+	case v < 9.95:
+		return fmt.Sprintf("%.1f", v)
+	}
+	return rounded(number(fmt.Sprintf("%.2g", v)))
+}
+
+// rounded shows at most three digits of a figure, and commas between thousands; "–"
+// if there is none.
+func rounded(v float64) string {
+	switch {
+	case math.IsNaN(v):
+		return "–"
+	case v < 9.95 && v != math.Trunc(v):
+		return strconv.FormatFloat(v, 'f', 1, 64)
+	case v >= 999.5:
+		step := math.Pow(10, math.Floor(math.Log10(v))-2)
+		v = math.Round(v/step) * step
+	}
+	text := strconv.FormatFloat(v, 'f', 0, 64)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}
