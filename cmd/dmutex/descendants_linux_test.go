@@ -2,8 +2,12 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -24,6 +28,20 @@ func scattered(t *testing.T) (argv []string, await func() []string) {
 		})
 		return pids
 	}
+}
+
+// hasRunningGuard reports whether the guard of a dmutex has begun its work. It ignores SIGTTIN from then on.
+func hasRunningGuard(t *testing.T, dmutex string) bool {
+	const sigignore = 30 // the index of the mask of ignored signals in the result of stat
+	return slices.ContainsFunc(processes(t), func(pid string) bool {
+		s := stat(pid)
+		if s == nil || s[1] != dmutex {
+			return false
+		}
+		arguments, _ := os.ReadFile("/proc/" + pid + "/cmdline")
+		ignored, _ := strconv.ParseUint(s[sigignore], 10, 64)
+		return strings.Contains(string(arguments), "(guard)") && ignored&(1<<(syscall.SIGTTIN-1)) != 0
+	})
 }
 
 func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
@@ -62,7 +80,8 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 		t.Parallel()
 		s := server(t)
 		p, pids := begin(t, at(s))
-		// The guard learns of orphans after each renewal, and so before the next one.
+		// Once it has started, the guard learns of orphans after each renewal, and so before the next one.
+		await(t, "start of the guard", func() bool { return hasRunningGuard(t, itoa(p.Process.Pid)) })
 		client := s.Client()
 		for range 2 {
 			last := client.PTTL(t.Context(), "a").Val()
