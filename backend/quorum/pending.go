@@ -18,6 +18,9 @@ const (
 	maxRedeliver = 64      // the most that are sent at the same time
 )
 
+// resendDelay is the time from a node's answer until its pending releases are sent.
+const resendDelay = time.Millisecond
+
 // pendingReleases are the releases that did not reach a node. They are sent when it answers
 // again, and forgotten when the node can no longer have the lease. Without those releases, the node would
 // refuse the key until the lease ends, and one more fault could leave a free lock without a majority.
@@ -142,7 +145,7 @@ func (p *pendingReleases) sendSoon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.timer != nil {
-		p.timer.Reset(time.Millisecond)
+		p.timer.Reset(resendDelay)
 	}
 }
 

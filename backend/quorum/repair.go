@@ -192,12 +192,12 @@ func (n *node) pingFor(r *repair) {
 }
 
 // checkSoon brings the next check forward, after a node has answered a ping. The short delay lets the ping's
-// request end first.
+// request end first, and the node's pending releases go ahead, which may free the key for the repair.
 func (rs *repairs) checkSoon() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.timer != nil && rs.timer.Stop() {
-		rs.timer.Reset(time.Millisecond)
+		rs.timer.Reset(2 * resendDelay)
 	}
 }
 
