@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"syscall"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/limit"
@@ -68,7 +69,7 @@ func (e *LostError) Error() string {
 	switch {
 	case e.Reason == Taken && e.Err != nil: // the backend knows whether the key is gone or taken over
 		return fmt.Sprintf("lost %q: %v", e.Key, e.Err)
-	case e.Reason == Expired && e.Err != nil: // renewals have failed, perhaps behind another process's requests
+	case e.Reason == Expired && mayBeOverload(e.Err):
 		return fmt.Sprintf("lost %q: %s: %v; if the store is overloaded, set mutex.Options.MaxInFlight", e.Key, why, e.Err)
 	case e.Reason == Together:
 		why = "together with another"
@@ -78,6 +79,10 @@ func (e *LostError) Error() string {
 	}
 	return fmt.Sprintf("lost %q: %s: %v", e.Key, why, e.Err)
 }
+
+// mayBeOverload reports whether a renewal may have failed behind the requests of other processes. An overload
+// shows in many errors, but a server that refuses connections is down.
+func mayBeOverload(err error) bool { return err != nil && !errors.Is(err, syscall.ECONNREFUSED) }
 
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 func (e *LostError) Unwrap() error        { return e.Err }

@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -67,5 +71,15 @@ func TestErrorsOfUnlock(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestLossSuggestsMaxInFlightUnlessTheServerIsDown(t *testing.T) {
+	refused := &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+	for cause, want := range map[error]bool{os.ErrDeadlineExceeded: true, refused: false} {
+		err := &mutex.LostError{Key: "k", Reason: mutex.Expired, Err: backend.Unavailable(cause)}
+		if got := strings.Contains(err.Error(), "MaxInFlight"); got != want {
+			t.Errorf("%v: got advice %v, want %v", err, got, want)
+		}
 	}
 }
