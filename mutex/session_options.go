@@ -88,8 +88,9 @@ type Options struct {
 	//
 	//	the store's requests a second × the shortest TTL in seconds ÷ (20 × the number of processes)
 	//
-	// but at no less than a third of the locks that the process holds. Negative: no limit. That suits a
-	// slow or distant store with capacity to spare, but an overload then costs held locks.
+	// and at least 1. A limit of n renews 3n locks with that TTL; doc/limits.md has all conditions of the rule.
+	// Negative: no limit. That suits a slow or distant store with capacity to spare, but an overload then
+	// costs held locks.
 	//
 	// At the limit a new lock waits as for an unavailable server, or fails with ErrBacklog. Renewals
 	// wait only for that many other renewals, and the releases of calls that gave up only for each other.

@@ -20,6 +20,7 @@ type Load struct {
 }
 
 // MaxInFlight is the rule of doc/limits.md for one of the processes that can overload a store together.
+// heldLocks counts locks with the shortest TTL, and a lock with n times that TTL as one nth.
 func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, heldLocks int) int {
 	share := int(float64(requestsPerSecond)*shortestTTL.Seconds()) / (20 * processes)
 	return max(share, (heldLocks+2)/3, 1)

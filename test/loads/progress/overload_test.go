@@ -32,6 +32,8 @@ var (
 	batchJob  = overload{"batch job and leader", 150, 2, twoRequestsACall, (*fleet).batchJobAndLeader}
 	overloads = []overload{
 		batchJob,
+		{"batch job with many long locks", 400, 2, twoRequestsACall, (*fleet).jobWithLongLocksAndLeader},
+		{"24 batch jobs", 150, 25, twoRequestsACall, (*fleet).smallJobsAndLeader},
 		{"peers", 400, 4, slowTable, (*fleet).peers},
 		{"1 standby", 250, 2, slowTable, standbysFor(1000)},
 		{"4 standbys", 250, 5, slowTable, standbysFor(250)},
@@ -204,22 +206,48 @@ func (f *fleet) waitInVain(sessions []*mutex.Session, taken []*mutex.Hold) {
 	waiters.Wait()
 }
 
+// flood lets each session lock and unlock so many free keys at a time.
+func (f *fleet) flood(sessions []*mutex.Session, keys int) {
+	ctx := f.begin()
+	var workers sync.WaitGroup
+	for p, s := range sessions {
+		for i := range keys {
+			workers.Go(func() {
+				for sleep.For(ctx, time.Millisecond) {
+					if h, err := s.Mutex(fmt.Sprint("free/", p, "/", i)).Hold(ctx); err == nil {
+						_ = h.Unlock(context.Background()) // these locks are not judged
+					}
+				}
+			})
+		}
+	}
+	workers.Wait()
+}
+
 // The job's locks are too short for a renewal, so it has no sign of the harm that it does.
 func (f *fleet) batchJobAndLeader() []*mutex.Hold {
 	own := f.take(f.process(20), "own/", 20, f.ttl)
-	job := f.process(0)
-	ctx := f.begin()
-	var workers sync.WaitGroup
-	for i := range 500 {
-		workers.Go(func() {
-			for sleep.For(ctx, time.Millisecond) {
-				if h, err := job.Mutex(fmt.Sprint("free/", i)).Hold(ctx); err == nil {
-					_ = h.Unlock(context.Background()) // the job's own locks are not judged
-				}
-			}
-		})
+	f.flood([]*mutex.Session{f.process(0)}, 500)
+	return own
+}
+
+// The job also holds 900 locks with ten times the TTL, which count as 90.
+func (f *fleet) jobWithLongLocksAndLeader() []*mutex.Hold {
+	own := f.take(f.process(5), "own/", 5, f.ttl)
+	job := f.process(90)
+	long := f.take(job, "long/", 900, 10*f.ttl)
+	f.flood([]*mutex.Session{job}, 500)
+	return append(own, long...)
+}
+
+// With a TTL of 3 s, the share of each process is less than one call.
+func (f *fleet) smallJobsAndLeader() []*mutex.Hold {
+	own := f.take(f.process(2), "own/", 2, f.ttl)
+	var jobs []*mutex.Session
+	for range f.processes - 1 {
+		jobs = append(jobs, f.process(0))
 	}
-	workers.Wait()
+	f.flood(jobs, 20)
 	return own
 }
 
