@@ -90,7 +90,7 @@ func parse() settings {
 	flags.StringVar(&s.scenarios, "scenario", "", "which, by commas; if empty, those of the page. All are: "+strings.Join(namesOf(scenarios), ", "))
 	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds that count, after one that does not")
-	seconds := flags.Float64("seconds", 0.2, "length of a round, unless the scenario needs longer ones")
+	seconds := flags.Float64("seconds", 0.4, "length of a round, unless the scenario needs longer ones")
 	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
 	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
 	flags.StringVar(&s.readme, "readme", "", "paste the short table into this file; only with -page")

@@ -60,7 +60,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 	a := results{usualHolds[0].name: {
 		ours:                  {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
 		redsyncPeer + gated:   {roundWith(5, 11), roundWith(5, 17)},
-		redsyncPeer + relaxed: {roundWith(5, 55)}, // not the best tuning
+		redsyncPeer + relaxed: {roundWith(2, 55)},
 		redislockPeer + gated: {roundWith(3, 33)},
 		redislockPeer:         {roundWith(4, 777)},
 	}}
@@ -68,11 +68,9 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 	wantParts(t, table,
 		"| **distmutex** | 8 (6–9) | 22 (20–900) | 5 | 3.0 |",
 		"| redsync/tuned | 5 (5–5) | 11 (11–17) | 2 | 3.0 |",
+		"| redsync/relaxed | 2 (2–2) | 55 (55–55) | 1 | 3.0 |",
 		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
-	if strings.Contains(table, "55") {
-		t.Errorf("the table has the worse tuning of a library:\n%s", table)
-	}
-	wantParts(t, waitsInBrief(a), "| one server | 8 | 3 | 22 | 11 |")
+	wantParts(t, waitsInBrief(a), "| one server | 8 | 2 | 22 | 11 |")
 	wantParts(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
 
 	// Without pooling, the middle round would give a 99th percentile of 1.

@@ -23,8 +23,8 @@ var redisRates = []line{
 	{"8 processes, one key", "processes", ours},
 	{"**sentinels**: 8 processes, one key", "sentinels-processes", ours},
 	{"**cluster**: 8 processes, one key", "cluster-processes", ours},
-	{"**quorum of three**, over 1 ms: 1 goroutine", "quorum-one-1ms", ours},
-	{"8 processes, one key", "quorum-processes-1ms", ours},
+	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", ours},
+	{"8 processes, one key, over 1 ms", "quorum-processes-1ms", ours},
 }
 
 // scenariosOf returns each scenario of a table once.

@@ -25,7 +25,7 @@ type plotRow struct {
 func (a results) plotRows() (rows []plotRow) {
 	for _, sc := range usualHolds {
 		rows = append(rows, plotRow{scenario: sc})
-		for _, peer := range a.withBestTunings(sc) {
+		for _, peer := range a.peers(sc) {
 			if isTuned(peer) || !isLibrary(peer) {
 				rows = append(rows, plotRow{sc, peer})
 			}

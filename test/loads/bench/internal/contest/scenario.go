@@ -43,8 +43,8 @@ const (
 	farLink  = time.Millisecond
 )
 
-// contendedRound is long enough for a few pauses of a library that polls.
-const contendedRound = 250 * time.Millisecond
+// contendedRound is twice the longest pause of a library that polls.
+const contendedRound = 500 * time.Millisecond
 
 var (
 	oneGoroutine = scenario{name: "one", what: "1 goroutine, free key", peers: onServer, servers: 1, processes: 1,

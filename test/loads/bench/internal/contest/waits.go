@@ -3,7 +3,6 @@ package contest
 import (
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 )
 
@@ -25,12 +24,12 @@ func (a results) wait(scenario, peer string, share float64) figure {
 	return figure{percentile(pooled, share) / 1000, quantile(ofRounds, 0), quantile(ofRounds, 1), a.failed(scenario, peer)}
 }
 
-// shortestWait returns the candidate with the lowest wait. If a candidate has failed, it returns
+// shortestWait returns the library, with any of its settings, that has the lowest wait. If one has failed, it returns
 // that one, since the next best might flatter distmutex.
-func (a results) shortestWait(sc scenario, share float64, candidate func(peer string) bool) (best string) {
+func (a results) shortestWait(sc scenario, share float64) (best string) {
 	least := math.Inf(1)
 	for _, peer := range a.peers(sc) {
-		if !candidate(peer) {
+		if !isLibrary(peer) {
 			continue
 		}
 		wait := a.wait(sc.name, peer, share)
@@ -44,21 +43,12 @@ func (a results) shortestWait(sc scenario, share float64, candidate func(peer st
 	return best
 }
 
-// withBestTunings returns the peers of an open load, but of each library's tunings only the one with
-// the lowest 99th percentile.
-func (a results) withBestTunings(sc scenario) []string {
-	return slices.DeleteFunc(a.peers(sc), func(peer string) bool {
-		sameLibrary := func(other string) bool { return isTuned(other) && untuned(other) == untuned(peer) }
-		return isTuned(peer) && peer != a.shortestWait(sc, nearlyAll, sameLibrary)
-	})
-}
-
 // waitTable has a row for each scenario and lock, and says how they were measured. It is empty without results.
 func (a results) waitTable(loads []scenario) string {
 	var rows strings.Builder
 	for _, sc := range loads {
 		where := "**" + sc.where + "**"
-		for _, peer := range a.withBestTunings(sc) {
+		for _, peer := range a.peers(sc) {
 			name := label(peer)
 			if peer == ours {
 				name = "**" + name + "**"
@@ -91,11 +81,9 @@ func (a results) waitCells(scenario, peer string) []string {
 func waitsInBrief(a results) string {
 	var rows strings.Builder
 	for _, sc := range usualHolds {
-		onPage := a.withBestTunings(sc)
-		isRival := func(peer string) bool { return isLibrary(peer) && slices.Contains(onPage, peer) }
 		row := []string{sc.where}
 		for _, share := range []float64{half, nearlyAll} {
-			rival := a.shortestWait(sc, share, isRival)
+			rival := a.shortestWait(sc, share)
 			row = append(row, a.wait(sc.name, ours, share).String(), a.wait(sc.name, rival, share).String())
 		}
 		writeRow(&rows, row)
