@@ -10,7 +10,7 @@ import (
 )
 
 // A library's name may end with a tuning. None is best everywhere, so a scenario runs each one that
-// can matter in it, and the page shows the fastest, or all for the waits.
+// can matter in it, and the page shows the fastest. The tables of waits show every tuning.
 const (
 	// tuned means a pause of tunedPause between tries, a connection for each goroutine, redsync's
 	// WithFailFast, and on distinct keys an unlock in a goroutine.
@@ -63,7 +63,7 @@ func untuned(peer string) string {
 	return library
 }
 
-// label returns a peer's name for the page, which calls every tuning but relaxed tuned.
+// label returns a peer's name for the page. Every tuning is called "tuned" there, except relaxed.
 func label(peer string) string {
 	switch {
 	case strings.HasSuffix(peer, relaxed):
