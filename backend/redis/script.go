@@ -2,7 +2,6 @@ package redis
 
 import (
 	"embed"
-	"regexp"
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -152,9 +151,6 @@ func grantingScript(text string, f forms) script {
 //go:embed lua
 var luaFiles embed.FS
 
-// includeLine matches a line of Lua that stands for the text of another file.
-var includeLine = regexp.MustCompile(`(?m)^ *--#include \S+`)
-
 // lua joins files of the folder lua, and the files that they include, since a script can't import another.
 func lua(names ...string) (text string) {
 	for _, name := range names {
@@ -172,9 +168,16 @@ func luaFile(name string) string {
 	return string(text)
 }
 
-// withIncludes replaces each include line by the text that it stands for.
+// withIncludes replaces each line "--#include NAME" by the text of that file. It runs at the start of every program
+// that imports this package, for which a regular expression is too slow.
 func withIncludes(text string) string {
-	return includeLine.ReplaceAllStringFunc(text, func(line string) string {
-		return lua(strings.Fields(line)[1])
-	})
+	var whole strings.Builder
+	whole.Grow(len(text))
+	for line := range strings.Lines(text) {
+		if name, found := strings.CutPrefix(strings.TrimSpace(line), "--#include "); found {
+			line = lua(name) + "\n"
+		}
+		whole.WriteString(line)
+	}
+	return whole.String()
 }
