@@ -23,6 +23,10 @@ type advice struct {
 const (
 	evicting = "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru"
 	withUser = "ACL SETUSER app on >secret ~* &* +@all\nACL SETUSER default -evalsha -eval"
+
+	// The quarantine of a promoted server begins with the first attempt to lock. That of a new one begins with
+	// its start, and may be over before a slow machine has started dmutex.
+	promoted = "REPLICAOF NO ONE"
 )
 
 var adviceOnOneServer = map[string]advice{
@@ -54,9 +58,9 @@ var adviceOnOneServer = map[string]advice{
 	"a key without expiry": {prepare: "SET a 1", wrong: "dmutex run -n --verbose a -- job", says: "delete it", remedy: "DEL a"},
 	"eviction with a quarantine": {prepare: evicting, wrong: `dmutex run --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
 		says: `(\S+) is \S+ instead of (\w+)`, remedy: "CONFIG SET $1 $2"},
-	"a quarantine": {wrong: `dmutex run --verbose --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
+	"a quarantine": {prepare: promoted, wrong: `dmutex run --verbose --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
 		says: "wait for that", right: `dmutex run --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
-	"a quarantine beyond --patience": {prepare: "REPLICAOF NO ONE", wrong: `dmutex run -n --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
+	"a quarantine beyond --patience": {prepare: promoted, wrong: `dmutex run -n --patience 0 --backend "$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`,
 		says: `has restarted .* use (--patience \S+) or more`, right: `dmutex run -n $1 --backend "$$DMUTEX_BACKEND?quarantine=true&max_ttl=1s" a -- job`},
 
 	"doctor on eviction": {prepare: evicting, wrong: "dmutex doctor", says: `CONFIG SET maxmemory.*`, remedy: "$0"},
