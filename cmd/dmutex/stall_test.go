@@ -16,6 +16,9 @@ const stall = 400 * time.Millisecond
 
 var notChecked = regexp.MustCompile(`(?m)not checked.*$`)
 
+// uneventful matches the lines of go test -v that say nothing about a failure, and would bury it.
+var uneventful = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
+
 // ranApart is for a parallel test that needs real terms, or a command that gives a server only a
 // second. A stall of the machine rightly changes what dmutex does there. So the test runs in a
 // process of its own, and again if it fails during a stall. ranApart returns false in that process,
@@ -44,7 +47,7 @@ func ranApart(t *testing.T) bool {
 			}
 			return true
 		case longest < stall:
-			t.Fatalf("%v\n%s", err, &out)
+			t.Fatalf("%v\n%s", err, uneventful.ReplaceAllString(out.String(), ""))
 		}
 		t.Logf("repeated after a stall of %v", longest)
 	}
