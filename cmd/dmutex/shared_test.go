@@ -43,8 +43,11 @@ func TestReadersShareALock(t *testing.T) {
 	start(t, run(flags, "-s", "--slots", "2", "a", "--", "true")...).want(64, "choose one")
 }
 
+// The gap ends a second after it was last extended, which a reader in this process does.
 func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
-	t.Parallel()
+	if ranApart(t) {
+		return
+	}
 	dir := t.TempDir()
 	b := filelock.In(dir)
 	defer b.Close(t.Context())
