@@ -26,7 +26,7 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bothWays(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
 				direct, p := s.Client(), redistest.NewProxy(t, s.Addr)
-				b := newPlain(t, edit(client(t, p.Addr)))
+				b := silent(t, edit(client(t, p.Addr)), redis.Options{Plain: true, MaxTTL: time.Hour})
 				for nth := 1; nth <= 4; nth++ {
 					loseEach(t, b, direct, func() { p.LoseReply(nth, "") })
 					loseEach(t, b, direct, func() { p.LoseRequest(nth, "") })
@@ -36,7 +36,7 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	}
 }
 
-// loseEach goes through the verbs with a fault in each.
+// loseEach goes through the verbs with a fault in each. Its terms outlast the repetitions on any machine.
 func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
 	t.Helper()
 	ctx := t.Context()
@@ -52,17 +52,17 @@ func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func(
 		}
 		return err
 	}
-	want := lease("k", 20*time.Second)
+	want := lease("k", time.Hour)
 	acquire := func() error { _, err := b.Acquire(ctx, want); return err }
 	if err := again("acquire", acquire); err != nil {
 		t.Errorf("acquire: %v", err)
 	}
-	direct.PExpire(ctx, "k", 10*time.Second)
+	direct.PExpire(ctx, "k", time.Hour/2)
 	if err := again("renew", func() error { return b.Renew(ctx, want) }); err != nil {
 		t.Errorf("renew: %v", err)
 	}
-	if left := direct.PTTL(ctx, "k").Val(); direct.Get(ctx, "k").Val() != want.Owner || left <= 10*time.Second {
-		t.Errorf("after the renewal the key is not the owner's for 20s but for %v", left)
+	if left := direct.PTTL(ctx, "k").Val(); direct.Get(ctx, "k").Val() != want.Owner || left <= time.Hour/2 {
+		t.Errorf("after the renewal the key is not the owner's for an hour but for %v", left)
 	}
 	told := want
 	told.Token = 1 // as from fencing.Middleware: a loss would be reported
@@ -73,14 +73,14 @@ func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func(
 		t.Errorf("there are %q", got)
 	}
 	// What comes late leaves the next hold alone.
-	direct.Set(ctx, "k", "another", 20*time.Second)
+	direct.Set(ctx, "k", "another", time.Hour)
 	if err := again("release", func() error { return b.Release(ctx, told) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("late release: got %v, want ErrLost", err)
 	}
 	if err := again("renew", func() error { return b.Renew(ctx, want) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("late renewal: got %v, want ErrLost", err)
 	}
-	want = lease("k", 20*time.Second)
+	want = lease("k", time.Hour)
 	if err := again("acquire", acquire); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("acquire of another's: got %v, want ErrHeld", err)
 	}
