@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -32,6 +33,10 @@ func Dir(t *testing.T, name string) string {
 	return dir
 }
 
+// durationAndSeed matches the end of a report's line of totals. It describes one run and not the store, so the
+// manual leaves it out.
+var durationAndSeed = regexp.MustCompile(`; [\d.]+ s, seed \d+`)
+
 // copyIfKept copies the page from.txt if from.json says that the contract is kept.
 func copyIfKept(from, to string) error {
 	data, err := os.ReadFile(from + ".json")
@@ -46,6 +51,7 @@ func copyIfKept(from, to string) error {
 	if err != nil {
 		return err
 	}
+	page = durationAndSeed.ReplaceAll(page, nil)
 	// The badge links to the page.
 	page = bytes.ReplaceAll(page, []byte(filepath.Base(from)+".txt"), []byte(filepath.Base(to)))
 	return os.WriteFile(to, page, 0o644)

@@ -29,6 +29,9 @@ func TestReportIsStoredUnderItsName(t *testing.T) {
 	if err != nil || !bytes.HasSuffix(page, []byte("](memory.txt)\n")) {
 		t.Errorf("got %q and the error %v, want a report whose badge links to it", page, err)
 	}
+	if !bytes.Contains(page, []byte(" cases kept, ")) || bytes.Contains(page, []byte("seed")) {
+		t.Errorf("got %q, want the totals without the run's seed", page)
+	}
 }
 
 func TestIncompleteReportIsNotStored(t *testing.T) {
