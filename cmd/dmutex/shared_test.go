@@ -43,7 +43,7 @@ func TestReadersShareALock(t *testing.T) {
 	start(t, run(flags, "-s", "--slots", "2", "a", "--", "true")...).want(64, "choose one")
 }
 
-// The gap ends a second after it was last extended, which a reader in this process does.
+// A reader in this process extends the gap by a second at a time, so a stall of the process ends the gap.
 func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 	if ranApart(t) {
 		return
