@@ -6,7 +6,7 @@ import (
 )
 
 // pricesAgainst is the release with which the prices compare. They lapse with the next release, whose figures include them.
-const pricesAgainst = "5e062bbe"
+const pricesAgainst = "f4833718"
 
 // price is a figure that we have chosen to make worse.
 type price struct {
