@@ -65,7 +65,7 @@ bench:
 	@mkdir -p .cache
 	@go build -o .cache/bench-run ./test/loads/bench
 	@go test -c -vet=off -o .cache/bench-stores ./test/stores/command || true # only its own table needs it
-	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 20m $(BENCHFLAGS)
+	@.cache/bench-run -out .cache/bench -stores .cache/bench-stores -page doc/performance.md -readme README.md -limit 30m $(BENCHFLAGS)
 
 micro:
 	@$(call each,go test -run='^$$' -bench='$(BENCH)' -benchmem ./...)

@@ -17,6 +17,7 @@ type traffic struct {
 type arrival struct {
 	at      time.Duration // since the round began
 	process int
+	key     int
 }
 
 func (t traffic) length() time.Duration {
@@ -25,7 +26,7 @@ func (t traffic) length() time.Duration {
 
 // arrivals returns calls at random times, in order: a Poisson process with a given number of events.
 // They follow from the seed, so every process, peer and machine gets the same calls.
-func (t traffic) arrivals(processes int) []arrival {
+func (t traffic) arrivals(processes, keys int) []arrival {
 	dice := rand.New(rand.NewPCG(t.Seed, 0))
 	times := make([]time.Duration, t.Calls)
 	for i := range times {
@@ -34,7 +35,10 @@ func (t traffic) arrivals(processes int) []arrival {
 	slices.Sort(times)
 	all := make([]arrival, t.Calls)
 	for i, at := range times {
-		all[i] = arrival{at, dice.IntN(processes)}
+		all[i] = arrival{at: at, process: dice.IntN(processes)}
+	}
+	for i := range all {
+		all[i].key = dice.IntN(keys)
 	}
 	return all
 }
@@ -43,10 +47,10 @@ func (t traffic) arrivals(processes int) []arrival {
 // needs no processor. A free lock takes one round trip, and so does a hand-over.
 func idealWaits(calls []arrival, hold, trip time.Duration) []float64 {
 	var waits []float64
-	var released time.Duration
+	releasedByKey := map[int]time.Duration{}
 	for _, call := range calls {
-		granted := max(call.at, released) + trip
-		released = granted + hold
+		granted := max(call.at, releasedByKey[call.key]) + trip
+		releasedByKey[call.key] = granted + hold
 		waits = append(waits, micros(granted-call.at))
 	}
 	return waits

@@ -17,10 +17,12 @@ const callTimeout = 2 * time.Second
 type calls struct {
 	s      *spec
 	client Client
-	check  *check
+	checks *checks
 
-	// Go's timers would lengthen a hold of 1 ms by up to as much again.
-	nextCall, endOfHold alarm
+	// Go's timers would lengthen a hold of 1 ms by up to as much again. An alarm serves one sleeper
+	// at a time, so each key has its own.
+	nextCall  alarm
+	endOfHold []alarm
 }
 
 func newCalls(s *spec) (*calls, error) {
@@ -28,12 +30,14 @@ func newCalls(s *spec) (*calls, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &calls{s: s, check: all.of(0)}
+	j := &calls{s: s, checks: all, endOfHold: make([]alarm, s.Keys)}
 	if j.nextCall, err = newAlarm(); err != nil {
 		return nil, err
 	}
-	if j.endOfHold, err = newAlarm(); err != nil {
-		return nil, err
+	for key := range j.endOfHold {
+		if j.endOfHold[key], err = newAlarm(); err != nil {
+			return nil, err
+		}
 	}
 	j.client, err = open(s)
 	return j, err
@@ -42,7 +46,9 @@ func newCalls(s *spec) (*calls, error) {
 func (j *calls) close() {
 	j.client.Close()
 	j.nextCall.Close()
-	j.endOfHold.Close()
+	for _, a := range j.endOfHold {
+		a.Close()
+	}
 }
 
 // outcome is what happened to one call.
@@ -60,7 +66,7 @@ func (j *calls) round(o order, r *report) error {
 	var due time.Time
 	var running sync.WaitGroup
 	defer running.Wait()
-	for _, call := range o.Traffic.arrivals(j.s.Processes) {
+	for _, call := range o.Traffic.arrivals(j.s.Processes, j.s.Keys) {
 		due = o.At.Add(call.at)
 		if call.process != j.s.First {
 			continue
@@ -70,7 +76,7 @@ func (j *calls) round(o order, r *report) error {
 		}
 		out := &outcome{due: due}
 		outcomes = append(outcomes, out)
-		running.Go(func() { j.serve(out) })
+		running.Go(func() { j.serve(call.key, out) })
 	}
 	running.Wait()
 	time.Sleep(time.Until(due)) // an earlier report would take the core from the last calls of other processes
@@ -83,12 +89,11 @@ func (j *calls) round(o order, r *report) error {
 }
 
 // serve locks, holds and unlocks once.
-func (j *calls) serve(out *outcome) {
+func (j *calls) serve(key int, out *outcome) {
 	ctx, cancel := context.WithDeadline(context.Background(), out.due.Add(callTimeout))
 	defer cancel()
-	key, _ := j.s.key(0)
-	out.l = j.client.Mutex(key)
-	out.check = j.check
+	out.l = j.client.Mutex(j.s.numberedKey(key))
+	out.check = j.checks.of(key)
 	if out.l.Lock(ctx) != nil {
 		out.wait = callTimeout
 		return
@@ -99,15 +104,15 @@ func (j *calls) serve(out *outcome) {
 	out.enter()
 
 	me := int64(j.s.First + 1)
-	previous := atomic.SwapInt64(&j.check.holder, me)
-	released := time.Unix(0, atomic.LoadInt64(&j.check.released))
+	previous := atomic.SwapInt64(&out.check.holder, me)
+	released := time.Unix(0, atomic.LoadInt64(&out.check.released))
 	if previous != me && out.due.Before(released) {
 		out.handOver = granted.Sub(released)
 	}
 
-	out.alarmErr = j.endOfHold.sleep(j.s.Hold)
+	out.alarmErr = j.endOfHold[key].sleep(j.s.Hold)
 	out.count()
-	atomic.StoreInt64(&j.check.released, time.Now().UnixNano())
+	atomic.StoreInt64(&out.check.released, time.Now().UnixNano())
 	out.leave()
 	if err := out.l.Unlock(); err != nil {
 		out.failed(err)

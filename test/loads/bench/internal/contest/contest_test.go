@@ -39,6 +39,7 @@ func TestRun(t *testing.T) {
 		small(t, "open-sentinels-5ms", 2, 1),
 		small(t, "open-cluster-5ms", 2, 1),
 		small(t, "open-quorum-5ms", 2, 1),
+		small(t, "keys-1ms", 2, 1),
 		small(t, "one", 1, 1),
 		small(t, "distinct-0.2ms", 1, 1),
 		small(t, "processes", 3, 1),

@@ -1,22 +1,28 @@
 package contest
 
-import "context"
+import (
+	"context"
+	"sync"
+)
 
 // gate is a client whose goroutines queue inside the process, so that only the first of them asks
 // the server. A program can do that with any library. Without it, the requests of a lock that polls
-// grow with its backlog, until they overload the machine. All locks of a gate must have one key.
+// grow with its backlog, until they overload the machine.
 type gate struct {
 	Client
-	first chan struct{} // full while a goroutine asks for the lock or holds it
+	firstByKey sync.Map // It has the channel gateLock.first of each key.
 }
 
-func behindGate(c Client) gate { return gate{c, make(chan struct{}, 1)} }
+func behindGate(c Client) *gate { return &gate{Client: c} }
 
-func (g gate) Mutex(key string) Lock { return gateLock{g.Client.Mutex(key), g.first} }
+func (g *gate) Mutex(key string) Lock {
+	first, _ := g.firstByKey.LoadOrStore(key, make(chan struct{}, 1))
+	return gateLock{g.Client.Mutex(key), first.(chan struct{})}
+}
 
 type gateLock struct {
 	inner Lock
-	first chan struct{}
+	first chan struct{} // It is full while a goroutine asks for the lock or holds it.
 }
 
 func (l gateLock) Lock(ctx context.Context) error {

@@ -2,6 +2,7 @@ package contest
 
 import (
 	"cmp"
+	"context"
 	"math"
 	"regexp"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 )
 
@@ -16,11 +18,11 @@ import (
 func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 	const hold, trip = 5 * time.Millisecond, time.Millisecond
 	round := traffic{Calls: 50_000, PerSecond: 100, Seed: 1}
-	calls := round.arrivals(8)
+	calls := round.arrivals(8, 1)
 	if !slices.IsSortedFunc(calls, func(a, b arrival) int { return cmp.Compare(a.at, b.at) }) {
 		t.Fatal("the calls are out of order")
 	}
-	if !slices.Equal(calls, round.arrivals(8)) {
+	if !slices.Equal(calls, round.arrivals(8, 1)) {
 		t.Fatal("two processes would get different calls")
 	}
 	busy := float64(round.PerSecond) * (hold + trip).Seconds()
@@ -30,9 +32,40 @@ func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 		t.Errorf("the mean wait is %.0f µs, want %.0f", got, want)
 	}
 	round.Seed++
-	if slices.Equal(calls, round.arrivals(8)) {
+	if slices.Equal(calls, round.arrivals(8, 1)) {
 		t.Error("the next round has the same calls")
 	}
+}
+
+// A call finds its key busy as often as a key is in use.
+func TestCallsForManyKeysSeldomCollide(t *testing.T) {
+	sc := manyKeys[0]
+	round := traffic{Calls: 50_000, PerSecond: sc.traffic.PerSecond, Seed: 1}
+	waits := idealWaits(round.arrivals(sc.processes, sc.job.Keys), sc.job.Hold, sc.link)
+	collided := slices.DeleteFunc(waits, func(wait float64) bool { return wait == micros(sc.link) })
+	if got := 100 * float64(len(collided)) / float64(round.Calls); math.Abs(got-2.1) > 0.3 {
+		t.Errorf("%.1f %% of the calls collide, want 2.1 %%", got)
+	}
+}
+
+// grantingClient has locks that exclude nobody.
+type grantingClient struct{ Client }
+
+func (grantingClient) Mutex(string) Lock { return numbered(0) }
+
+func TestGateQueuesOnlyCallsForTheSameKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		g := behindGate(grantingClient{})
+		var got []error
+		for _, key := range []string{"a", "b", "a"} {
+			got = append(got, g.Mutex(key).Lock(ctx))
+		}
+		if want := []error{nil, nil, context.DeadlineExceeded}; !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
 }
 
 func TestCountRequests(t *testing.T) {
@@ -62,6 +95,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 		redsyncPeer + gated:   {roundWith(5, 11), roundWith(5, 17)},
 		redsyncPeer + relaxed: {roundWith(2, 55)},
 		redislockPeer + gated: {roundWith(3, 33)},
+		redsyncPeer:           {roundWith(1, 888)},
 		redislockPeer:         {roundWith(4, 777)},
 	}}
 	table := a.waitTable(usualHolds)
@@ -70,7 +104,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 		"| redsync/tuned | 5 (5–5) | 11 (11–17) | 2 | 3.0 |",
 		"| redsync/relaxed | 2 (2–2) | 55 (55–55) | 1 | 3.0 |",
 		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
-	wantParts(t, waitsInBrief(a), "| one server | 8 | 2 | 22 | 11 |")
+	wantParts(t, waitsInBrief(a), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
 	wantParts(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
 
 	// Without pooling, the middle round would give a 99th percentile of 1.
@@ -78,7 +112,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 	wantParts(t, a.waitTable(usualHolds), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
 
 	a[usualHolds[0].name][redsyncPeer+relaxed] = []record{{Err: "it hung"}}
-	wantParts(t, waitsInBrief(a), "| one server | 1 | failed | 50 | failed |")
+	wantParts(t, waitsInBrief(a), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
 	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
 		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)
 	}
@@ -86,13 +120,17 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 
 // make bench writes both files, so a figure that differs was changed by hand.
 func TestReadmeHasTheWaitsOfThePage(t *testing.T) {
-	figuresOf := func(path string) []string {
-		_, table, _ := strings.Cut(contents(t, path), "<!-- waits -->")
-		table, _, _ = strings.Cut(table, "<!-- end of waits -->")
-		return regexp.MustCompile(`\| [0-9.,]+ `).FindAllString(table, -1)
+	figuresOf := func(path, section string) (figures []string) {
+		_, table, _ := strings.Cut(contents(t, path), "<!-- "+section+" -->")
+		table, _, _ = strings.Cut(table, "<!-- end of "+section+" -->")
+		for _, match := range regexp.MustCompile(`[|/] ([0-9.,]+) `).FindAllStringSubmatch(table, -1) {
+			figures = append(figures, match[1])
+		}
+		return figures
 	}
-	page := figuresOf("../../../../../doc/performance.md")
-	readme := figuresOf("../../../../../README.md")
+	const pagePath = "../../../../../doc/performance.md"
+	page := slices.Concat(figuresOf(pagePath, "waits"), figuresOf(pagePath, "many keys"))
+	readme := figuresOf("../../../../../README.md", "waits")
 	if len(readme) == 0 {
 		t.Fatal("the README has no table of waits")
 	}

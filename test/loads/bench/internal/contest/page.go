@@ -18,6 +18,7 @@ func sections() []section {
 	return []section{
 		{"waits", namesOf(usualHolds), func(a results) string { return a.waitTable(usualHolds) }},
 		{"short holds", namesOf(shortHolds), func(a results) string { return a.waitTable(shortHolds) }},
+		{"many keys", namesOf(manyKeys), func(a results) string { return a.waitTable(manyKeys) }},
 		{"times", scenariosOf(redisRates), redisRateTable},
 		{"own locks", scenariosOf(ownLockRates), ownLockTable},
 		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
@@ -25,9 +26,9 @@ func sections() []section {
 }
 
 // readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
-// run rewrites both or neither.
+// run gives the README no figure that the page lacks.
 func readmeSections() []section {
-	return []section{{"waits", namesOf(usualHolds), waitsInBrief}}
+	return []section{{"waits", namesOf(slices.Concat(usualHolds, manyKeys)), waitsInBrief}}
 }
 
 // pageScenarios returns the scenarios that the page shows, section by section.

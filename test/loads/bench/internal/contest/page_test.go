@@ -82,7 +82,9 @@ func TestPublishRewritesTheReadme(t *testing.T) {
 	if err := publish(uniform(777), copyOfPage(t), readme); err != nil {
 		t.Fatal(err)
 	}
-	wantParts(t, contents(t, readme), "| quorum of three | 777 | 777 | 777 | 777 |")
+	wantParts(t, contents(t, readme),
+		"| one key, quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
+		"| many keys, one server, over 1 ms | 777 / 777 | 777 / 777 | 777 / 777 |")
 }
 
 func TestSavedResultsRewriteThePage(t *testing.T) {

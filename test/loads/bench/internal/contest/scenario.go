@@ -103,7 +103,7 @@ func find(name string) (sc scenario, found bool) {
 }
 
 // scenarios are all that -scenario can name. The page shows those of pageScenarios.
-var scenarios = slices.Concat(usualHolds, shortHolds, closedLoops)
+var scenarios = slices.Concat(usualHolds, shortHolds, manyKeys, closedLoops)
 
 var closedLoops = []scenario{
 	oneGoroutine, oneGoroutine.over(nearLink), oneGoroutine.over(farLink),

@@ -16,6 +16,7 @@ type spec struct {
 	Clients    int // independent ones in this process, each with connections of its own
 	Goroutines int // for each client
 	First      int // number of this process's first goroutine among all
+	Keys       int // The calls of an open load choose among so many keys.
 	OwnKeys    bool
 	Distinct   bool // each cycle locks a new key
 	Readers    bool // all share the lock
@@ -31,10 +32,12 @@ type spec struct {
 // on shared servers its leftovers can't block another peer.
 func (s *spec) key(goroutine int) (string, int) {
 	if !s.OwnKeys {
-		return s.Peer + ":one", 0
+		return s.numberedKey(0), 0
 	}
-	return s.Peer + ":" + itoa(s.First+goroutine), s.First + goroutine
+	return s.numberedKey(s.First + goroutine), s.First + goroutine
 }
+
+func (s *spec) numberedKey(n int) string { return s.Peer + ":" + itoa(n) }
 
 // tuned says whether a library has a tuning instead of its defaults.
 func (s *spec) tuned() bool { return isTuned(s.Peer) }

@@ -24,12 +24,12 @@ func (a results) wait(scenario, peer string, share float64) figure {
 	return figure{percentile(pooled, share) / 1000, quantile(ofRounds, 0), quantile(ofRounds, 1), a.failed(scenario, peer)}
 }
 
-// shortestWait returns the library, with any of its settings, that has the lowest wait. If one has failed, it returns
+// bestTuned returns the tuned library that has the lowest wait. If one has failed, it returns
 // that one, since the next best might flatter distmutex.
-func (a results) shortestWait(sc scenario, share float64) (best string) {
+func (a results) bestTuned(sc scenario, share float64) (best string) {
 	least := math.Inf(1)
 	for _, peer := range a.peers(sc) {
-		if !isLibrary(peer) {
+		if !isTuned(peer) {
 			continue
 		}
 		wait := a.wait(sc.name, peer, share)
@@ -77,17 +77,28 @@ func (a results) waitCells(scenario, peer string) []string {
 	}
 }
 
-// waitsInBrief is the README's table. Beside each of our figures it has the best one of any library on the page.
+// waitsInBrief is the README's table.
 func waitsInBrief(a results) string {
 	var rows strings.Builder
 	for _, sc := range usualHolds {
-		row := []string{sc.where}
-		for _, share := range []float64{half, nearlyAll} {
-			rival := a.shortestWait(sc, share)
-			row = append(row, a.wait(sc.name, ours, share).String(), a.wait(sc.name, rival, share).String())
-		}
-		writeRow(&rows, row)
+		writeRow(&rows, a.briefRow("one key", sc))
 	}
-	heads := []string{"median: distmutex", "best other", "99th percentile: distmutex", "best other"}
-	return header("wait, ms", heads) + rows.String()
+	for _, sc := range nearManyKeys {
+		writeRow(&rows, a.briefRow("many keys", sc))
+	}
+	heads := []string{ours, "redsync's defaults", "best tuned"}
+	return header("wait in ms: median / 99th percentile", heads) + rows.String()
+}
+
+// briefRow is a row of the README's table. The two tuned figures may come from different libraries.
+func (a results) briefRow(load string, sc scenario) []string {
+	cell := func(medianPeer, tailPeer string) string {
+		return fmt.Sprintf("%s / %s", a.wait(sc.name, medianPeer, half), a.wait(sc.name, tailPeer, nearlyAll))
+	}
+	return []string{
+		load + ", " + sc.where,
+		cell(ours, ours),
+		cell(redsyncPeer, redsyncPeer),
+		cell(a.bestTuned(sc, half), a.bestTuned(sc, nearlyAll)),
+	}
 }
