@@ -44,8 +44,11 @@ type client struct {
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
-// finishWithin is the time, counted from its start, for which a request may go on without its caller.
-// To cancel it costs a connection of HTTP/1, and the API server logs an error.
+// finishWithin is the time, counted from its start, for which a request may go on after its caller
+// has cancelled the call. To end it costs a connection of HTTP/1, and the API server logs an error.
+//
+// A deadline ends the request at once. Deadlines pass when the server is behind, and the requests
+// that nobody awaits would then make the next callers miss their deadlines too.
 const finishWithin = time.Second
 
 var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
@@ -174,7 +177,7 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 		return header, err
 	case <-ctx.Done():
 	}
-	if rest := finishWithin - time.Since(sent); rest > 0 {
+	if rest := finishWithin - time.Since(sent); rest > 0 && ctx.Err() == context.Canceled {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()

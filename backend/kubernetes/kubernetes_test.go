@@ -567,11 +567,25 @@ func TestCallEndsWhileTheTransportIgnoresItsContext(t *testing.T) {
 	})
 }
 
-func TestRequestOutlastsItsCaller(t *testing.T) {
+// endingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+func endingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
+	if err == context.DeadlineExceeded {
+		return context.WithTimeout(ctx, d)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	time.AfterFunc(d, cancel)
+	return ctx, cancel
+}
+
+func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 	const patience = 10 * time.Millisecond
-	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{
-		"the answer is late":   {2 * patience, 2 * patience},
-		"the server is silent": {time.Hour, finishWithin},
+	for name, c := range map[string]struct {
+		answerAfter, endsAfter time.Duration
+		callErr                error
+	}{
+		"the answer is late":   {2 * patience, 2 * patience, context.Canceled},
+		"the server is silent": {time.Hour, finishWithin, context.Canceled},
+		"the deadline passes":  {2 * patience, patience, context.DeadlineExceeded},
 	} {
 		bubble(t, name, func(t *testing.T) {
 			f := newFake()
@@ -583,10 +597,10 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 				return nil, r.Context().Err()
 			})
 			began := time.Now()
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := endingWith(t.Context(), c.callErr, patience)
 			defer cancel()
 			_, err := b.Inspect(ctx, "k")
-			is(t, err, context.DeadlineExceeded)
+			is(t, err, c.callErr)
 			if got := time.Since(began); got != patience {
 				t.Errorf("the call returned after %v, want %v", got, patience)
 			}

@@ -24,8 +24,11 @@ const (
 	// silenceLimit is the time after which a request without a reply makes connections suspect.
 	silenceLimit = 500 * time.Millisecond
 
-	// finishWithin is the time, counted from its start, for which a request may go on without its caller.
-	// To cancel it costs a connection of HTTP/1.
+	// finishWithin is the time, counted from its start, for which a request may go on after its caller
+	// has cancelled the call. To end it costs a connection of HTTP/1.
+	//
+	// A deadline ends the request at once. Deadlines pass when the store is behind, and the requests
+	// that nobody awaits would then make the next callers miss their deadlines too.
 	finishWithin = time.Second
 )
 
@@ -117,7 +120,7 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 		return o.resp, o.err
 	case <-ctx.Done():
 	}
-	if rest := finishWithin - time.Since(began); rest > 0 {
+	if rest := finishWithin - time.Since(began); rest > 0 && ctx.Err() == context.Canceled {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()

@@ -318,14 +318,26 @@ func (b readToEnd) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func TestRequestOutlastsItsCaller(t *testing.T) {
+// endingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+func endingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
+	if err == context.DeadlineExceeded {
+		return context.WithTimeout(ctx, d)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	time.AfterFunc(d, cancel)
+	return ctx, cancel
+}
+
+func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct {
 		answerAfter, endsAfter time.Duration
 		wantRead               bool
+		callErr                error
 	}{
-		"the answer is late":   {2 * patience, 2 * patience, true},
-		"the server is silent": {time.Hour, time.Second, false},
+		"the answer is late":   {2 * patience, 2 * patience, true, context.Canceled},
+		"the server is silent": {time.Hour, time.Second, false, context.Canceled},
+		"the deadline passes":  {2 * patience, patience, false, context.DeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -341,10 +353,10 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 					return resp, nil
 				}
 				began := time.Now()
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := endingWith(t.Context(), c.callErr, patience)
 				defer cancel()
 				_, err := b.Inspect(ctx, "k")
-				is(t, err, context.DeadlineExceeded)
+				is(t, err, c.callErr)
 				if got := time.Since(began); got != patience {
 					t.Errorf("the call returned after %v, want %v", got, patience)
 				}

@@ -76,8 +76,8 @@ var headerValue = regexp.MustCompile(`^[\w.:/-]*$`)
 // arguments are a *backend.InvalidError.
 //
 // The program may share client with the backend. The backend's requests use their own settings for
-// retries and checksums, and all others of the client. At most 256 are in flight. One whose caller has
-// given up may go on for a second, so that its connection can be used again.
+// retries and checksums, and all others of the client. At most 256 are in flight. One whose call is
+// cancelled may go on for a second, so that its connection can be used again. A deadline ends it at once.
 //
 // The first write of each backend costs four more requests, so make one backend for each process.
 func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) {
