@@ -3,7 +3,10 @@ package backend
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
+
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 // The two definite answers.
@@ -96,11 +99,25 @@ type Error struct {
 	Partial bool
 }
 
+// Error names the key and the node once, even if the cause names them too.
 func (e *Error) Error() string {
-	if e.Node == "" {
-		return fmt.Sprintf("%s %q: %v", e.Op, e.Key, e.Err)
+	call := e.Op
+	if e.Key != "" {
+		call += " " + strconv.Quote(e.Key)
 	}
-	return fmt.Sprintf("%s %q on %s: %v", e.Op, e.Key, e.Node, e.Err)
+	if e.Node != "" {
+		call += " on " + e.Node
+	}
+	return call + ": " + e.causeText()
+}
+
+// causeText returns the text of Err without the key and the node's address.
+func (e *Error) causeText() string {
+	text := errtext.WithoutKey(fmt.Sprint(e.Err), e.Key)
+	if e.Node == "" {
+		return text
+	}
+	return errtext.WithoutAddress(text, e.Node)
 }
 
 func (e *Error) Unwrap() error { return e.Err }

@@ -92,7 +92,7 @@ func ExampleQuorumError() {
 	var q *backend.QuorumError
 	fmt.Println(errors.As(err, &q), q.ErrorType())
 	// Output:
-	// acquire "orders/42": fewer than 2 of 3 nodes agreed: node 0: held by another; node 1: EOF; node 2: EOF
+	// acquire "orders/42": fewer than 2 of 3 nodes agreed: node 0: held by another; node 1, node 2: EOF
 	// false true
 	// true unreachable
 }

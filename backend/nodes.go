@@ -1,11 +1,14 @@
 package backend
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 // Namer is an optional interface of a Backend that talks to one server. A quorum names its
@@ -43,11 +46,9 @@ func (e *QuorumError) Error() string {
 	}
 	fmt.Fprintf(&b, "fewer than %d of %d nodes agreed", e.Need, len(e.Nodes))
 	sep := ": "
-	for i, err := range e.Nodes {
-		if err != nil {
-			fmt.Fprintf(&b, "%s%s", sep, nodeText(i, err))
-			sep = "; "
-		}
+	for _, cause := range e.causes() {
+		fmt.Fprintf(&b, "%s%s: %s", sep, strings.Join(cause.nodes, ", "), cause.text)
+		sep = "; "
 	}
 	return b.String()
 }
@@ -86,14 +87,38 @@ func (e *QuorumError) ErrorType() string {
 	return "unreachable"
 }
 
-// nodeText returns a node's error without the verb and the key, which the quorum's error names.
-func nodeText(i int, err error) string {
-	var e *Error
-	switch {
-	case !errors.As(err, &e):
-		return fmt.Sprintf("node %d: %v", i, err)
-	case e.Node == "":
-		return fmt.Sprintf("node %d: %v", i, e.Err)
+// sharedCause is the text of a failure, and the nodes that have failed in that way.
+type sharedCause struct {
+	text  string
+	nodes []string
+}
+
+// causes groups the nodes whose errors differ only in their addresses.
+func (e *QuorumError) causes() (all []sharedCause) {
+	for i, err := range e.Nodes {
+		if err == nil {
+			continue
+		}
+		node, text := nodeText(i, err)
+		if e.Verdict != nil {
+			text = strings.TrimPrefix(text, e.Verdict.Error()+": ")
+		}
+		general := errtext.WithoutAddresses(text)
+		same := slices.IndexFunc(all, func(c sharedCause) bool { return errtext.WithoutAddresses(c.text) == general })
+		if same < 0 {
+			all = append(all, sharedCause{text, []string{node}})
+		} else {
+			all[same] = sharedCause{general, append(all[same].nodes, node)}
+		}
 	}
-	return fmt.Sprintf("%s: %v", e.Node, e.Err)
+	return all
+}
+
+// nodeText returns the name of node i, and its error without the verb and the key.
+func nodeText(i int, err error) (node, text string) {
+	node = fmt.Sprintf("node %d", i)
+	if e, ok := errors.AsType[*Error](err); ok {
+		return cmp.Or(e.Node, node), e.causeText()
+	}
+	return node, err.Error()
 }

@@ -188,8 +188,8 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 	}
 	s.misled.Store(true)
 	if !r.refuted.Swap(true) {
-		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: the call bypassed a layer of %T, and a Renew through all layers contradicts "+
-			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, s.top))
+		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: %w of %T, and a Renew through all layers contradicts "+
+			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, bypass.ErrBypassed, s.top))
 	}
 	return Reply{err: &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}}
 }

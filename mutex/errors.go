@@ -4,9 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"syscall"
+	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 	"github.com/distmutex/distmutex/mutex/internal/lease"
@@ -56,42 +57,47 @@ const (
 type LostError struct {
 	Key    string
 	Reason Reason
-	Err    error // the error of the backend's last call, or nil; for Together, the other lock's loss
+	Err    error // the backend's error that explains the loss, or nil; for Together, the other lock's loss
+
+	maxHold time.Duration // set only for the reason MaxHold
 }
 
 // newLostError makes the error of every loss. Package lease finds most of them: see lease.Reason.
-func newLostError(key string, why lease.Reason, cause error) error {
-	return &LostError{Key: key, Reason: Reason(why), Err: cause}
+func newLostError(key string, why lease.Reason, cause error, maxHold time.Duration) error {
+	lost := &LostError{Key: key, Reason: Reason(why), Err: cause}
+	if lost.Reason == MaxHold {
+		lost.maxHold = maxHold
+	}
+	return lost
 }
 
 func (e *LostError) Error() string {
 	why := string(e.Reason)
 	switch {
-	case e.Reason == Taken && e.Err != nil: // the backend knows whether the key is gone or taken over
-		return fmt.Sprintf("lost %q: %v", e.Key, e.Err)
-	case e.Reason == Expired && mayBeOverload(e.Err):
-		return fmt.Sprintf("lost %q: %s: %v; if the store is overloaded, set mutex.Options.MaxInFlight", e.Key, why, e.Err)
+	case e.maxHold > 0:
+		why += fmt.Sprintf(": held for %v, which is all that MaxHold allows", e.maxHold)
 	case e.Reason == Together:
 		why = "together with another"
 	}
 	if e.Err == nil {
 		return fmt.Sprintf("lost %q: %s", e.Key, why)
 	}
-	return fmt.Sprintf("lost %q: %s: %v", e.Key, why, e.Err)
+	cause := errtext.WithoutKey(e.Err.Error(), e.Key)
+	if e.Reason == Taken { // the backend knows whether the key is gone or taken over
+		return fmt.Sprintf("lost %q: %s", e.Key, cause)
+	}
+	return fmt.Sprintf("lost %q: %s: %s", e.Key, why, cause)
 }
-
-// mayBeOverload reports whether a renewal may have failed behind the requests of other processes. An overload
-// shows in many errors, but a server that refuses connections is down.
-func mayBeOverload(err error) bool { return err != nil && !errors.Is(err, syscall.ECONNREFUSED) }
 
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 func (e *LostError) Unwrap() error        { return e.Err }
 
 var (
-	errBehindOutage = errors.New("another goroutine is waiting for the server")
-	errNested       = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
-	errUpgrade      = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
-	errReaderExport = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
+	errBehindOutage  = errors.New("another goroutine is waiting for the server")
+	errBehindBacklog = fail.WithText("another goroutine asks for it first, and is waiting to send its request", ErrHeld)
+	errNested        = fmt.Errorf("%w: the caller's context is that of a hold of the same key, and locks are not re-entrant", ErrHeld)
+	errUpgrade       = fmt.Errorf("%w: the caller's context is that of a reader of the same key, which can't become a writer: unlock first", ErrHeld)
+	errReaderExport  = fmt.Errorf("%w: a reader's hold can't be exported", errors.ErrUnsupported)
 )
 
 // withContextError adds the error of ctx to err, if ctx has ended and err does not say so.

@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"os"
+	"math"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -74,12 +75,24 @@ func TestErrorsOfUnlock(t *testing.T) {
 	}
 }
 
-func TestLossSuggestsMaxInFlightUnlessTheServerIsDown(t *testing.T) {
-	refused := &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
-	for cause, want := range map[error]bool{os.ErrDeadlineExceeded: true, refused: false} {
-		err := &mutex.LostError{Key: "k", Reason: mutex.Expired, Err: backend.Unavailable(cause)}
-		if got := strings.Contains(err.Error(), "MaxInFlight"); got != want {
-			t.Errorf("%v: got advice %v, want %v", err, got, want)
-		}
+func TestLossNamesTheCauseOfItsFailedRenewals(t *testing.T) {
+	for want, refusals := range map[string]int32{"connection refused": math.MaxInt32, "no answer": 1} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			var renewals atomic.Int32
+			n.OnRenew(func(ctx context.Context, l backend.Lease) error {
+				if renewals.Add(1) > refusals || !sleep.For(ctx, 5*ms) {
+					return silence(ctx, l)
+				}
+				return backend.Unavailable(syscall.ECONNREFUSED)
+			})
+			err := newMutex(t, n, nil).Do(t.Context(), func(ctx context.Context) error {
+				<-ctx.Done()
+				return nil
+			})
+			if got := fmt.Sprint(err); !strings.Contains(got, want) || strings.Contains(got, "MaxInFlight") {
+				t.Errorf("got %s, want %q and no advice", got, want)
+			}
+		})
 	}
 }

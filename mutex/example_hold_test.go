@@ -57,7 +57,7 @@ func ExampleHold_Err() {
 	h, _ := m.Hold(context.Background())
 	time.Sleep(300 * time.Millisecond) // a holder that hangs
 	fmt.Println(h.Err())
-	// Output: lost "report": max_hold
+	// Output: lost "report": max_hold: held for 250ms, which is all that MaxHold allows
 }
 
 func ExampleLostError() {

@@ -45,5 +45,5 @@ func ExampleSession_Revoke() {
 	// Output:
 	// revoked: <nil>
 	// <nil>
-	// lost "report": renew "report": lease lost
+	// lost "report": lease lost
 }

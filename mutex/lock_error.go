@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errmask"
-	"github.com/distmutex/distmutex/internal/limit"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
@@ -16,6 +16,13 @@ import (
 func (c *lockCall) storeError(err error) error {
 	found := c.call.Findings()
 	found.Contended = found.Contended || c.heldBack
+	hasNoCause := !found.Contended && found.Unavailable == nil && !errors.Is(err, ErrBacklog)
+	if hasNoCause && errors.Is(err, c.ctx.Err()) {
+		// Add only the text: a call whose own deadline has ended its request is not ErrUnavailable.
+		if silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage); silence != nil {
+			err = fmt.Errorf("%w: %v", err, silence)
+		}
+	}
 	return c.callerError(err, found)
 }
 
@@ -25,10 +32,28 @@ func (c *lockCall) localError(err error) error {
 	failure := outage.Failure()
 	backlogged := errors.Is(failure, ErrBacklog) || failure == nil && outage.Backlogged()
 	if backlogged && err == c.ctx.Err() {
-		cause := oneLine([]error{err, errmask.Context(cmp.Or(failure, limit.ErrWindowFull))})
+		cause := oneLine([]error{err, errmask.Context(cmp.Or(failure, c.s.leases.Requests.Refusal()))})
 		return c.callerError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
 	}
+	if failure == nil {
+		failure = c.silenceAhead()
+		switch refused := err == ErrHeld; {
+		case refused && failure != nil:
+			err = oneLine([]error{errBehindOutage, failure})
+		case refused && backlogged:
+			err = errBehindBacklog
+		}
+	}
 	return c.callerError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
+}
+
+// silenceAhead returns an error if the goroutine ahead only asks for the key, and gets no answer.
+func (c *lockCall) silenceAhead() error {
+	silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage)
+	if silence == nil || c.s.locals.isHeldAgainst(c.local.lock, c.opts) {
+		return nil
+	}
+	return silence
 }
 
 // callerError returns the error that the caller of Lock sees. If the call was cut short, the error also says
@@ -40,10 +65,7 @@ func (c *lockCall) callerError(err error, found acquire.Findings) error {
 		if !errors.Is(err, ended) {
 			all = append(all, ended)
 		}
-		all = append(all, err)
-		if found.Unavailable != nil && !errors.Is(err, found.Unavailable) {
-			all = append(all, errmask.Context(found.Unavailable))
-		}
+		all = append(all, withOutage(err, ended, found.Unavailable))
 		if cause := context.Cause(c.ctx); !errors.Is(ended, cause) {
 			all = append(all, cause)
 		}
@@ -57,4 +79,18 @@ func (c *lockCall) callerError(err error, found acquire.Findings) error {
 	}
 	unsent := errors.Is(err, ErrBacklog) && backend.Unsent(err)
 	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine(all), Unsent: unsent}
+}
+
+// withOutage adds outage, which may be nil, to the error of a call whose context has ended with
+// the error ended.
+func withOutage(err, ended, outage error) error {
+	if outage == nil || errors.Is(err, outage) {
+		return err
+	}
+	both := oneLine([]error{err, errmask.Context(outage)})
+	if errors.Is(err, ended) && !errors.Is(err, ErrBacklog) {
+		// The last attempt was only cut short, and its text would name the server a second time.
+		return fail.WithText(fmt.Sprintf("%v: %v", ended, outage), both)
+	}
+	return both
 }

@@ -272,6 +272,13 @@ func (t *localLockTable) state(key string) localState {
 	return s
 }
 
+// isHeldAgainst reports whether a goroutine of the session has a hold that excludes a caller with opts.
+func (t *localLockTable) isHeldAgainst(l *localLock, opts *settings) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return l.holder != nil || l.reading != nil && !opts.Reader
+}
+
 // overdueKeys returns the keys whose holds are over, but not unlocked.
 func (t *localLockTable) overdueKeys() []string {
 	t.mu.Lock()

@@ -117,3 +117,32 @@ func TestTryDoDoesNotMeetItsOwnOldRequest(t *testing.T) {
 		wantNoErr(t, newMutex(t, n, nil).TryDo(t.Context(), doNothing))
 	})
 }
+
+func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
+	const length = 31 * time.Second
+	noWork := func(context.Context) error { return nil }
+	for name, c := range map[string]struct {
+		run         func(context.Context, *mutex.Session) error
+		least, most int // attempts
+	}{
+		"Do":        {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, noWork) }, 17, 17},
+		"Semaphore": {func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 1).Do(ctx, 1, noWork) }, 17, 17},
+		"TryDo":     {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryDo(ctx, noWork) }, 32, 200},
+	} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			end := time.Now().Add(length)
+			n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+				if left := time.Until(end); left > 0 {
+					return backend.Lease{}, &backend.Error{Op: "acquire", Key: l.Key, Err: backend.ErrUnavailable, For: left, Unsent: true}
+				}
+				return n.Inner.Acquire(ctx, l)
+			})
+			wantNoErr(t, c.run(t.Context(), newSession(t, n, nil)))
+			attempts, late := len(n.Calls("acquire")), time.Since(end)
+			if attempts < c.least || attempts > c.most || late > 20*ms {
+				t.Errorf("%s: got %d attempts and the lock %v late, want %d to %d and 20 ms", name, attempts, late, c.least, c.most)
+			}
+		})
+	}
+}

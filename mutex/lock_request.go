@@ -26,6 +26,9 @@ func (r *request) try() bool { return r.waits != acquire.ForHolder }
 // queuesLater reports whether this try is a step of a call that waits, for several keys or for a slot.
 func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }
 
+// isJob reports whether this is the try of a job that several hosts start, as by TryDo.
+func (r *request) isJob() bool { return !r.oneOfMany && r.waits == acquire.ForServer }
+
 // unlessTry returns acquire.ForNothing for a try, and waits otherwise.
 func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 	if try {

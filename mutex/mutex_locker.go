@@ -87,16 +87,11 @@ func (e *waitingError) summary() string {
 	if errors.Is(e.cause, backend.ErrClientClosed) {
 		return "the program has closed the backend or its client before the session, and Lock keeps waiting"
 	}
+	if errors.Is(e.cause, ErrBacklog) {
+		return "Lock keeps waiting behind other requests to the lock server"
+	}
 	server := strings.TrimSpace("the lock server " + e.server)
 	return server + " can't be used, and Lock keeps waiting for it"
-}
-
-// logEntry returns the message and the error with which slog gets a reported error.
-func logEntry(err error) (message string, cause error) {
-	if waiting, ok := errors.AsType[*waitingError](err); ok {
-		return "distmutex: " + waiting.summary(), waiting.cause
-	}
-	return unreturnable, err
 }
 
 // server returns the name of the backend, if it has one.
@@ -145,7 +140,7 @@ func (l *locker) Unlock() {
 	case errors.Is(err, ErrNotLocked) || misused(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:
-		l.report(err)
+		l.report(fail.OfRelease(err))
 	}
 }
 

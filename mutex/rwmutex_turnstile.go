@@ -69,7 +69,7 @@ func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 		defer s.work.End()
 		end()
 		if aborted != nil {
-			s.opts.Report(r.key, aborted)
+			s.opts.Report(r.key, fail.WithHeadline(fail.PanicHeadline, aborted))
 		}
 	})
 }

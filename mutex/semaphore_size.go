@@ -9,6 +9,7 @@ import (
 
 	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/mutex/internal/acquire"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
 // sizeCheck is the interval at which a session compares a semaphore's n with that of others.
@@ -212,5 +213,5 @@ func (w *sizeWatch) report(other int) {
 		relation = "fewer"
 	}
 	err := fmt.Errorf("semaphore %q: another process allows %s than %d at once: use the same number everywhere", m.key, relation, m.n)
-	m.s.opts.Report(m.key, err)
+	m.s.opts.Report(m.key, fail.WithHeadline("distmutex: processes disagree on a semaphore's size", err))
 }

@@ -106,8 +106,8 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 				if !errors.Is(err, mutex.ErrBacklog) || !errors.Is(err, c.want) || !backend.Unsent(err) {
 					t.Fatalf("%s, %s: got %v (unsent: %v), want an unsent ErrBacklog and %v", name, end, err, backend.Unsent(err), c.want)
 				}
-				if text := err.Error(); !strings.Contains(text, "MaxInFlight") || strings.Contains(text, "unknown") {
-					t.Errorf("%s, %s: got %q, want the option's name, and no unknown outcome", name, end, text)
+				if text := err.Error(); !strings.Contains(text, "not sent, since earlier requests have had no answer") || strings.Contains(text, "unknown") {
+					t.Errorf("%s, %s: got %q, want the store's silence, and no unknown outcome", name, end, text)
 				}
 			})
 		}

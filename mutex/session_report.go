@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/bypass"
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
@@ -36,9 +38,6 @@ func (r *Reporter) Report(err error) {
 	}
 }
 
-// unreturnable is the message with which slog gets an error that no call can return.
-const unreturnable = "distmutex: no call can return this error"
-
 // logReport is the default of Options.Report.
 func logReport(key string, err error) {
 	if errors.Is(err, ErrRecovered) {
@@ -47,4 +46,27 @@ func logReport(key string, err error) {
 	}
 	message, cause := logEntry(err)
 	slog.Error(message, "key", key, "error", cause)
+}
+
+// logEntry returns the message and the error with which slog gets a reported error.
+func logEntry(err error) (message string, cause error) {
+	if waiting, ok := errors.AsType[*waitingError](err); ok {
+		return "distmutex: " + waiting.summary(), waiting.cause
+	}
+	if headlined, ok := errors.AsType[*fail.HeadlinedError](err); ok {
+		return headlined.Headline, err
+	}
+	switch {
+	case errors.Is(err, ErrLost):
+		return "distmutex: a lock was lost", err
+	case errors.Is(err, ErrNotUnlocked):
+		return "distmutex: a lock was not unlocked", err
+	case errors.Is(err, bypass.ErrBypassed):
+		return "distmutex: a call has bypassed a layer", err
+	case errors.Is(err, backend.ErrUnavailable):
+		return "distmutex: the lock server is unavailable", err
+	case errors.Is(err, backend.ErrFull):
+		return "distmutex: the lock server is full", err
+	}
+	return "distmutex: work that needs a lock has failed", err // a Reporter takes any error
 }

@@ -82,13 +82,13 @@ func TestLogOfLosses(t *testing.T) {
 		"held too long": {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
 			run:     func(t *testing.T, r *rig) { time.Sleep(12 * time.Second) },
-			want:    []string{`level=WARN msg="lock lost" key=k duration=10.999s token=1 reason=max_hold error="lost \"k\": max_hold"`}},
+			want:    []string{`level=WARN msg="lock lost" key=k duration=10.999s token=1 reason=max_hold error="lost \"k\": max_hold: held for 11s, which is all that MaxHold allows"`}},
 		"taken": {
 			run: func(t *testing.T, r *rig) {
 				r.server.steal(t)
 				r.m.Unlock(t.Context())
 			},
-			want: []string{`level=ERROR msg="lock lost" key=k duration=0s token=1 reason=taken error="lost \"k\": release \"k\": lease lost"`}},
+			want: []string{`level=ERROR msg="lock lost" key=k duration=0s token=1 reason=taken error="lost \"k\": lease lost"`}},
 		"not renewed": {
 			options: &mutex.Options{TTL: ttl, MaxHold: time.Minute},
 			run: func(t *testing.T, r *rig) {

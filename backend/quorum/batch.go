@@ -177,7 +177,8 @@ func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) (
 			}
 			nr.server.invalidate()
 			if ctx.Err() != nil {
-				r.Err = &timeoutError{nr.q.opts.NodeTimeout}
+				timeout := &timeoutError{nr.q.opts.NodeTimeout}
+				r.Err = &backend.Error{Op: nr.op, Key: wants[i].Key, Err: timeout, Unsent: backend.Unsent(r.Err)}
 			}
 		}
 		if answered {

@@ -135,7 +135,7 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.force("acquire", "").verify(ctx) // a node that does not answer now is verified later
+			_ = n.force("check", "").verify(ctx) // a node that does not answer now is verified later
 		})
 	}
 	all.Wait()

@@ -195,8 +195,9 @@ func (nr nodeRequest) takeSlot() bool {
 func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
-		sent = true
-		return verb(ctx)
+		err := verb(ctx)
+		sent = isAnswer(err) || !backend.Unsent(err) // note it here, since run replaces the error of a time-out
+		return err
 	})
 	nr.noteOutcome(c, sent, err)
 	return err
@@ -254,7 +255,11 @@ func (e *asideError) Error() string {
 	if e.last == nil {
 		return "set aside: it does not answer"
 	}
-	return fmt.Sprintf("set aside: %v", e.last)
+	cause := e.last
+	if call, ok := errors.AsType[*backend.Error](cause); ok {
+		cause = call.Err // leave out the earlier call, which may have had another key
+	}
+	return fmt.Sprintf("set aside: %v", cause)
 }
 
 func (e *asideError) Unwrap() error { return e.last }

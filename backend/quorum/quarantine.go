@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errtext"
 )
 
 // The reasons for which a node is quarantined.
@@ -34,7 +35,7 @@ func (e *UncountedError) Error() string {
 	if e.Left <= 0 {
 		return "quarantined: " + why
 	}
-	return fmt.Sprintf("quarantined for another %v: %s", e.Left.Round(time.Millisecond), why)
+	return fmt.Sprintf("quarantined for another %v: %s", errtext.Round(e.Left), why)
 }
 
 // Is reports that the error is backend.ErrUnavailable, since a quarantine ends by itself.
@@ -86,7 +87,7 @@ func (n *node) recheck() {
 		n.q.beforeRequest("")
 	}
 	ctx := context.Background()
-	nr := n.force("acquire", "")
+	nr := n.force("check", "")
 	if nr.verify(ctx) != nil {
 		return
 	}

@@ -95,6 +95,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 				result, err = work(own, conn, t)
 				if err != nil && (own.Err() != nil || isBrokenConnection(err)) {
 					unanswered = true
+				} else {
+					slot.Answered()
 				}
 				return err
 			})

@@ -4,6 +4,7 @@ package bypass
 
 import (
 	"context"
+	"errors"
 	"reflect"
 )
 
@@ -40,6 +41,9 @@ func Inherited[T any](v any) (from any, ok bool) {
 	}
 	return nil, ok
 }
+
+// ErrBypassed is in each error that Report gets.
+var ErrBypassed = errors.New("the call bypassed a layer")
 
 type reportKey struct{}
 type trustKey struct{}

@@ -207,7 +207,7 @@ func (a *Attempt) settle() {
 	}
 	req := a.finishAsync(context.Background())
 	if req.aborted != nil {
-		a.client.cfg.Report(a.key, req.aborted)
+		a.client.cfg.Report(a.key, fail.WithHeadline(fail.PanicHeadline, req.aborted))
 	}
 	switch req.verb {
 	case waitVerb:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/limit"
@@ -21,6 +22,10 @@ import (
 
 // lastCallTimeout limits one call when all of Config.Patience is over.
 const lastCallTimeout = 5 * time.Second
+
+// knownOutagePause is the time between attempts in an outage of known length. Such an outage can
+// end early, as when an operator declares the servers new.
+const knownOutagePause = 2 * time.Second
 
 var (
 	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // calls are refused
@@ -42,6 +47,7 @@ type patience struct {
 	ctx       context.Context // the caller's
 	key       string
 	waits     WaitFor
+	isJob     bool // see Request
 	keyOutage *Outage
 	onAttempt func(error) // may be nil
 
@@ -189,6 +195,12 @@ func (p *patience) timeOutError(err error) error {
 		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.Unavailable(cause), Unsent: true}
 	}
 	err = fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
+	if p.unavailable != nil {
+		err = fail.WithText(cause.Error(), err)
+	} else if !errors.Is(cause, limit.ErrBusy) { // the cause only says that we have cancelled the call
+		waited := errtext.Round(p.client.cfg.Clock.Elapsed() - p.calledAt)
+		err = fail.WithText(fmt.Sprintf("%v: no answer for %v", backend.ErrUnavailable, waited), err)
+	}
 	return &backend.Error{Op: "acquire", Key: p.key, Err: err, Partial: isPartial(p.unavailable)}
 }
 
@@ -201,10 +213,14 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	}
 	longest := pauseLimit(p.failures, took, left)
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
-	if lasts > 0 && p.waits == ForServer {
+	switch {
+	case lasts > 0 && p.isJob:
 		// Try again just when the outage ends, as all hosts of the job do. A later host could find the job done and
 		// the key free.
 		pause = min(pause, max(lasts, fail.ResendPause))
+	case lasts > 0:
+		spread := jitter.Of(seed, p.failures, fail.ResendPause) // callers that ask at once split a quorum's vote
+		pause = min(lasts, knownOutagePause) + spread
 	}
 	if !p.hasDeadline() {
 		pause = min(pause, left) // wake in time for a last attempt

@@ -33,6 +33,17 @@ func WithKey(op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: err}
 }
 
+// WithText returns an error that matches all that err matches, and has another text.
+func WithText(text string, err error) error { return &rewordedError{text, err} }
+
+type rewordedError struct {
+	text string
+	err  error
+}
+
+func (e *rewordedError) Error() string { return e.text }
+func (e *rewordedError) Unwrap() error { return e.err }
+
 // IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can help.
 func IsInvalid(err error) bool { return is[*backend.InvalidError](err) }
 

@@ -17,6 +17,9 @@ import (
 // maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its term.
 const maxTopUps = 3
 
+// minHoldInDoubt is the headline of the reports that MinHold is not certain.
+const minHoldInDoubt = "distmutex: a job's lock may end early"
+
 // topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so the errors
 // are those of an Acquire.
 func (m *Manager) topUp(ctx context.Context) error {
@@ -95,19 +98,21 @@ func (m *Manager) endMinHold(now clock.Moment) {
 		return
 	}
 	m.enter(done)
-	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, expired, m.renewErr))
+	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, expired, m.renewErr, m.policy.MaxHold))
 }
 
 // reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt, when it
 // is safe again, and when it has ended early.
 func (m *Manager) reportMinHold(err error) {
 	if errors.Is(err, backend.ErrLost) {
-		m.report(fmt.Errorf("MinHold has ended early, so the job may run again: %w", err))
+		err = fmt.Errorf("MinHold has ended early, so the job may run again: %w", err)
+		m.report(fail.WithHeadline("distmutex: a job's lock has ended early", err))
 		return
 	}
 	var doubt error
 	if err != nil && m.lockedUntil(m.now()) < m.hold.minHoldEnd {
 		doubt = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
+		doubt = fail.WithHeadline(minHoldInDoubt, doubt)
 	}
 	if news := m.minHoldNews.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
 		m.report(news)
@@ -123,7 +128,8 @@ func (m *Manager) warnIfUnparked(r renewal) {
 	}
 	warnedBefore := m.pool.unparked.Swap(true)
 	if !warnedBefore {
-		m.report(fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
-			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported))
+		err := fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
+			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported)
+		m.report(fail.WithHeadline(minHoldInDoubt, err))
 	}
 }

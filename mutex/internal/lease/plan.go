@@ -22,10 +22,11 @@ type renewalState struct {
 	// Only a release is certain to free the key before then.
 	lastEnd time.Duration
 
-	renewAt  time.Duration // zero if no renewal is planned, or the planned one has started
-	failures int           // renewals that failed in a row
-	renewErr error         // the last of those failures
-	draws    int           // random times drawn so far
+	renewAt      time.Duration // zero if no renewal is planned, or the planned one has started
+	failures     int           // renewals that failed in a row
+	renewErr     error         // the failure that explains them: see recordFailure
+	renewErrTook time.Duration // the duration of the attempt that failed with renewErr
+	draws        int           // random times drawn so far
 }
 
 // need says what a lease is kept for.
@@ -107,10 +108,10 @@ func afterRenewal(s renewalState, n need, r renewal, now clock.Moment) (renewalS
 
 // record counts a failure, and takes over what the server has confirmed.
 func (s *renewalState) record(r renewal, now clock.Moment) {
-	s.renewErr = r.err
 	if r.err != nil {
-		s.failures++
+		s.recordFailure(r.err, now.At-r.term.Start.At)
 	} else {
+		s.renewErr = nil
 		s.failures = 0
 	}
 	if r.parked {
@@ -119,6 +120,18 @@ func (s *renewalState) record(r renewal, now clock.Moment) {
 	}
 	if r.renewed && r.term.validUntil(now) > s.term.validUntil(now) {
 		s.term = r.term
+	}
+}
+
+// recordFailure counts an attempt that has failed after the duration took. Attempts get less and
+// less time, and the last ones time out whatever is wrong. So a time-out replaces an earlier cause
+// only if the attempt has waited long enough to meet that cause again.
+func (s *renewalState) recordFailure(err error, took time.Duration) {
+	s.failures++
+	hadLittleTime := errors.Is(err, fail.ErrUnknown) && took < s.renewErrTook+fail.SlowCall
+	if s.renewErr == nil || !hadLittleTime {
+		s.renewErr = err
+		s.renewErrTook = took
 	}
 }
 

@@ -56,15 +56,17 @@ func TestRuleForMaxInFlightKeepsLocks(t *testing.T) {
 	}
 }
 
-// This also shows that the load is an overload.
-func TestLossInAnOverloadNamesMaxInFlight(t *testing.T) {
+// A holder can't tell an overload from a frozen store, so its error says what it has seen. The rows of
+// troubleshooting.md for those words lead to MaxInFlight.
+// This test also shows that the load is an overload.
+func TestLossInAnOverloadSaysThatNoAnswerCame(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJob.run(t, 10*time.Second, func(int) int { return 0 })
 	if len(losses) == 0 {
 		t.Fatal("the default limit has kept all locks, so doc/limits.md promises too little")
 	}
 	for _, err := range losses {
-		if !strings.Contains(err.Error(), "MaxInFlight") {
+		if !strings.Contains(err.Error(), "no answer") {
 			t.Errorf("the error does not lead to the rule: %v", err)
 		}
 	}

@@ -19,6 +19,9 @@ var needNoRow = []string{
 	"identify %s", "declare %s new", "mutex: ", "no token was drawn", "another goroutine is waiting for the server",
 	"a Renew through all layers", "distmutex: lock not ", "distmutex: lock lost", "distmutex: a lock can't be acquired",
 	"distmutex: the lock servers were not declared new",
+	"distmutex: the lock server is unavailable", "distmutex: the lock server is full", "distmutex: a job's lock",
+	"distmutex: a release has failed", "distmutex: a call has bypassed", "distmutex: processes disagree",
+	"distmutex: the backend has panicked", "distmutex: work that needs a lock",
 	// No call of package mutex returns them.
 	"the lock server did not answer in time", "unexpected data from the server", "the backend panicked", "collecting starts again",
 	"the record has changed", "no listener is ready", "the endpoint answers no single keep-alive", "requests of this kind have failed",

@@ -38,7 +38,7 @@ func TestErrorsAreWordedByTheirTypes(t *testing.T) {
 		{leftover, leftover.Error() + " (to do that, run dmutex revoke --token 7 NAME; it frees the nodes that answer, even if it then fails for the others)"},
 		{
 			&backend.QuorumError{Op: "acquire", Key: "a", Need: 2, Nodes: []error{noCertificate("x"), nil, noCertificate("z")}},
-			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x: %v: refused; z: %[1]v: refused (name one with --cert and --key, but for --move-to in the new store's config file)`, redis.ErrClientCertificate),
+			fmt.Sprintf(`acquire "a": fewer than 2 of 3 nodes agreed: x, z: %v: refused (name one with --cert and --key, but for --move-to in the new store's config file)`, redis.ErrClientCertificate),
 		},
 		{fmt.Errorf("%w: see a function: %w", sqldb.ErrNoTable, cause), sqldb.ErrNoTable.Error() + ": refused (dmutex doctor prints the statement that creates it)"},
 		{sqldb.ErrSearchPath, sqldb.ErrSearchPath.Error() + " (in the URL, write ?table=schema.name)"},

@@ -1,0 +1,57 @@
+package limit
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distmutex/distmutex/internal/errtext"
+)
+
+// ErrBusy is the cause of the error of a request that has not got its turn.
+var ErrBusy = errors.New("not sent, since earlier requests are still waiting for the store")
+
+// errBehind is ErrBusy while the store answers.
+const errBehind = busyError("not sent, since the store is behind with the requests of this process")
+
+// ErrWindowFull is ErrBusy while the store answers, from a limiter that a Setting can widen.
+var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errBehind)
+
+// busyError is ErrBusy with a text that says what was observed.
+type busyError string
+
+func (e busyError) Error() string { return string(e) }
+func (e busyError) Unwrap() error { return ErrBusy }
+
+// Refusal returns the ErrBusy for a request that gives up its wait now. A silent store fills the
+// window as a backlog does, so the error blames a backlog only while answers arrive.
+func (l *Limiter) Refusal() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	silence := l.silenceLocked()
+	switch {
+	case l.ofConnections() && l.lastAnswer.IsZero(): // its user may never call Answered
+		return ErrBusy
+	case silence > MaxPeriod:
+		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))
+	case !l.lastAnswer.After(l.busySince): // it is too early to tell
+		return ErrBusy
+	case l.ofConnections():
+		return errBehind
+	}
+	return ErrWindowFull
+}
+
+// Silence returns for how long requests have been in flight without an answer to any of them.
+func (l *Limiter) Silence() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.silenceLocked()
+}
+
+func (l *Limiter) silenceLocked() time.Duration {
+	if l.busySince.IsZero() {
+		return 0
+	}
+	return min(time.Since(l.busySince), time.Since(l.lastAnswer))
+}

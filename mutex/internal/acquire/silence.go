@@ -1,0 +1,106 @@
+package acquire
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/internal/errmask"
+	"github.com/distmutex/distmutex/internal/errtext"
+	"github.com/distmutex/distmutex/mutex/internal/fail"
+)
+
+// silenceMemory is the time without a request after which a key's silence is forgotten, since the
+// store may be back.
+const silenceMemory = time.Second
+
+// silenceTable measures for each key how long its requests have gone without a grant or a refusal.
+// An Outage can't show that: callers with short deadlines leave before their requests fail.
+// The table decides only what errors say, and never how long a caller waits.
+type silenceTable struct {
+	mu      sync.Mutex
+	byKey   map[string]keySilence
+	sweepAt int // the size at which forgotten entries are removed
+}
+
+// keySilence describes the requests for one key since its last answer.
+type keySilence struct {
+	waited    time.Duration // the durations of the requests that have ended
+	asking    bool          // a request is in flight
+	changedAt time.Duration // when the last request began or ended
+	lastErr   error         // the last failure that was not the end of a context; may be nil
+}
+
+func (s keySilence) isForgotten(now time.Duration) bool {
+	return !s.asking && now-s.changedAt > silenceMemory
+}
+
+// at returns the silence as it is now.
+func (s keySilence) at(now time.Duration) keySilence {
+	switch {
+	case s.asking:
+		s.waited += now - s.changedAt
+	case s.isForgotten(now):
+		s = keySilence{}
+	}
+	s.changedAt = now
+	return s
+}
+
+// beginRequest notes that a request for key is sent. endRequest has to follow.
+func (c *Client) beginRequest(key string) {
+	now := c.cfg.Clock.Elapsed()
+	t := &c.silences
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.byKey[key].at(now)
+	s.asking = true
+	t.byKey[key] = s
+}
+
+// endRequest notes that the request for key has ended with err.
+func (c *Client) endRequest(key string, err error) {
+	unavailable := errors.Is(err, backend.ErrUnavailable)
+	cutShort := errmask.IsContext(err)
+	t := &c.silences
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !unavailable && !cutShort {
+		delete(t.byKey, key)
+		return
+	}
+
+	now := c.cfg.Clock.Elapsed()
+	s := t.byKey[key].at(now)
+	s.asking = false
+	if unavailable {
+		s.lastErr = err
+	}
+	t.byKey[key] = s
+	if len(t.byKey) >= t.sweepAt {
+		maps.DeleteFunc(t.byKey, func(_ string, s keySilence) bool { return s.isForgotten(now) })
+		t.sweepAt = 2 * len(t.byKey)
+	}
+}
+
+// Silence returns an error if the requests for key have waited in vain for fail.SlowCall in all,
+// or are held up by requests that have. It matches only backend.ErrUnavailable, since it describes
+// the requests of other calls too. outage is the key's.
+func (c *Client) Silence(key string, outage *Outage) error {
+	c.silences.mu.Lock()
+	s := c.silences.byKey[key].at(c.cfg.Clock.Elapsed())
+	c.silences.mu.Unlock()
+	if outage.Backlogged() {
+		s.waited = max(s.waited, c.cfg.Pool.Requests.Silence())
+	}
+	switch {
+	case s.waited < fail.SlowCall:
+		return nil
+	case s.lastErr != nil:
+		return fail.WithText(s.lastErr.Error(), backend.ErrUnavailable)
+	}
+	return fail.WithText(fmt.Sprint("no answer for ", errtext.Round(s.waited)), backend.ErrUnavailable)
+}

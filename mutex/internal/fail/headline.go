@@ -1,0 +1,31 @@
+package fail
+
+import (
+	"errors"
+
+	"github.com/distmutex/distmutex/backend"
+)
+
+// PanicHeadline is the headline for a panic that no caller is left to get.
+const PanicHeadline = "distmutex: the backend has panicked"
+
+// HeadlinedError is an error for Options.Report, with the message under which it is logged by
+// default. It has the text of Err.
+type HeadlinedError struct {
+	Headline string
+	Err      error
+}
+
+// WithHeadline returns a *HeadlinedError.
+func WithHeadline(headline string, err error) error { return &HeadlinedError{headline, err} }
+
+func (e *HeadlinedError) Error() string { return e.Err.Error() }
+func (e *HeadlinedError) Unwrap() error { return e.Err }
+
+// OfRelease gives the error of a release its headline, unless the release has found the lock lost.
+func OfRelease(err error) error {
+	if errors.Is(err, backend.ErrLost) {
+		return err
+	}
+	return WithHeadline("distmutex: a release has failed, so the lock may stay until it expires", err)
+}

@@ -1,0 +1,65 @@
+package mutex_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T) {
+	for name, c := range map[string]struct {
+		missedKey string
+		misses    int           // each after 300 ms
+		pause     time.Duration // after the misses
+		answered  bool          // a Lock succeeds after the pause
+		asking    time.Duration // how long the goroutine ahead has waited
+		wantHeld  bool
+	}{
+		"one long request":      {asking: time.Second},
+		"many short requests":   {missedKey: "k", misses: 4},
+		"one missed deadline":   {missedKey: "k", misses: 1, pause: 900 * ms, wantHeld: true},
+		"misses of another key": {missedKey: "other", misses: 4, wantHeld: true},
+		"misses long ago":       {missedKey: "k", misses: 4, pause: 2 * time.Second, wantHeld: true},
+		"an answer since":       {missedKey: "k", misses: 4, answered: true, wantHeld: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				n := newNetwork()
+				n.OnAcquire(silentAcquire)
+				s := newSession(t, n, nil)
+				defer s.Close(t.Context())
+				within := func(d time.Duration) context.Context {
+					ctx, cancel := context.WithTimeout(t.Context(), d)
+					t.Cleanup(cancel)
+					return ctx
+				}
+				noWork := func(context.Context) error { return nil }
+				m := s.Mutex("k")
+
+				for range c.misses {
+					wantErr(t, s.Mutex(c.missedKey).TryDo(within(300*ms), noWork), context.DeadlineExceeded)
+				}
+				time.Sleep(c.pause)
+				if c.answered {
+					n.OnAcquire(n.Inner.Acquire)
+					wantNoErr(t, m.Do(t.Context(), noWork))
+					n.OnAcquire(silentAcquire)
+				}
+				go m.TryDo(t.Context(), noWork)
+				synctest.Wait()
+				time.Sleep(c.asking)
+
+				for _, err := range []error{m.TryDo(t.Context(), noWork), m.Lock(within(10 * ms))} {
+					if errors.Is(err, mutex.ErrHeld) != c.wantHeld || errors.Is(err, backend.ErrUnavailable) == c.wantHeld {
+						t.Errorf("got %v; want ErrHeld in place of ErrUnavailable: %v", err, c.wantHeld)
+					}
+				}
+			})
+		})
+	}
+}
