@@ -1,0 +1,241 @@
+// Package outage_test keeps in a golden file what a program is told when its store is in trouble.
+// Somebody who reads only one of those texts must not be led to a wrong cause.
+package outage_test
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+var updateGolden = flag.Bool("update", false, "write the golden file")
+
+const goldenFile = "testdata/told.golden"
+
+var testedStores = []struct {
+	name string
+	open storeOpener
+}{{"one Redis", openRedis}, {"a quorum's majority", openQuorum}, {"a store of cas", openCAS}}
+
+var testedPrograms = []struct {
+	name string
+	run  func(*scene)
+}{
+	{"Lock", (*scene).lockWithDeadline},
+	{"TryDo behind a Lock", (*scene).tryBehindLock},
+	{"holder", (*scene).holdInDo},
+	{"Locker that locks", (*scene).lockLocker},
+	{"Locker that holds", (*scene).holdLocker},
+}
+
+// measuredTime matches the times that depend on random pauses.
+var measuredTime = regexp.MustCompile(`\b(for|another) [\d.]+m?s\b`)
+
+func TestProgramsAreToldWhatTheGoldenFileSays(t *testing.T) {
+	logging.Disable()
+	defer slog.SetDefault(slog.Default())
+	var got []string
+	for _, store := range testedStores {
+		for _, f := range []fault{refusesConnections, isFrozen, hasRestarted, isOverloaded, refusesPassword} {
+			got = append(got, fmt.Sprintf("# %s %s", store.name, f))
+			for _, program := range testedPrograms {
+				synctest.Test(t, func(t *testing.T) {
+					s := newScene(t, store.open, f)
+					program.run(s)
+					got = append(got, program.name)
+					got = append(got, s.transcript()...)
+				})
+			}
+			got = append(got, "")
+		}
+	}
+
+	if *updateGolden {
+		mustSucceed(t, os.WriteFile(goldenFile, []byte(strings.Join(got, "\n")), 0o644))
+	}
+	golden, err := os.ReadFile(goldenFile)
+	mustSucceed(t, err)
+	want := strings.Split(string(golden), "\n")
+	for i := range min(len(got), len(want)) {
+		if got[i] != want[i] {
+			t.Fatalf("%s:%d differs; if the new text is right, use -update\ngot:  %s\nwant: %s", goldenFile, i+1, got[i], want[i])
+		}
+	}
+	if len(got) != len(want) {
+		t.Errorf("got %d lines, want %d", len(got), len(want))
+	}
+}
+
+func mustSucceed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func doNothing(context.Context) error { return nil }
+
+// scene is one program on a store that is about to get a fault.
+type scene struct {
+	t       *testing.T
+	session *mutex.Session
+	lock    *mutex.Leased
+	fault   fault
+	inject  func(fault)
+
+	mu   sync.Mutex
+	told []string
+}
+
+func newScene(t *testing.T, open storeOpener, f fault) *scene {
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets abandoned requests end
+	s := &scene{t: t, fault: f}
+	slog.SetDefault(slog.New(reportHandler{slog.DiscardHandler, s}))
+	b, inject := open(t)
+	s.inject = inject
+
+	var options mutex.Options
+	if f == isOverloaded {
+		options.MaxInFlight = 1 // so that a small flood suffices
+	}
+	session, err := mutex.NewSession(b, &options)
+	mustSucceed(t, err)
+	t.Cleanup(func() {
+		_ = session.Close(t.Context())
+		_ = backend.Close(t.Context(), b)
+	})
+	s.session = session
+	s.lock = session.Mutex("report")
+	mustSucceed(t, s.lock.Do(t.Context(), doNothing))
+	time.Sleep(time.Second) // lets the slowest node release
+	return s
+}
+
+// beginFault gives the store its fault. In an overload, the program's next call has many others
+// before it and behind it.
+func (s *scene) beginFault() {
+	time.Sleep(100 * time.Millisecond) // lets the slowest node answer
+	s.inject(s.fault)
+	if s.fault == isOverloaded {
+		s.flood("early")
+		time.Sleep(time.Millisecond)
+		time.AfterFunc(time.Millisecond, func() { s.flood("late") })
+	}
+}
+
+func (s *scene) flood(prefix string) {
+	for i := range 50 {
+		go s.session.Mutex(fmt.Sprint(prefix, i)).Do(s.t.Context(), doNothing)
+	}
+}
+
+func (s *scene) lockWithDeadline() {
+	s.beginFault()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 1500*time.Millisecond)
+	defer cancel()
+	s.noteResult(s.lock.Lock(ctx))
+}
+
+func (s *scene) tryBehindLock() {
+	s.beginFault()
+	go s.lock.Do(s.t.Context(), doNothing)
+	time.Sleep(1500 * time.Millisecond)
+	s.noteResult(s.lock.TryDo(s.t.Context(), doNothing))
+}
+
+// jobTime is longer than a lease lasts.
+const jobTime = 11 * time.Second
+
+func (s *scene) holdInDo() {
+	s.noteResult(s.lock.Do(s.t.Context(), func(context.Context) error {
+		s.beginFault()
+		time.Sleep(jobTime)
+		return nil
+	}))
+}
+
+func (s *scene) lockLocker() {
+	s.beginFault()
+	go func() {
+		defer func() { _ = recover() }() // Lock panics when the scene ends
+		mutex.Locker(s.t.Context(), s.lock).Lock()
+	}()
+	time.Sleep(jobTime)
+}
+
+func (s *scene) holdLocker() {
+	locker := mutex.Locker(s.t.Context(), s.lock)
+	locker.Lock()
+	defer locker.Unlock()
+	s.beginFault()
+	time.Sleep(jobTime)
+}
+
+// noteResult notes the text of a call's error, and what a program can test it for.
+func (s *scene) noteResult(err error) {
+	if err == nil {
+		return
+	}
+	var matches []string
+	for name, target := range map[string]error{
+		"ErrHeld": mutex.ErrHeld, "ErrLost": mutex.ErrLost, "ErrBacklog": mutex.ErrBacklog,
+		"ErrUnavailable": backend.ErrUnavailable, "DeadlineExceeded": context.DeadlineExceeded,
+	} {
+		if errors.Is(err, target) {
+			matches = append(matches, name)
+		}
+	}
+	slices.Sort(matches)
+	s.note("error", err)
+	s.note("is", matches)
+}
+
+func (s *scene) note(label string, value any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	text := measuredTime.ReplaceAllString(fmt.Sprint(value), "$1 …s")
+	s.told = append(s.told, fmt.Sprintf("  %-6s%s", label, text))
+}
+
+func (s *scene) transcript() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.told) == 0 {
+		return []string{"  no error"}
+	}
+	return slices.Clone(s.told)
+}
+
+// reportHandler notes what the session logs. It leaves out the warnings of a quorum about its
+// nodes, which come in any order.
+type reportHandler struct {
+	slog.Handler
+	scene *scene
+}
+
+func (h reportHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelError }
+
+func (h reportHandler) Handle(_ context.Context, r slog.Record) error {
+	h.scene.note("log", r.Message)
+	for attr := range r.Attrs {
+		if attr.Key == "error" {
+			h.scene.note(attr.Key, attr.Value)
+		}
+	}
+	return nil
+}
