@@ -42,6 +42,7 @@ func HideServers(servers []string, proxies []*Proxy) {
 var beforePort = []string{
 	"127.0.0.1:",          // MOVED and ASK
 	"127.0.0.1\r\n:",      // CLUSTER SLOTS
+	"port\r\n:",           // CLUSTER SHARDS
 	"127.0.0.1 ",          // +switch-master
 	"127.0.0.1\r\n$5\r\n", // SENTINEL GET-MASTER-ADDR-BY-NAME
 	"port\r\n$5\r\n",      // SENTINEL SENTINELS and REPLICAS
