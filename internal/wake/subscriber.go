@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,7 @@ type Subscriber struct {
 	channels  map[string]*channel
 	addresses map[string]*Waiter // who gets the messages of the inbox
 	running   bool
+	starts    int // how often the Subscriber has begun to run
 }
 
 // Config configures a Subscriber. It must not change after the first Listen.
@@ -63,6 +65,8 @@ type Config struct {
 	Heartbeat time.Duration
 
 	// SpareBeats is for how many heartbeats a sound connection is kept after its last channel was dropped.
+	// It applies from the Subscriber's second start on. Until then, its owner may have been dropped
+	// without Close, as a backend that was made for one request is.
 	SpareBeats int
 }
 
@@ -145,6 +149,9 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 		select {
 		case <-s.ctx.Done():
 			return end, false
+		case <-received:
+			s.stopNow()
+			return end, false
 		case <-s.wanted:
 			if names := s.unasked(); len(names) > 0 {
 				_ = ps.Subscribe(ctx, names...) // as above
@@ -158,7 +165,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 			if s.hasChannels() {
 				unusedBeats = 0
 			}
-			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.SpareBeats
+			worthKeeping := !stale && !broken.Load() && unusedBeats <= s.spareBeats()
 			if !worthKeeping && s.stopIfUnused() {
 				return end, false
 			}
@@ -176,8 +183,9 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	}
 }
 
-// receive delivers what arrives. go-redis connects and subscribes again by itself. The
-// confirmations wake all waiters then, since they may have missed messages.
+// receive delivers what arrives, until ctx ends or the client is closed. go-redis connects and
+// subscribes again by itself. The confirmations wake all waiters then, since they may have missed
+// messages.
 func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, broken *atomic.Bool) {
 	const first = 50 * time.Millisecond
 	for pause := first; ctx.Err() == nil; {
@@ -198,7 +206,8 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 			c.live = false
 			missed = missed || len(c.waiters) > 0
 		})
-		if missed && !s.failed.Swap(true) {
+		closedHere := errors.Is(err, net.ErrClosed) // as when the program closes its client
+		if missed && !closedHere && !s.failed.Swap(true) {
 			s.Log.WarnContext(ctx, "distmutex: can't subscribe to notifications, so waiters poll", "server", s.Name, "error", err)
 		}
 		sleep.For(ctx, pause)
@@ -280,6 +289,29 @@ func (s *Subscriber) dropIdle() (idle []string) {
 		}
 	}
 	return idle
+}
+
+func (s *Subscriber) spareBeats() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.starts < 2 {
+		return 0
+	}
+	return s.SpareBeats
+}
+
+// stopNow stops the Subscriber after go-redis has reported a closed client. It wakes the waiters,
+// whose next requests get that error too. The next waiter starts the Subscriber again, since
+// go-redis gives the same error when it has only replaced its client for a sentinel.
+func (s *Subscriber) stopNow() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = false
+	for _, c := range s.channels {
+		c.asked = false
+		c.live = false
+		c.wakeAll()
+	}
 }
 
 func (s *Subscriber) hasChannels() bool {

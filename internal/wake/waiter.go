@@ -74,6 +74,7 @@ func (s *Subscriber) join(address string, channels []string) (*Waiter, error) {
 	}
 	if !s.running {
 		s.running = true
+		s.starts++
 		s.Go(s.run)
 	}
 	return w, nil

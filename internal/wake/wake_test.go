@@ -180,18 +180,43 @@ func TestConnectionIsKeptBetweenWaits(t *testing.T) {
 			Go: func(f func()) { go f() }, ClosedConns: func() uint32 { return 0 },
 		})
 		defer s.Close()
+		listen(t, s, "a", inbox).Leave()
+		time.Sleep(7 * time.Second)
+		server.want(t, "two heartbeats after the first wait", 1, 0)
+
 		for range 3 {
 			listen(t, s, "a", inbox).Leave()
 			time.Sleep(50 * time.Second)
 		}
-		server.want(t, "after waits that are 50s apart", 1, 1)
+		server.want(t, "after waits that are 50s apart", 2, 1)
 		time.Sleep(20 * time.Second)
-		server.want(t, "more than a minute after the last wait", 1, 0)
+		server.want(t, "more than a minute after the last wait", 2, 0)
 
 		listen(t, s, "a", inbox).Leave()
 		time.Sleep(10 * time.Second)
 		server.hangUp()
 		time.Sleep(4 * time.Second)
-		server.want(t, "after an unused connection has failed", 3, 0) // go-redis connects again at once
+		server.want(t, "after an unused connection has failed", 4, 0) // go-redis connects again at once
+	})
+}
+
+func TestSubscriberEndsWithItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := goredis.NewClient(&goredis.Options{Dialer: new(pipeServer).dial, Protocol: 2, DisableIdentity: true})
+		var running sync.WaitGroup
+		s := wake.New(wake.Config{
+			Redis: c, Log: slog.New(slog.DiscardHandler), Inbox: inbox, SpareBeats: 20,
+			Go: running.Go, ClosedConns: func() uint32 { return 0 },
+		})
+		defer s.Close()
+		w := listen(t, s, "a", inbox)
+		closed := time.Now()
+		c.Close()
+		_, _ = w.Wait(t.Context(), time.Minute)
+		w.Leave()
+		running.Wait()
+		if took := time.Since(closed); took > 100*time.Millisecond {
+			t.Errorf("the waiter and the goroutines went on for %v, want at most 100ms", took)
+		}
 	})
 }
