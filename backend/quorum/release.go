@@ -109,6 +109,9 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			case before.isUntouched && v.isClosed():
 				// This node never had the lease, and the vote is over, so send nothing. A far node would otherwise
 				// fall further behind with each short hold.
+			case before.isUntouched && !before.granted && l.Token == 0 && l.Ticket == "":
+				// No request of this failed attempt has reached the node, so there is nothing to
+				// release. Close would otherwise wait for a node that may be silent.
 			default:
 				ctx, onNode := backend.WithReceipt(ctx)
 				err = nr.release(ctx, l, c)
