@@ -83,7 +83,8 @@ type Lease struct {
 //
 // Each method returns within milliseconds after ctx ends, whatever the network does. Its error then
 // wraps ctx.Err(), and its outcome is unknown. A request that is still in flight takes effect
-// before any later call for the same Owner, or never.
+// before any later call for the same Owner, or never. The request of a Renew or a Park may come
+// later, if all that it can do then is to lengthen a lease that this Owner still holds.
 //
 // A call that is sent twice, after a lost reply or by a client library's retry, has the same effect
 // and the same answer as one call.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,8 +29,7 @@ func verbs(b *redis.Backend, l backend.Lease) map[string]func(context.Context) e
 	}
 }
 
-// byURL is a backend whose calls travel alone where they can, and that by itself
-// waits for an answer for longer than any test.
+// byURL returns a backend of Open that waits for an answer for longer than any test.
 func byURL(t *testing.T, addr string) *redis.Backend {
 	t.Helper()
 	b, err := open(t, nil, "redis://"+addr+"?read_timeout=5m")
@@ -39,8 +39,8 @@ func byURL(t *testing.T, addr string) *redis.Backend {
 	return b.(*redis.Backend)
 }
 
-// eitherWay runs a test with a client that has go-redis's defaults, and with calls
-// that travel alone. Neither gives up a read while a test runs.
+// eitherWay runs a test with a client that has go-redis's defaults, and with a client of
+// Open. Neither gives up a read while a test runs.
 func eitherWay(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
 	t.Parallel()
 	t.Run("New", func(t *testing.T) {
@@ -266,7 +266,7 @@ func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
 		p.Delay(300*time.Millisecond, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		_ = b.Renew(ctx, held) // it is left behind, and the release waits for it
+		_ = b.Renew(ctx, held) // it is left behind
 		_ = b.Release(ctx, held)
 		if err := b.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -355,4 +355,67 @@ func (c switchedConn) SetReadDeadline(deadline time.Time) error {
 		deadline = deadline.Add(redistest.Patience)
 	}
 	return c.TCPConn.SetReadDeadline(deadline)
+}
+
+// One caller's contexts end at any moment of a call, and the other callers don't notice.
+func TestContextThatEndsCostsNobodyElseACall(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		p := redistest.NewProxy(t, s.Addr)
+		b := byURL(t, p.Addr)
+		warm(t, b)
+		p.Delay(2*time.Millisecond, 0)
+		var all sync.WaitGroup
+		for i := range 3 {
+			all.Go(func() {
+				for n := range 200 {
+					ctx, cancel := context.WithCancel(t.Context())
+					if i == 0 {
+						time.AfterFunc(time.Duration(n)*20*time.Microsecond, cancel)
+					}
+					want := lease(string(rune('a'+i)), 20*time.Second)
+					if _, err := b.Acquire(ctx, want); err != nil && (i > 0 || !errors.Is(err, context.Canceled)) {
+						t.Errorf("caller %d: acquire: %v", i, err)
+					}
+					if err := b.Release(t.Context(), want); err != nil {
+						t.Errorf("caller %d: release: %v", i, err)
+					}
+					cancel()
+				}
+			})
+		}
+		all.Wait()
+	})
+}
+
+// Whoever cancels may have left: a lock that it got after that would be nobody's.
+func TestAnswerAfterTheEndOfTheContextIsNoGrant(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		p := redistest.NewProxy(t, s.Addr)
+		b := byURL(t, p.Addr)
+		warm(t, b)
+		p.BlackHole(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, func() {
+			cancel()
+			p.BlackHole(false)
+		})
+		if _, err := b.Acquire(ctx, lease("k", 20*time.Second)); !errors.Is(err, context.Canceled) {
+			t.Errorf("acquire: got %v, want context.Canceled", err)
+		}
+	})
+}
+
+func TestURLWithRetriesRepeatsAFailedDial(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *redistest.Server) {
+		p := redistest.NewProxy(t, s.Addr)
+		b, err := open(t, nil, "redis://"+p.Addr+"?max_retries=3&min_retry_backoff=200ms&max_retry_backoff=200ms")
+		if err != nil {
+			t.Fatal(err)
+		}
+		warm(t, b)
+		p.Refuse(true)
+		p.Cut()
+		time.AfterFunc(100*time.Millisecond, func() { p.Refuse(false) })
+		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+	})
 }

@@ -181,7 +181,7 @@ func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 		}
 		call, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		_, _ = b.Acquire(call, lease("k", time.Second))
+		_ = b.Release(call, lease("k", time.Second))
 		first := make(chan error)
 		go func() { first <- b.Close(context.Background()) }()
 		synctest.Wait()

@@ -48,7 +48,7 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 	})
 }
 
-// The same where calls travel alone.
+// The same with the client that Open makes.
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()

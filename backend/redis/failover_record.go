@@ -37,7 +37,7 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
 		// Only now is an age copied this way. Copies to and fro would add up their rounding errors.
-		s.Go(func() { _, _ = s.meetInCommon(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
+		s.Continue(func() { _, _ = s.meetInCommon(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
 		return age, nil
 	}
 	common, err := s.meetInCommon(ctx, t, 0, min(left, commonRecordTimeout))

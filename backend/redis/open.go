@@ -41,9 +41,6 @@ var ErrClientCertificate = client.ErrClientCertificate
 // The parameters quarantine, replicas and max_ttl set those Options, and must not contradict o. A
 // parameter that is unknown or malformed is an error.
 //
-// For a single server, Open adds one connection beside the client's pool, which makes uncontended
-// calls a little faster. With Options.Plain it does not.
-//
 // A cluster, or a primary behind sentinels, counts as one node. It is less safe than it may seem: a
 // failover can lose locks that were granted. See Options.Quarantine.
 //
@@ -68,7 +65,7 @@ func Open(ctx context.Context, o *Options, urls ...string) (Closer, error) {
 	clients, err := clientsFor(urls, o)
 	var b *Backend
 	if err == nil {
-		b, err = openOne(ctx, clients[0], o, urls[0])
+		b, err = openOne(ctx, clients[0], o)
 	}
 	if err != nil {
 		return nil, errors.Join(err, closeAll(clients))
@@ -86,7 +83,7 @@ func OpenQuorum(ctx context.Context, o *Options, urls ...string) (*Quorum, error
 	clients, err := clientsFor(urls, o)
 	var q *Quorum
 	if err == nil {
-		q, err = openQuorum(ctx, clients, o, urls)
+		q, err = openQuorum(ctx, clients, o)
 	}
 	if err != nil {
 		return nil, errors.Join(err, closeAll(clients))
@@ -106,13 +103,12 @@ func (o *Options) tlsSource() client.TLSSource {
 	return func() *tls.Config { return fixed }
 }
 
-// openOne makes a backend for a client that was made from url.
-func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, url string) (*Backend, error) {
-	b, err := New(client, o)
+// openOne makes a backend for a client that was made from a URL.
+func openOne(ctx context.Context, c *client.Client, o *Options) (*Backend, error) {
+	b, err := newBackend(c, o)
 	if err != nil {
 		return nil, err
 	}
-	b.own(url, o)
 	err = b.checkAtOpen(ctx)
 	switch quarantine := b.server.quarantine != nil; {
 	case quarantine && err == nil:
@@ -125,16 +121,6 @@ func openOne(ctx context.Context, client goredis.UniversalClient, o *Options, ur
 		err = nil
 	}
 	return b, err
-}
-
-// own makes b the owner of its client, which was made of url. For a single server it adds a dedicated connection
-// for uncontended calls. Plain mode gets none, since a request on that connection may arrive late, and plain mode
-// has no tombstones to refuse it.
-func (b *Backend) own(url string, o *Options) {
-	b.server.Own()
-	if b.server.hasScripts {
-		b.server.DedicateConn(url, o.tlsSource())
-	}
 }
 
 // checkServers returns an error if a server, or a primary of a cluster, is unfit.
@@ -178,8 +164,6 @@ func (b *Backend) checkServer(ctx context.Context) error {
 // checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only logs a warning.
 func (b *Backend) checkAtOpen(ctx context.Context) error {
 	b.checked.Store(true)
-	warmed := b.server.WarmPool(ctx)
-	defer func() { _ = client.WaitFor(ctx, warmed) }()
 	// Check without the guard. The guard would write a marker, and a later DeclareNew would then fail.
 	err := b.checkServers(ctx)
 	if err == nil {
@@ -197,7 +181,7 @@ func (b *Backend) checkAtOpen(ctx context.Context) error {
 
 // clientsFor makes a client for each URL. On an error it also returns the clients made so far, for
 // the caller to close.
-func clientsFor(urls []string, o *Options) (clients []goredis.UniversalClient, err error) {
+func clientsFor(urls []string, o *Options) (clients []*client.Client, err error) {
 	if len(urls) == 0 {
 		return nil, &backend.InvalidError{Field: "urls", Reason: "is empty"}
 	}
@@ -211,7 +195,7 @@ func clientsFor(urls []string, o *Options) (clients []goredis.UniversalClient, e
 	return clients, nil
 }
 
-func closeAll(clients []goredis.UniversalClient) error {
+func closeAll(clients []*client.Client) error {
 	var errs []error
 	for _, c := range clients {
 		errs = append(errs, c.Close())

@@ -149,7 +149,7 @@ func closeAtRest(t *testing.T, u string) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	hangUp(t, c)
+	hangUp(t, c.Redis)
 }
 
 func opensInAProcess(t *testing.T, ca *redistest.CA, u string) {

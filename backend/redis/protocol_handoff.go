@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
@@ -45,7 +46,7 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 	id := newWaiterID()
 	w, err := h.listenInQueue(ctx, h.subscribers.all, want.Key, id)
 	if err != nil {
-		return seen, err
+		return seen, unsentWait{err}
 	}
 	defer w.Leave()
 	entry := fmt.Sprintf("%s %s %d %d %s", id, w.inbox, want.TTL.Milliseconds(), int64(want.Token), nextOwner)
@@ -64,8 +65,9 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 			// Ask without joining the queue. The waiter is not subscribed, so a release would take it for dead.
 			return join("", joinedAt)
 		}
-		joined = true
-		return join(entry, joinedAt)
+		r, err := join(entry, joinedAt)
+		joined = joined || h.mayHaveArrived(want, err)
+		return r, err
 	}
 	var last reply
 	for {
@@ -75,6 +77,8 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 			r, err = ask() // ask again, so that one lost reply does not cost the place in the queue
 		}
 		switch {
+		case seen.Key == "" && !joined && !h.mayHaveArrived(want, err):
+			return seen, unsentWait{err}
 		case err != nil:
 			return seen, last.explainEndless(ctx, err)
 		case r.outcome == ownerReleased:
@@ -103,6 +107,17 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 		}
 	}
 }
+
+// mayHaveArrived reports whether the server has got, or may still get, the request of a waiter that
+// has just returned err.
+func (h *handoff) mayHaveArrived(want backend.Lease, err error) bool {
+	return err == nil || client.IsReply(err) || h.owners.state(want).strayAcquire
+}
+
+// unsentWait is the error of a wait that has ended before it could ask for the lock.
+type unsentWait struct{ error }
+
+func (e unsentWait) Unwrap() error { return e.error }
 
 // trustsGrant reports whether a message can grant want. Otherwise the message is only a hint to ask again. That is
 // so for a reader; on a cluster, where an earlier version of lua/pass.lua may send grants to several waiters; and

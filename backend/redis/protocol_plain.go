@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,7 +28,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	if want.Token > 0 {
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
 	}
-	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", want.TTL.Milliseconds())
+	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", setTerm{value, want.TTL})
 	query := queryLock(ctx, want.Key)
 	err := p.onPrimary(func() error {
 		if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
@@ -53,6 +54,22 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	want.TTL = max(want.TTL, min(left, p.maxTTL))
 	return p.renew(ctx, want)
 }
+
+// setTerm is the term in a SET, after the owner. If the command is withdrawn, the term is written as
+// zero, and the server refuses the command.
+type setTerm struct {
+	owner *secret
+	ttl   time.Duration
+}
+
+func (t setTerm) MarshalBinary() ([]byte, error) {
+	if t.owner.isWithdrawn() {
+		return []byte("0"), nil
+	}
+	return []byte(t.String()), nil
+}
+
+func (t setTerm) String() string { return strconv.FormatInt(t.ttl.Milliseconds(), 10) }
 
 // wasSet returns nil if a SET was carried out, and goredis.Nil if its condition did not hold.
 func wasSet(set *goredis.Cmd) error {

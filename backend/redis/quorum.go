@@ -32,6 +32,17 @@ type Quorum struct {
 // same address, or Plain is set without Unguarded. If two addresses lead to the same server, the
 // first Acquire fails before it writes anything.
 func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
+	senders := make([]*client.Client, len(clients))
+	for i, c := range clients {
+		if nilcheck.IsNil(c) {
+			return nil, &backend.InvalidError{Field: "clients", Reason: fmt.Sprintf("has a nil client at %d", i)}
+		}
+		senders[i] = client.New(c)
+	}
+	return newQuorum(senders, o)
+}
+
+func newQuorum(clients []*client.Client, o *Options) (*Quorum, error) {
 	var opts Options
 	if o != nil {
 		opts = *o
@@ -72,17 +83,14 @@ func NewQuorum(clients []goredis.UniversalClient, o *Options) (*Quorum, error) {
 	return &Quorum{Backend: q, nodes: nodes, changes: changes}, nil
 }
 
-func nodesOf(clients []goredis.UniversalClient, o *Options) ([]*Backend, error) {
+func nodesOf(clients []*client.Client, o *Options) ([]*Backend, error) {
 	if len(clients) == 0 {
 		return nil, &backend.InvalidError{Field: "clients", Reason: "is empty"}
 	}
 	var nodes []*Backend
 	seen := make(map[string]int)
 	for i, c := range clients {
-		if nilcheck.IsNil(c) {
-			return nil, &backend.InvalidError{Field: "clients", Reason: fmt.Sprintf("has a nil client at %d", i)}
-		}
-		b, err := New(c, o)
+		b, err := newBackend(c, o)
 		if err != nil {
 			return nil, err
 		}
@@ -205,14 +213,11 @@ func (q *Quorum) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// openQuorum makes a quorum of the clients that were made from urls.
-func openQuorum(ctx context.Context, clients []goredis.UniversalClient, o *Options, urls []string) (*Quorum, error) {
-	q, err := NewQuorum(clients, o)
+// openQuorum makes a quorum of the clients that were made from URLs.
+func openQuorum(ctx context.Context, clients []*client.Client, o *Options) (*Quorum, error) {
+	q, err := newQuorum(clients, o)
 	if err != nil {
 		return nil, err
-	}
-	for i, b := range q.nodes {
-		b.own(urls[i], o)
 	}
 	checks := make(chan error, len(q.nodes))
 	for _, b := range q.nodes {

@@ -85,7 +85,6 @@ func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []s
 	case isNoScript(err):
 		value.answered()
 		s.sentScripts.Clear()
-		s.ServerChanged()
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
 		text, _ := guardedTexts("") // the script has the same line numbers for each process

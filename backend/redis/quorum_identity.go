@@ -103,13 +103,14 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 	if b.server.Begin() != nil {
 		return
 	}
-	ctx = context.WithoutCancel(ctx)
-	go func() {
-		defer b.server.Done()
-		if _, err := b.info(ctx); err != nil && !errors.Is(err, goredis.ErrClosed) {
+	defer b.server.Done()
+	b.server.GoUntilClosed(ctx, func(ctx context.Context) {
+		_, err := b.info(ctx)
+		closed := ctx.Err() != nil || errors.Is(err, goredis.ErrClosed)
+		if err != nil && !closed {
 			b.warn(ctx, cmp.Or(explainMisfit(ctx, b.server.Client, err), err))
 		}
-	}()
+	})
 }
 
 func (b *Backend) warn(ctx context.Context, err error) {

@@ -42,7 +42,8 @@ func (s scripted) quarantined(ctx context.Context) error {
 		sent := time.Now()
 		keys := slices.Repeat([]string{guard.MarkerKey}, 7)
 		args := []any{0, 0, 0, 0, 0, "", p.Marker, "1"}
-		r, err := s.runOn(ctx, p, guardedScript.forms, keys, &secret{}, args)
+		nobody := &secret{owner: "nobody"} // an empty owner would mean a withdrawn request
+		r, err := s.runOn(ctx, p, guardedScript.forms, keys, nobody, args)
 		switch {
 		case err != nil:
 			return err

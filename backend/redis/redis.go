@@ -159,9 +159,9 @@ type Options struct {
 	// locks, a subscription that fails, a node of a quorum that is set aside or in use
 	// again. Nil means slog.Default().
 	//
-	// go-redis itself writes a line to stderr for each connection that fails: several a second while a
-	// server is unavailable, and about one a second while a node of a quorum stays down. The function
-	// Disable in its package logging turns that off for all clients in the process.
+	// With a program's own client, sentinels or a cluster, go-redis itself writes lines to stderr
+	// when connections fail. The function Disable in its package logging turns that off for all
+	// clients in the process.
 	Logger *slog.Logger
 
 	// TLS configures the connections that Open and OpenQuorum make: RootCAs for a private
@@ -245,6 +245,10 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	if nilcheck.IsNil(c) {
 		return nil, &backend.InvalidError{Field: "client", Reason: "is nil"}
 	}
+	return newBackend(client.New(c), o)
+}
+
+func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 	var opts Options
 	if o != nil {
 		opts = *o
@@ -258,7 +262,6 @@ func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	opts.Quarantine = opts.Quarantine || opts.Replicas != 0
-	sender := client.New(c)
 	if err := opts.validateQuarantine(sender.Topology); err != nil {
 		return nil, err
 	}
@@ -310,8 +313,9 @@ func (b *Backend) cloneKeys(keys []string) []string {
 func (b *Backend) MaxTTL() time.Duration { return b.server.maxTTL }
 
 // Close ends the subscription, and makes each Wait return an error that wraps goredis.ErrClosed. It
-// waits for the calls in progress until ctx ends; if a server never answers, they last as long as
-// the client's own time-outs. It closes the client if Open made it. A second Close returns at once.
+// waits until ctx ends for the calls and releases in progress; if a server never answers, they last
+// as long as the client's own time-outs. For other requests whose callers have given up, it waits
+// half a second at most. It closes the client if Open made it. A second Close returns at once.
 func (b *Backend) Close(ctx context.Context) (err error) {
 	if b.closing.Swap(true) {
 		return nil

@@ -116,7 +116,7 @@ func (p *part) read(err error) (again bool) {
 		again = true
 		p.Batch = b
 	}
-	if !p.decided() && p.value.written.Load() > 0 {
+	if !p.decided() {
 		p.value.answered()
 	}
 	return again

@@ -74,7 +74,7 @@ var mutants = map[string]mutant{
 	"transferred, whoever holds":          {"transfer", "elseif value and mark .. bare(value) == oldOwner and", "elseif value and", "transfer/once"},
 	"transferred without a tombstone":     {"transfer", "addTombstone(tombstonesKey, oldOwner, tombstoneLife)", "", "transfer/holder"},
 	"transferred with the token before":   {"transfer", "math.max(last + 1, time[1] * 1000000 + time[2], tonumber(floor))", "last", "transfer/holder"},
-	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', tombstonesKey, newOwner)", "", "moved"},
+	"transferred to one who has released": {"transfer", " and not redis.call('ZSCORE', tombstonesKey, owner)", "", "moved"},
 
 	"a queue by the text of tickets":  {"enqueue", "string.match(ticket, '^%d+'), ticket)", "0, ticket)", "turns"},
 	"an entry that is not added":      {"enqueue", "redis.call('ZADD', queueKey, string.match(ticket, '^%d+'), ticket)", "", "turns"},

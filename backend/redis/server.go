@@ -19,6 +19,7 @@ type server struct {
 	maxTTL      time.Duration
 	keepCounter time.Duration // see Options.keepCounter
 	turnLife    time.Duration // the constant turnLife, unless a test lengthens it
+	reachArg    any           // clockReach in microseconds, converted once and not for each acquire
 	owners      owners
 	contended   contendedKeys
 	subscribers subscribers
@@ -35,6 +36,7 @@ type server struct {
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
 	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
+	s.reachArg = s.clockReach().Microseconds()
 	s.contended.life = contendedFor
 	s.subscribers.client = c
 	s.subscribers.all = wake.New(wake.Config{

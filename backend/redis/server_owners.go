@@ -70,10 +70,14 @@ func (o *owners) noteAbandoned(l backend.Lease, err error) {
 }
 
 // doGrant is like do, for a call that may grant the lock to owner. It also notes whether the call's
-// request may still arrive.
+// request may still arrive. If the caller gives up before the request is written, doGrant withdraws
+// the request, which then needs neither a release nor to be waited for.
 func (o *owners) doGrant(ctx context.Context, want backend.Lease, owner *secret, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
+		if client.Abandoned(err) != nil && owner.withdraw() {
+			return reply{}, ctx.Err()
+		}
 		o.noteAttempt(want, owner, err)
 		return r, err
 	})

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"math"
 	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -15,26 +16,42 @@ const unawaited = "\x00unawaited\x00"
 // secret is an owner as the argument of a command. Hooks that write commands into logs or spans see a
 // placeholder. A secret counts how often it was written to a connection: more than once means that the client
 // repeated the command.
+//
+// go-redis can't be stopped from writing a command once it has begun to connect. So a command is
+// withdrawn through its secret, which is then written as an empty string. No owner is empty, and a
+// script that could grant a lock or a place in a queue then does nothing: see lib/withdrawn.lua.
 type secret struct {
 	mark, owner string
-	written     atomic.Int32
-	room        [44]byte // for the text of the first write, so that an owner of package mutex allocates nothing
+	written     atomic.Int32 // is negative once the command is withdrawn
+	room        [44]byte     // for the text of the first write, so that an owner of package mutex allocates nothing
 }
 
 func (s *secret) MarshalBinary() ([]byte, error) {
 	var text []byte
-	if s.written.Add(1) == 1 {
+	switch n := s.written.Add(1); {
+	case n < 0:
+		return nil, nil
+	case n == 1:
 		text = s.room[:0]
 	}
 	return append(append(text, s.mark...), s.owner...), nil
 }
+
+// withdraw makes the command void unless it has been written, and reports whether it did.
+func (s *secret) withdraw() bool { return s.written.CompareAndSwap(0, math.MinInt32) }
+
+func (s *secret) isWithdrawn() bool { return s.written.Load() < 0 }
 
 func (s *secret) String() string   { return "<owner>" }
 func (s *secret) GoString() string { return "<owner>" }
 
 // answered notes that a command with the owner got its reply, so that the next command with the same secret does
 // not count as a repetition.
-func (s *secret) answered() { s.written.Add(-1) }
+func (s *secret) answered() {
+	if s.written.Load() > 0 { // otherwise the reply came from a hook, or was to the greeting
+		s.written.Add(-1)
+	}
+}
 
 // mayArrive reports whether the command may still reach the server after it returned err:
 // it was sent twice and answered once, or sent and not answered, or abandoned.
@@ -50,7 +67,7 @@ func (s *secret) unsent(err error) bool {
 	if client.IsReply(err) {
 		return s.written.Load() <= 1 && goredis.IsAuthError(err)
 	}
-	return s.written.Load() == 0 && client.Abandoned(err) == nil
+	return s.written.Load() <= 0 && client.Abandoned(err) == nil
 }
 
 // redactedCmd is a command with an owner among its arguments, and keeps the owner out of its error. A server that

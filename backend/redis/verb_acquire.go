@@ -82,7 +82,7 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		want.TTL.Milliseconds(),
 		want.Start.UnixMicro(),
 		int64(want.Token), // the floor
-		s.clockReach().Microseconds(),
+		s.reachArg,
 		(want.TTL + counterLife).Milliseconds(), // when the counter expires
 	}
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))

@@ -149,7 +149,7 @@ func TestBatchWithAnOwnerThatHasToWait(t *testing.T) {
 	})
 }
 
-// keyStall is a hook that holds back the pipelines with a certain key.
+// keyStall is a hook that holds back the replies to the pipelines with a certain key.
 type keyStall struct {
 	limit
 	key              string
@@ -158,11 +158,12 @@ type keyStall struct {
 
 func (s *keyStall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
+		err := next(ctx, cmds)
 		if slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool { return slices.Contains(cmd.Args(), any(s.key)) }) {
 			s.arrived <- struct{}{}
 			<-s.release
 		}
-		return next(ctx, cmds)
+		return err
 	}
 }
 

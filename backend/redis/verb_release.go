@@ -55,7 +55,7 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 	}
 	done := make(chan struct{})
 	owners.update(held, func(s *ownerState) { s.abandoned = done })
-	b.server.Go(func() {
+	b.server.Continue(func() {
 		defer close(done)
 		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last) // the caller got an error, and may repeat it
 	})
@@ -74,6 +74,9 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).strayAcquire {
 		tombstone = owners.lateWindow(held)
+	}
+	if held.Token != 0 {
+		b.server.DialSoon()
 	}
 	p := b.protocolOf(held)
 	value := p.value(held)
@@ -123,7 +126,7 @@ func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, valu
 		return false, nil
 	}
 	done, err := s.deleteNatively(ctx, held, value)
-	if !done && err == nil && value.written.Load() > 0 {
+	if !done && err == nil {
 		value.answered() // the script that follows is no repetition of this command
 	}
 	return done, err

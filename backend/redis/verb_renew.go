@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
 // Renew restarts the term of a held lease, and never shortens it. That takes one round trip, or two
@@ -16,7 +17,7 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
 	}
-	r, err := b.server.owners.do(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
+	r, err := b.server.doExtension(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
 	switch {
 	case err != nil:
 		return b.wrap(ctx, "renew", held.Key, err)
@@ -24,6 +25,21 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 		return b.wrap(ctx, "renew", held.Key, lostError(r.outcome))
 	}
 	return nil
+}
+
+// doExtension is like owners.do, for a renewal or a park. If the caller gives up, the owner's next
+// call does not wait for the script, whose connection may be dead. A script that arrives late can
+// only lengthen the lease of its own owner. A transaction of Options.Plain could shorten the lease,
+// so that is waited for.
+func (s *server) doExtension(ctx context.Context, held backend.Lease, call func() (reply, error)) (reply, error) {
+	return s.owners.do(ctx, held, func() (reply, error) {
+		s.DialSoon()
+		r, err := call()
+		if s.hasScripts && client.Abandoned(err) != nil {
+			err = ctx.Err()
+		}
+		return r, err
+	})
 }
 
 // renew restarts the term, always with a script. Valkey's SET … IFEQ is cheaper, but it shortens a longer term, so

@@ -31,7 +31,9 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	})
 	switch {
 	case err != nil:
-		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, err)
+		failed := b.wrap(ctx, "transfer", to.Key, err)
+		failed.Unsent = value.unsent(err)
+		return backend.Lease{}, failed
 	case r.outcome != succeeded:
 		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, b.refuse(to, backend.ErrLost))
 	}

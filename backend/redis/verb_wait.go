@@ -30,6 +30,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		if errors.Is(err, errNoExpiry) { // add errNoExpiry again, since wrap keeps only the context's error
 			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
 		}
+		_, failed.Unsent = errors.AsType[unsentWait](err)
 		return got, failed
 	}
 	b.server.contended.noteWait(want.Key)

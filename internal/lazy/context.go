@@ -1,10 +1,6 @@
 // Package lazy provides a context that costs little until somebody waits for its end. Most calls of
 // a lock server are answered before that happens. An ordinary context for each call, with its
 // channel, its timer and its entry in the parent, takes a quarter of the client's processor time.
-//
-// A lazy context also tells a store that its request is wanted to the end: the context ends earlier only if the
-// program gives up or closes the session, or a time limit passes. The store may then take a faster way, on which
-// stopping a request is costly. Code that cancels requests as a matter of course must pass an ordinary context.
 package lazy
 
 import (
@@ -20,11 +16,10 @@ type Context struct {
 	parent   context.Context
 	deadline time.Time // zero: only the parent's
 
-	mu      sync.Mutex
-	cause   error           // of the first Cancel
-	made    context.Context // nil: it was not needed yet
-	cancel  context.CancelCauseFunc
-	watcher func() // of the Watch in progress; nil: there is none
+	mu     sync.Mutex
+	cause  error           // of the first Cancel
+	made   context.Context // nil: it was not needed yet
+	cancel context.CancelCauseFunc
 }
 
 // WithCancel is like context.WithCancelCause. The caller must call Cancel.
@@ -60,10 +55,6 @@ func (c *Context) Cancel(cause error) {
 	c.cause = cmp.Or(c.cause, cause, context.Canceled)
 	if c.made != nil {
 		c.cancel(c.cause)
-	}
-	if c.watcher != nil {
-		go c.watcher()
-		c.watcher = nil
 	}
 }
 

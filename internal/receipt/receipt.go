@@ -34,7 +34,7 @@ func (r *Receipt) Value(k any) any {
 	return r.Context.Value(k)
 }
 
-// EndsWith returns the parent, so that lazy.AfterFunc can watch that instead.
+// EndsWith returns the parent, so that lazy.Is can examine that instead.
 func (r *Receipt) EndsWith() context.Context { return r.Context }
 
 // String keeps loggers and mocks that print a context from reading its fields.

@@ -51,7 +51,9 @@ for i = 1, n do
   local owner, proposal = ARGV[3 + 2 * i], ARGV[4 + 2 * i]
   local holder, text = values[i], values[n + i] or '0'
   local last = type(text) == 'string' and string.find(text, '^%d+$') and text + 0
-  if not last or last >= 2 ^ 53 or granted[lockKey] then
+  if owner == '' then
+    -- withdrawn, as in lib/withdrawn.lua
+  elseif not last or last >= 2 ^ 53 or granted[lockKey] then
     -- left to acquire.lua
   elseif holder then
     if type(holder) == 'string' and holder ~= owner and '\0unawaited\0' .. holder ~= owner then

@@ -18,6 +18,7 @@ local counterLife = ARGV[5] -- how long the counter outlives the lock, in millis
 --                                       waiters are before the caller
 --          {-4, …}                      the same, for a holder of another library
 
+--#include lib/withdrawn
 --#include lib/holder
 --#include lib/turn
 --#include lib/foreign

@@ -22,6 +22,7 @@ local queueLife = ARGV[8]   -- how long the queue outlives this call, in millise
 --          {-4, …}                               the same, for a holder of another library
 --          {-1}                                  this owner was released before
 
+--#include lib/withdrawn
 --#include lib/holder
 --#include lib/park
 --#include lib/handoff

@@ -30,6 +30,7 @@ local checkOnly = guarded and ARGV[17] == '1' -- compare the marker, and grant n
 --          {-2}                                           the marker is another, or the replication ID
 
 --#include lib/admission
+--#include lib/withdrawn
 
 local id, came = redis.sha1hex(owner), waitingSince + 0
 

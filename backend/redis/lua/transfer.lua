@@ -3,7 +3,7 @@
 local lockKey = KEYS[1]
 local counterKey = KEYS[2]
 local tombstonesKey = KEYS[3]
-local newOwner = ARGV[1]      -- with the mark of lib/holder.lua
+local owner = ARGV[1]         -- the new one, with the mark of lib/holder.lua
 local oldOwner = ARGV[2]      -- with the mark too
 local term = ARGV[3]          -- in milliseconds
 local floor = ARGV[4]         -- the least token
@@ -15,6 +15,7 @@ local tombstoneLife = ARGV[6] -- how long the old owner's tombstone is kept, in 
 --
 -- The old owner gets a tombstone in any case: a quorum may still be giving it this lock.
 
+--#include lib/withdrawn
 --#include lib/holder
 --#include lib/tombstone
 
@@ -25,16 +26,16 @@ if not last or last >= 2 ^ 53 then
   return redis.error_reply('ERR the token counter of this lock is not an integer below 2^53')
 end
 local reply = {0}
-if whose(newOwner) == newOwner then
+if whose(owner) == owner then
   if redis.call('PTTL', lockKey) < tonumber(term) then
     redis.call('PEXPIRE', lockKey, term)
   end
   reply = {1, text}
-elseif value and mark .. bare(value) == oldOwner and not redis.call('ZSCORE', tombstonesKey, newOwner) then
+elseif value and mark .. bare(value) == oldOwner and not redis.call('ZSCORE', tombstonesKey, owner) then
   local time = redis.call('TIME')
   text = string.format('%.0f', math.max(last + 1, time[1] * 1000000 + time[2], tonumber(floor)))
   redis.call('SET', counterKey, text, 'PX', counterTerm)
-  redis.call('SET', lockKey, value == oldOwner and newOwner or bare(newOwner), 'PX', term) -- others may wait
+  redis.call('SET', lockKey, value == oldOwner and owner or bare(owner), 'PX', term) -- others may wait
   reply = {1, text}
 end
 addTombstone(tombstonesKey, oldOwner, tombstoneLife)

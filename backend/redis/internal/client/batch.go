@@ -76,5 +76,5 @@ func (c *Client) Share(ctx context.Context, p *Part) error {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(nil, p)
 	}
-	return c.pipelines.share(request{ctx: ctx, part: p})
+	return c.pipelines.do(request{ctx: ctx, part: p})
 }

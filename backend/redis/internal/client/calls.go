@@ -7,7 +7,6 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/distmutex/distmutex/internal/inflight"
 	"github.com/distmutex/distmutex/internal/stack"
 )
 
@@ -22,18 +21,35 @@ func (c *Client) Begin() error {
 // Done ends a call that Begin has counted.
 func (c *Client) Done() { c.calls.End() }
 
-// Go runs f in the background, and Drain waits for it. It is called between Begin and Done.
-func (c *Client) Go(f func()) { spawn(&c.calls, f) }
-
-func spawn(calls *inflight.Counter, f func()) {
-	counted := calls.Join()
+// Continue runs the rest of a call on another goroutine, and Drain waits for it as for the call. It
+// is called between Begin and Done.
+func (c *Client) Continue(f func()) {
+	c.calls.Join()
 	go func() {
-		if counted {
-			defer calls.End()
-		}
+		defer c.Done()
+		f()
+	}()
+}
+
+// Go runs f in the background. Drain waits for it only briefly.
+func (c *Client) Go(f func()) {
+	c.background.Begin()
+	go func() {
+		defer c.background.End()
 		stack.Grow()
 		f()
 	}()
+}
+
+// GoUntilClosed is like Go, and gives f a context that has the values of ctx and ends at Close.
+func (c *Client) GoUntilClosed(ctx context.Context, f func(context.Context)) {
+	c.Go(func() {
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		stop := context.AfterFunc(c.lifetime, cancel)
+		defer stop()
+		f(ctx)
+	})
 }
 
 // Await runs f and returns its result. When ctx ends first, it returns an error that

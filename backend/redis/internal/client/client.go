@@ -1,12 +1,15 @@
 // Package client sends requests to Redis servers. A call returns when its context ends,
 // whatever the network does, and the client keeps track of requests that were left in
 // progress. It knows nothing of locks.
+//
+// The section Connections of doc/dev/parts/redis.md has the rules that all requests follow.
 package client
 
 import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -19,7 +22,7 @@ type Client struct {
 	Redis    goredis.UniversalClient
 	Name     string // the address, without a password, for errors and logs
 	Topology Topology
-	Wrapped  bool // New got another type around the client of go-redis
+	Wrapped  bool // New got another type around the client of go-redis, or FromURL a URL of sentinels
 
 	// Below is the topology of the client of go-redis that Redis is or wraps. Below decides only how waiters queue
 	// and where they subscribe. Requests go through the wrapper, which may change or redirect them.
@@ -38,10 +41,15 @@ type Client struct {
 	survey    survey
 	inCluster atomic.Bool
 
-	calls    inflight.Counter // the calls in progress, and the requests that they leave behind
-	owned    bool             // Close closes Redis
+	calls      inflight.Counter // the calls in progress
+	background inflight.Counter // the goroutines that Go has started
+	lifetime   context.Context  // Close ends it
+	endLife    context.CancelFunc
+
+	dials    dialPacer // is in use only if Redis is owned and has one address
+	owned    bool      // Close closes Redis
 	spare    spare
-	flusher  flusher
+	flushing sync.Map    // has a pool for each flush in progress
 	accepted atomic.Bool // a server has accepted the credentials once
 
 	probeServed atomic.Bool // the server has answered a probe of RefusesHello, so the client's TLS settings fit
@@ -50,6 +58,7 @@ type Client struct {
 // New returns a Client that sends through c, and leaves c open on Close.
 func New(c goredis.UniversalClient) *Client {
 	client := new(Client)
+	client.lifetime, client.endLife = context.WithCancel(context.Background())
 	client.classify(c)
 	if client.one != nil {
 		client.only = client.newNode(client.one)
@@ -58,46 +67,20 @@ func New(c goredis.UniversalClient) *Client {
 	return client
 }
 
-// Own makes Close close c.Redis, which FromURL made for c alone.
-func (c *Client) Own() {
+// newOwning is like New, for a go-redis client that nobody else uses. Close closes that client.
+func newOwning(redis goredis.UniversalClient) *Client {
+	c := New(redis)
 	c.owned = true
-	if c.pipelines != nil {
-		c.pipelines.foreign = false
-	}
-}
-
-// DedicateConn adds a connection for uncontended calls, if url leads to one server. The
-// connection may be closed when the context of its call ends, so a request that was sent on it
-// may arrive later than the next one.
-func (c *Client) DedicateConn(url string, base TLSSource) {
 	if c.Single() {
-		c.pipelines.dedicated = &dedicatedConn{options: func() *goredis.Options {
-			o, _ := serverOptions(strings.TrimSpace(url), base) // the URL is valid, since FromURL has accepted it
-			return o
-		}}
+		c.dials.unpacedFailures = c.one.Options().PoolSize
+		c.one.AddHook(&c.dials)
 	}
+	return c
 }
 
-// WarmPool opens a connection of the pool in the background, and closes the channel when that is done or has
-// failed. A client with a dedicated connection would otherwise open the pool's first connection when two calls
-// first overlap, which costs a renewal several round trips.
-func (c *Client) WarmPool(ctx context.Context) <-chan struct{} {
-	done := make(chan struct{})
-	if c.pipelines == nil || c.pipelines.dedicated == nil {
-		close(done)
-		return done
-	}
-	c.Go(func() {
-		defer close(done)
-		_ = c.Redis.Time(ctx).Err() // any reply will do
-	})
-	return done
-}
-
-// Do sends commands in order, and returns when each has its reply or an error of its own.
-// When ctx ends it returns an error that Abandoned recognizes, and the commands must not be
-// read any more. If no request is left in progress, it may give the error of ctx to each command instead.
-// Commands that have their replies or errors may be sent again.
+// Do sends commands in order, and returns when each has its reply or an error of its own. They may
+// then be sent again. When ctx ends, Do returns an error that Abandoned recognizes, and the
+// commands must not be read any more.
 func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	if m := c.memberOf(ctx); m != nil {
 		return m.send(cmds, nil)
@@ -108,7 +91,7 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	case c.Topology == Cluster:
 		err = c.doInCluster(ctx, n, cmds)
 	default:
-		err = n.pipelines.do(ctx, cmds)
+		err = n.pipelines.do(request{ctx: ctx, cmds: cmds})
 	}
 	if err == nil && !c.accepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
 		c.accepted.Store(true)
@@ -143,21 +126,16 @@ func hasProvider(client goredis.UniversalClient) bool {
 	return false
 }
 
-// doAlone is like Do, but shares no pipeline with other calls.
+// doAlone is like Do, but gives the commands a pipeline of their own. It is for a wrapper, whose
+// Process has to see each command, and for commands whose node is not known.
 func (c *Client) doAlone(ctx context.Context, cmds ...goredis.Cmder) error {
-	send := func(ctx context.Context) {
-		defer c.flushIfSlow(cmds).Stop()
-		c.execute(ctx, cmds, false)
-		c.reloadSlots(cmds)
-	}
-	switch {
-	case cancelled(ctx, cmds):
-	case ctx.Done() == nil:
-		send(ctx)
-	default:
-		return leaveToFinish(ctx, &c.calls, fullGrace, send)
-	}
-	return nil
+	p := newPipeline(1, c.flusherFor(cmds))
+	p.add(request{ctx: ctx, cmds: cmds})
+	c.Go(func() {
+		defer p.end()
+		p.send(c.execute, false)
+	})
+	return p.wait(ctx)
 }
 
 // EachPrimary calls f for each server that takes writes, concurrently if there are several, and
@@ -173,40 +151,38 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 	return f(ctx, c.Redis)
 }
 
-// Drain refuses new calls, and waits until ctx ends for those in progress.
+// Drain refuses new calls, and waits until ctx ends for those in progress. It then waits for the
+// work in the background, but only for finishWithin: nobody needs the results, and go-redis can't
+// be stopped while it reads from a silent server.
 func (c *Client) Drain(ctx context.Context) error {
 	c.calls.Close()
 	if c.calls.Wait(ctx) > 0 {
 		return fmt.Errorf("close %s: calls are still in progress: %w", c.Name, ctx.Err())
 	}
+	ctx, cancel := context.WithTimeout(ctx, finishWithin)
+	defer cancel()
+	c.background.Wait(ctx)
 	return nil
 }
 
 // Close closes the connections that belong to the Client.
 func (c *Client) Close() (err error) {
+	c.endLife()
 	if c.owned {
 		err = c.Redis.Close()
-	}
-	if c.pipelines != nil && c.pipelines.dedicated != nil {
-		c.pipelines.dedicated.close()
 	}
 	c.spare.close()
 	return err
 }
 
-// ClosedConns counts the connections that were closed so far. After a connection was closed, another server may
-// answer at the address.
-func (c *Client) ClosedConns() uint32 {
-	if c.only != nil {
-		return c.only.ClosedConns()
-	}
-	return closedConns(c.Redis)
-}
+// ClosedConns counts the connections that were closed so far. After a connection was closed,
+// another server may answer at the address.
+func (c *Client) ClosedConns() uint32 { return closedConns(c.Redis) }
 
 // OpenConns counts the open connections.
 func (c *Client) OpenConns() int {
 	stats := c.Redis.PoolStats()
-	open := stats.TotalConns + 1 // add one for the dedicated connection, if there is one
+	open := stats.TotalConns
 	if stats.PipelineStats != nil {
 		open += stats.PipelineStats.TotalConns
 	}
@@ -220,13 +196,4 @@ func closedConns(c goredis.UniversalClient) uint32 {
 		return stats.StaleConns + stats.PipelineStats.StaleConns
 	}
 	return stats.StaleConns
-}
-
-// ServerChanged notes that another server answered than was expected. For a minute all calls then use the
-// pool, and not the dedicated connection. An address may lead to the new server while old connections to the
-// former server stay open.
-func (c *Client) ServerChanged() {
-	if c.pipelines != nil && c.pipelines.dedicated != nil {
-		c.pipelines.dedicated.pause(changedPause)
-	}
 }

@@ -23,7 +23,7 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 	if at := n.redirected.Load(); at != nil && time.Since(*at) < aloneAfterRedirect {
 		return c.doAlone(ctx, cmds...)
 	}
-	if err := n.pipelines.do(ctx, cmds); err != nil {
+	if err := n.pipelines.do(request{ctx: ctx, cmds: cmds}); err != nil {
 		return err
 	}
 	var again []goredis.Cmder
@@ -43,16 +43,16 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 	return c.doAlone(ctx, again...)
 }
 
-// executeShared sends a pipeline of a node, and may overwrite the elements of cmds. It goes through
-// the whole client, which runs the program's hooks and follows redirections.
+// executeShared sends a pipeline of a node. It goes through the whole client, which runs the
+// program's hooks and follows redirections.
 func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
 	if c.Topology == Cluster {
+		cmds = slices.Clone(cmds)
 		for i, cmd := range cmds {
 			cmds[i] = unrepeated{cmd}
 		}
 	}
 	c.execute(ctx, cmds, pipelined)
-	c.reloadSlots(cmds)
 }
 
 // unrepeated is a command that go-redis redirects, but does not retry. If the first command of a cluster's pipeline

@@ -8,26 +8,29 @@ import (
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
-
-	"github.com/distmutex/distmutex/internal/lazy"
 )
 
 // lateServer is a server in a bubble. It answers "after D" with D, once that time has passed.
 type lateServer struct {
 	dialTime             time.Duration
+	down                 atomic.Bool // the server refuses connections
 	dials, dialsCutShort atomic.Int32
 	hungUp               atomic.Int32 // connections that the client has closed
 }
+
+const latePoolSize = 10
 
 func (s *lateServer) options() *goredis.Options {
 	return &goredis.Options{
 		Dialer: s.dial, Protocol: 2, DisableIdentity: true, MaintNotificationsConfig: noNotices(),
 		MaxRetries: -1, DialerRetries: 1, DialTimeout: time.Hour, ReadTimeout: time.Hour, PipelinePoolSize: -1,
+		PoolSize: latePoolSize,
 	}
 }
 
@@ -38,6 +41,9 @@ func (s *lateServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	case <-ctx.Done():
 		s.dialsCutShort.Add(1)
 		return nil, ctx.Err()
+	}
+	if s.down.Load() {
+		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}
 	near, far := net.Pipe()
 	go s.serve(far)
@@ -58,14 +64,9 @@ func (s *lateServer) serve(conn net.Conn) {
 
 // ways are the ways in which a request can travel.
 var ways = map[string]func(*lateServer) *Client{
-	"dedicated": func(s *lateServer) *Client {
-		c := New(goredis.NewClient(s.options()))
-		c.pipelines.dedicated = &dedicatedConn{options: s.options}
-		return c
-	},
-	"pipeline": func(s *lateServer) *Client { return New(goredis.NewClient(s.options())) },
+	"pipeline": func(s *lateServer) *Client { return newOwning(goredis.NewClient(s.options())) },
 	"alone": func(s *lateServer) *Client {
-		return New(struct{ goredis.UniversalClient }{goredis.NewClient(s.options())})
+		return newOwning(struct{ goredis.UniversalClient }{goredis.NewClient(s.options())})
 	},
 }
 
@@ -74,7 +75,6 @@ func inBubble(t *testing.T, way string, test func(t *testing.T, s *lateServer, c
 		synctest.Test(t, func(t *testing.T) {
 			s := new(lateServer)
 			c := ways[way](s)
-			c.Own()
 			defer time.Sleep(2 * time.Hour) // until the server has sent its last replies
 			defer c.Close()
 			test(t, s, c)
@@ -146,63 +146,13 @@ func TestRequestThatIsLeftToFinishStopsConnecting(t *testing.T) {
 		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
 			s.dialTime = time.Minute
 			ctx, cancel := context.WithCancel(t.Context())
-			_ = cancelInFlight(t, ctx, cancel, c, time.Millisecond)
+			err := cancelInFlight(t, ctx, cancel, c, time.Millisecond)
 			begun := time.Now()
-			if err := c.Drain(t.Context()); err != nil || time.Since(begun) != finishWithin {
+			if err := WaitFor(t.Context(), Abandoned(err)); err != nil || time.Since(begun) != finishWithin {
 				t.Errorf("got %v after %v, want nil after %v", err, time.Since(begun), finishWithin)
 			}
 		})
 	}
-}
-
-// The reply that comes later must not be taken for the next request's.
-func TestDedicatedConnectionIsClosedWithItsReplyUnread(t *testing.T) {
-	inBubble(t, "dedicated", func(t *testing.T, s *lateServer, c *Client) {
-		cancelled, cancel := context.WithCancel(t.Context())
-		err := cancelInFlight(t, cancelled, cancel, c, 2*finishWithin)
-		_ = WaitFor(t.Context(), Abandoned(err))
-		synctest.Wait()
-		if got := s.hungUp.Load(); got != 1 {
-			t.Errorf("got %d closed connections, want 1", got)
-		}
-
-		time.Sleep(cancelPause)
-		timed, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-		defer cancel()
-		_ = ask(t, timed, c, finishWithin/2)
-		synctest.Wait()
-		if got := s.hungUp.Load(); got != 2 {
-			t.Errorf("after a deadline: got %d closed connections, want 2", got)
-		}
-
-		time.Sleep(cancelPause)
-		if err := ask(t, t.Context(), c, time.Second); err != nil {
-			t.Error(err)
-		}
-	})
-}
-
-// go-redis logs a dial that is cancelled, and a connection that comes back to a client that was closed meanwhile.
-func TestCallerThatGivesUpOnlyClosesItsSocket(t *testing.T) {
-	inBubble(t, "dedicated", func(t *testing.T, s *lateServer, c *Client) {
-		s.dialTime = 20 * time.Millisecond
-		ctx := lazy.WithCancel(t.Context())
-		_ = cancelInFlight(t, ctx, func() { ctx.Cancel(nil) }, c, time.Millisecond)
-		time.Sleep(time.Second)
-		if s.dialsCutShort.Load() != 0 || s.hungUp.Load() != 1 {
-			t.Errorf("got %d dials cut short and %d closed connections, want 0 and 1", s.dialsCutShort.Load(), s.hungUp.Load())
-		}
-
-		client := c.pipelines.dedicated.take()
-		if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
-			t.Error(err)
-		}
-		client.interrupt()
-		synctest.Wait()
-		if pooled := client.PoolStats().TotalConns; pooled != 1 || s.hungUp.Load() != 2 {
-			t.Errorf("the pool has %d connections, and %d were closed; want 1 and 2", pooled, s.hungUp.Load())
-		}
-	})
 }
 
 // lateTimer is a context that ends a moment after its deadline, as on a busy machine.

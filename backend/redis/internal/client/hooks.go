@@ -11,7 +11,8 @@ import (
 // arguments in place, for example to put a prefix before each key. Such a change must happen once, however often a
 // command is sent. So execute leaves the arguments as it found them, and a caller may send the same commands again.
 func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
-	if c.owned { // a client that FromURL made has no hooks
+	defer c.reloadSlots(cmds)
+	if c.owned { // no hook of such a client changes commands
 		execute(ctx, c.Redis, cmds, pipelined)
 		return
 	}

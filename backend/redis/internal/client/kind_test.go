@@ -39,7 +39,7 @@ func explainPlain(ctx context.Context, t *testing.T, answer func(net.Conn)) erro
 		t.Fatal(err)
 	}
 	defer redis.Close()
-	return client.New(redis).ExplainKind(ctx, io.EOF)
+	return redis.ExplainKind(ctx, io.EOF)
 }
 
 func TestKindOfASlowServerIsFoundWithinTheURLsTimeout(t *testing.T) {

@@ -99,22 +99,25 @@ func (p *pinned) repeats(e edit) bool {
 func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	switch client.(type) {
 	case *goredis.ClusterClient, *goredis.Ring:
-		return pinning{client}
+		return pinning{Scripter: client, client: client}
 	}
 	return client
 }
 
 // pinning is a client that pins its scripts. It builds each command with a pipeline that is never sent.
-type pinning struct{ goredis.UniversalClient }
+type pinning struct {
+	goredis.Scripter
+	client goredis.UniversalClient // embedding its hundreds of methods would take seconds to compile
+}
 
 func (p pinning) Eval(ctx context.Context, script string, keys []string, args ...any) *goredis.Cmd {
-	cmd := p.Pipeline().Eval(ctx, script, keys, args...)
-	_ = p.Process(ctx, pin(cmd))
+	cmd := p.client.Pipeline().Eval(ctx, script, keys, args...)
+	_ = p.client.Process(ctx, pin(cmd))
 	return cmd
 }
 
 func (p pinning) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *goredis.Cmd {
-	cmd := p.Pipeline().EvalSha(ctx, hash, keys, args...)
-	_ = p.Process(ctx, pin(cmd))
+	cmd := p.client.Pipeline().EvalSha(ctx, hash, keys, args...)
+	_ = p.client.Process(ctx, pin(cmd))
 	return cmd
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -11,64 +12,110 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-// pipeline is some requests that are sent together.
+// pipeline is one or more requests that are sent together. It is sent by another goroutine than its
+// callers', so that they can return when their contexts end, which go-redis does not allow.
 type pipeline struct {
-	requests   []request
-	done       chan struct{} // closed when each command has its reply
-	doneOrSlow chan struct{} // closed with done, or after watchAfter if that is earlier
-	slow       *time.Timer
-	left       chan struct{} // closed finishWithin after a caller has stopped waiting
-	leave      sync.Once
+	requests []request
+	inline   [1]request // saves a lone request the allocation of requests
+
+	done       chan struct{}  // closed when each command has its reply or its error
+	doneOrSlow sync.WaitGroup // ends with done, or after watchAfter if that is earlier
+	slowTimer  *time.Timer
+
+	// users counts the callers that have not given up, and one more while requests can be added.
+	users   atomic.Int32
+	expired chan struct{} // closed finishWithin after users has reached zero
 }
 
 // watchAfter is how long a reply may take before its callers watch their lazy contexts.
 const watchAfter = 10 * time.Millisecond
 
-// wait returns when the pipeline has ended, or ctx has. It watches a lazy context only once the reply is
-// late, so most of them never have to make their Done channel. That saves a sixth of a busy
-// client's processor time.
-func (p *pipeline) wait(ctx context.Context) {
-	if lazy.Is(ctx) {
-		<-p.doneOrSlow
-	}
-	select {
-	case <-p.done:
-		return
-	default:
-	}
-	select {
-	case <-p.done:
-	case <-ctx.Done():
-		p.leave.Do(p.endLater)
-	}
+// newPipeline returns an empty pipeline with room for size requests. It calls onSuspect if the
+// replies take longer than suspectAfter.
+func newPipeline(size int, onSuspect func()) *pipeline {
+	p := &pipeline{done: make(chan struct{}), expired: make(chan struct{})}
+	p.requests = slices.Grow(p.inline[:0], size)
+	p.users.Store(1)
+	p.doneOrSlow.Add(1)
+	p.slowTimer = time.AfterFunc(watchAfter, func() {
+		p.doneOrSlow.Done()
+		select {
+		case <-p.done:
+		case <-time.After(suspectAfter):
+			onSuspect()
+		}
+	})
+	return p
 }
 
-// endLater ends the pipeline's loneContext once its request has had time to finish.
-func (p *pipeline) endLater() { time.AfterFunc(finishWithin, func() { close(p.left) }) }
+// add adds a request before the pipeline is sent. Its caller must then call wait.
+func (p *pipeline) add(r request) {
+	p.requests = append(p.requests, r)
+	p.users.Add(1)
+}
 
-// loneContext is the context of a pipeline with one request. It is like the result of Outlast, but counts
-// from when the caller leaves, and does not watch the caller's context. go-redis asks for Done in every call, which
-// would give a lazy context its channel. There is no deadline, since go-redis would close the connection at it.
-type loneContext struct{ p *pipeline }
+// wait returns when the pipeline has ended, or ctx has. If both have, it reports the end of ctx,
+// since whoever has ended ctx may not expect a lock any more.
+//
+// It watches a lazy context only once the reply is late, so most of them never have to make their
+// Done channel. That saves a sixth of a busy client's processor time.
+func (p *pipeline) wait(ctx context.Context) error {
+	if lazy.Is(ctx) {
+		p.doneOrSlow.Wait()
+	}
+	if !isClosed(p.done) {
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+			p.dropUser()
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return &abandoned{p.done, err}
+	}
+	return nil
+}
 
-func (c loneContext) Deadline() (time.Time, bool) { return time.Time{}, false }
-func (c loneContext) Done() <-chan struct{}       { return c.p.left }
-func (c loneContext) Value(key any) any           { return c.p.requests[0].ctx.Value(key) }
-
-func (c loneContext) Err() error {
-	select {
-	case <-c.p.left:
-		return c.p.requests[0].ctx.Err()
-	default:
-		return nil
+// dropUser counts one user less. After the last one, the pipeline has finishWithin to finish.
+func (p *pipeline) dropUser() {
+	if p.users.Add(-1) == 0 {
+		time.AfterFunc(finishWithin, func() { close(p.expired) })
 	}
 }
 
 // end wakes the callers.
 func (p *pipeline) end() {
 	close(p.done)
-	if p.slow.Stop() {
-		close(p.doneOrSlow)
+	if p.slowTimer.Stop() {
+		p.doneOrSlow.Done()
+	}
+}
+
+// pipelineContext is the context that go-redis gets for a pipeline. It has the values of the first
+// request, and ends finishWithin after the last caller has given up. go-redis then stops retrying
+// and waiting for a connection. There is no deadline, at which go-redis would close the connection.
+type pipelineContext struct{ p *pipeline }
+
+func (c pipelineContext) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (c pipelineContext) Done() <-chan struct{}       { return c.p.expired }
+func (c pipelineContext) Value(key any) any           { return c.p.requests[0].ctx.Value(key) }
+
+// String keeps loggers and mocks that print a context from reading its fields.
+func (c pipelineContext) String() string { return "client.pipelineContext" }
+
+func (c pipelineContext) Err() error {
+	if isClosed(c.p.expired) {
+		return c.p.requests[0].ctx.Err()
+	}
+	return nil
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -83,37 +130,27 @@ type request struct {
 // executor sends commands as the function execute does, through one particular client.
 type executor func(ctx context.Context, cmds []goredis.Cmder, pipelined bool)
 
+// send sends the requests whose callers still wait, and returns when they have their results.
 func (p *pipeline) send(execute executor, pipelined bool) {
+	p.dropUser()
 	var cmds []goredis.Cmder
 	var parts []*Part
 	for _, r := range p.requests {
 		switch {
-		case cancelled(r.ctx, r.cmds):
+		case r.ctx.Err() != nil:
 		case r.part != nil:
 			parts = append(parts, r.part)
+		case cmds == nil:
+			cmds = slices.Clip(r.cmds) // a lone request needs no copy
 		default:
 			cmds = append(cmds, r.cmds...)
 		}
 	}
-	var ctx context.Context = loneContext{p}
-	// Detach the context, since no caller's context may end the requests of the other callers.
-	if len(p.requests) > 1 {
-		ctx = context.WithoutCancel(ctx)
-		pipelined = true
-	}
+	ctx := pipelineContext{p}
 	cmds = append(cmds, mergeParts(ctx, parts)...)
 	if len(cmds) > 0 {
-		execute(ctx, cmds, pipelined)
+		execute(ctx, cmds, pipelined || len(p.requests) > 1)
 	}
-}
-
-// cancelled reports whether ctx has ended, and gives its error to the commands then.
-func cancelled(ctx context.Context, cmds []goredis.Cmder) bool {
-	err := ctx.Err()
-	if err != nil {
-		setAll(cmds, err)
-	}
-	return err != nil
 }
 
 func setAll(cmds []goredis.Cmder, err error) {

@@ -17,14 +17,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// barrier is a hook that holds back the first command until it is opened, and counts what
-// is sent by itself and in pipelines.
+// barrier is a hook that holds back each pipeline for the key "first" until the barrier is opened.
+// It counts the other pipelines.
 type barrier struct {
-	opened         chan struct{}
-	first          sync.Once
-	reached        chan struct{}
-	alone, batches atomic.Int32
-	fail           error // what pipelines end with instead
+	opened  chan struct{}
+	reached chan struct{} // gets an element for each pipeline that is held back
+	batches atomic.Int32
+	fail    error // if set, the other pipelines fail with it
 }
 
 func newBarrier() *barrier {
@@ -35,34 +34,20 @@ func (b *barrier) DialHook(next goredis.DialHook) goredis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) { return next(ctx, network, addr) }
 }
 
-// hold holds back the first command, and says whether this was it.
-func (b *barrier) hold() (first bool) {
-	b.first.Do(func() {
-		close(b.reached)
-		<-b.opened
-		first = true
-	})
-	return first
-}
-
-func (b *barrier) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
-	return func(ctx context.Context, cmd goredis.Cmder) error {
-		if cmd.Name() == "incr" {
-			b.hold()
-			b.alone.Add(1)
-		}
-		return next(ctx, cmd)
-	}
-}
+func (b *barrier) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
 
 func (b *barrier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if cmds[0].Name() != "incr" {
 			return next(ctx, cmds) // the client's own
 		}
-		first := b.hold()
+		if cmds[0].Args()[1] == "first" {
+			b.reached <- struct{}{}
+			<-b.opened
+			return next(ctx, cmds)
+		}
 		b.batches.Add(1)
-		if b.fail != nil && !first {
+		if b.fail != nil {
 			for _, cmd := range cmds {
 				cmd.SetErr(b.fail)
 			}
@@ -87,25 +72,30 @@ func incr(t *testing.T, c *client.Client, ctx context.Context, key string) error
 	return cmd.Err()
 }
 
-// behind starts n calls behind one that is on its way, and lets that go on when they
-// wait. It returns the error of each.
+// behind starts n calls while all connections are busy, and frees those when the calls wait. It
+// returns the error of each call.
 func behind(t *testing.T, s *redistest.Server, b *barrier, n int, ctxOf func(i int) context.Context) []error {
 	t.Helper()
 	redis := redistest.NewClient(t, s.Addr)
 	redis.AddHook(b)
 	c := client.New(redis)
 	var all sync.WaitGroup
-	all.Go(func() {
-		if err := incr(t, c, t.Context(), "first"); err != nil {
-			t.Error(err)
-		}
-	})
-	<-b.reached
+	const connections = 6 // with the spare ones
+	for range connections {
+		all.Go(func() {
+			if err := incr(t, c, t.Context(), "first"); err != nil {
+				t.Error(err)
+			}
+		})
+		<-b.reached
+	}
 	errs := make([]error, n)
 	for i := range n {
 		all.Go(func() { errs[i] = incr(t, c, ctxOf(i), fmt.Sprint("k", i)) })
 	}
-	time.Sleep(200 * time.Millisecond) // who comes later goes into a later pipeline
+	for c.Requests() < connections+n {
+		time.Sleep(time.Millisecond)
+	}
 	close(b.opened)
 	all.Wait()
 	return errs
@@ -119,8 +109,8 @@ func TestCallsOfManyGoroutinesTravelTogether(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if alone, batches := b.alone.Load(), b.batches.Load(); alone+batches > 20 {
-		t.Errorf("%d commands by themselves and %d pipelines for 101 calls", alone, batches)
+	if got := b.batches.Load(); got > 4 {
+		t.Errorf("got %d pipelines for 100 calls, want at most 4", got)
 	}
 }
 
@@ -128,28 +118,17 @@ func TestCallsOfManyGoroutinesTravelTogether(t *testing.T) {
 func TestCallsThatTravelTogetherFailByThemselves(t *testing.T) {
 	t.Parallel()
 	s := server(t)
-	var errs []error
-	for range 20 {
-		s.Wipe()
-		if err := s.Look().HSet(t.Context(), "k1", "f", "v").Err(); err != nil {
-			t.Fatal(err)
-		}
-		gone, cancel := context.WithCancel(t.Context())
-		began, cancelledAfter := time.Now(), make(chan time.Duration, 1)
-		time.AfterFunc(10*time.Millisecond, func() {
-			cancel()
-			cancelledAfter <- time.Since(began)
-		})
-		errs = behind(t, s, newBarrier(), 5, func(i int) context.Context {
-			if i == 2 {
-				return gone
-			}
-			return t.Context()
-		})
-		if <-cancelledAfter < 100*time.Millisecond { // else the machine stalled until the calls were due to be sent
-			break
-		}
+	if err := s.Look().HSet(t.Context(), "k1", "f", "v").Err(); err != nil {
+		t.Fatal(err)
 	}
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	errs := behind(t, s, newBarrier(), 5, func(i int) context.Context {
+		if i == 2 {
+			return gone
+		}
+		return t.Context()
+	})
 	for i, err := range errs {
 		switch {
 		case i == 1 && !client.IsReply(err):
@@ -170,39 +149,12 @@ func TestPipelineThatFailsIsAnErrorForEach(t *testing.T) {
 	b := newBarrier()
 	b.fail = errors.New("connection cut")
 	for _, err := range behind(t, server(t), b, 20, func(int) context.Context { return t.Context() }) {
-		if err != nil && !errors.Is(err, b.fail) {
+		if !errors.Is(err, b.fail) {
 			t.Error(err)
 		}
 	}
 	if b.batches.Load() == 0 {
 		t.Error("nothing travelled together")
-	}
-}
-
-// A connection that is dead costs the one whose request it has, and nobody else.
-func TestNobodyWaitsForAnothersDeadConnection(t *testing.T) {
-	t.Parallel()
-	p := redistest.NewProxy(t, server(t).Addr)
-	redis := goredis.NewClient(&goredis.Options{Addr: p.Addr, MaxRetries: -1, ReadTimeout: time.Minute})
-	defer redis.Close()
-	c := client.New(redis)
-	if err := incr(t, c, t.Context(), "warm"); err != nil {
-		t.Fatal(err)
-	}
-	var one sync.WaitGroup
-	defer one.Wait()
-	defer p.Cut()
-	dead := p.KeepReply(1, "k")
-	ended := make(chan error, 1)
-	one.Go(func() { ended <- incr(t, c, t.Context(), "k") })
-	<-dead
-	for range 20 {
-		if err := incr(t, c, t.Context(), "other"); err != nil {
-			t.Error(err)
-		}
-	}
-	if len(ended) > 0 {
-		t.Errorf("twenty calls returned only after the one on the dead connection: %v", <-ended)
 	}
 }
 

@@ -71,13 +71,23 @@ func TestBurstTakesTwoRoundTrips(t *testing.T) {
 func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		took := burst(t, 100, func(n int32) time.Duration {
-			if n <= 4 { // and the first one that is sent in their place
+			if n <= 5 { // and the first one that is sent in their place
 				return time.Minute
 			}
 			return roundTrip
 		})
 		if got := took[len(took)-1]; got > time.Second {
 			t.Errorf("the last call took %v, want less than a second", got)
+		}
+	})
+}
+
+func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := burst(t, 5, func(int32) time.Duration { return roundTrip })
+		want := []time.Duration{roundTrip, roundTrip, roundTrip, roundTrip, 2 * roundTrip}
+		if !slices.Equal(got, want) {
+			t.Errorf("the calls took %v, want %v", got, want)
 		}
 	})
 }

@@ -31,13 +31,7 @@ type NativeDelete struct {
 }
 
 // ClosedConns counts the connections to the node that were closed so far.
-func (n *Node) ClosedConns() uint32 {
-	closed := closedConns(n.pipelines.redis)
-	if n.pipelines.dedicated != nil {
-		closed += n.pipelines.dedicated.closedConns()
-	}
-	return closed
-}
+func (n *Node) ClosedConns() uint32 { return closedConns(n.pipelines.redis) }
 
 // shards has the nodes of a cluster or a Ring.
 type shards struct {
@@ -95,7 +89,7 @@ func (c *Client) addShard(server *goredis.Client) *Node {
 }
 
 func (c *Client) newNode(server *goredis.Client) *Node {
-	return &Node{pipelines: &pipeliner{redis: server, execute: c.executeShared, foreign: !c.owned, calls: &c.calls}}
+	return &Node{pipelines: newPipeliner(c, server)}
 }
 
 // routeAll returns the one node that has the keys of all cmds, or nil.

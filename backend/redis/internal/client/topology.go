@@ -25,21 +25,10 @@ const (
 // failoverAddr is the address that go-redis gives to a client behind sentinels.
 const failoverAddr = "FailoverClient"
 
-// named carries a useful name for a client behind sentinels from FromURL to New.
-type named struct {
-	*goredis.Client
-	name string
-}
-
 // classify sets the fields of c that follow from the type of a go-redis client, such as Name and Topology.
 func (c *Client) classify(client goredis.UniversalClient) {
 	c.Redis = client
 	switch r := client.(type) {
-	case named:
-		c.classify(r.Client)
-		c.Name = r.name
-		c.Wrapped = true
-		return
 	case *goredis.Client:
 		c.one = r
 		c.Name = r.Options().Addr

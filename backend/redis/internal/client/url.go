@@ -50,7 +50,7 @@ func noNotices() *maintnotifications.Config {
 
 // FromURL makes a client with settings that suit locks, unless the URL has others. If base is not nil, the URL has
 // to ask for TLS, and each connection uses a copy of base's result. No error contains any part of the URL.
-func FromURL(rawURL string, base TLSSource) (c goredis.UniversalClient, err error) {
+func FromURL(rawURL string, base TLSSource) (c *Client, err error) {
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
 		if recover() != nil { // go-redis panics at options that are out of bounds
@@ -79,15 +79,7 @@ func FromURL(rawURL string, base TLSSource) (c goredis.UniversalClient, err erro
 	return nil, errScheme
 }
 
-func serverFor(rawURL string, base TLSSource) (goredis.UniversalClient, error) {
-	o, err := serverOptions(rawURL, base)
-	if err != nil {
-		return nil, err
-	}
-	return goredis.NewClient(o), nil
-}
-
-func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
+func serverFor(rawURL string, base TLSSource) (*Client, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil || u.Opaque != "" || u.Fragment != "" || misread(u, rawURL) {
 		return nil, errNoURL
@@ -106,7 +98,7 @@ func serverOptions(rawURL string, base TLSSource) (*goredis.Options, error) {
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
 	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
 	o.MaintNotificationsConfig = noNotices()
-	return o, nil
+	return newOwning(goredis.NewClient(o)), nil
 }
 
 // misread reports whether a password, or part of one, was parsed as a host: an @ follows a
@@ -128,7 +120,7 @@ func suit(dial, read *time.Duration) {
 	}
 }
 
-func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, error) {
+func clusterFor(scheme, rest string, base TLSSource) (*Client, error) {
 	u, err := several(scheme, rest, "6379")
 	switch {
 	case err != nil:
@@ -151,11 +143,11 @@ func clusterFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	// Turn routing policies off, since all commands name their keys. With policies, go-redis would send COMMAND
 	// before each command if the user lacks the right to COMMAND.
 	o.DisableRoutingPolicies = true
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
-	return goredis.NewClusterClient(o), nil
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverFor
+	return newOwning(goredis.NewClusterClient(o)), nil
 }
 
-func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, error) {
+func primaryFor(scheme, rest string, base TLSSource) (*Client, error) {
 	u, err := several(scheme, rest, "26379")
 	if err != nil {
 		return nil, err
@@ -190,12 +182,15 @@ func primaryFor(scheme, rest string, base TLSSource) (goredis.UniversalClient, e
 	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverOptions
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverFor
 	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each connection.
 	if o.DialTimeout > 0 {
 		o.DialTimeout = sentinelSteps * max(o.DialTimeout, o.ReadTimeout)
 	}
-	return named{goredis.NewFailoverClient(o), name + " behind " + strings.Join(o.SentinelAddrs, ",")}, nil
+	c := newOwning(goredis.NewFailoverClient(o))
+	c.Name = name + " behind " + strings.Join(o.SentinelAddrs, ",")
+	c.Wrapped = true
+	return c, nil
 }
 
 // several parses what follows the scheme of a URL with a list of hosts. In the URL

@@ -37,11 +37,11 @@ func FuzzURL(f *testing.F) {
 			return
 		}
 		defer c.Close()
-		if name := client.New(c).Name; strings.Contains(name, secret) {
+		if name := c.Name; strings.Contains(name, secret) {
 			t.Fatalf("name %q", name)
 		}
-		if c, ok := c.(*goredis.Client); ok {
-			o := c.Options()
+		if c.Single() {
+			o := c.Redis.(*goredis.Client).Options()
 			asked := strings.Contains(rest, "max_retries") || strings.Contains(rest, "timeout")
 			if o.Addr == "" || !o.ContextTimeoutEnabled || !asked && (o.DialTimeout == 0 || o.ReadTimeout == 0 || o.MaxRetries > 0) || o.TLSConfig == nil && scheme == "rediss" {
 				t.Errorf("address %q, dial %v, read %v, context %v, retries %d, TLS %v", o.Addr, o.DialTimeout, o.ReadTimeout, o.ContextTimeoutEnabled, o.MaxRetries, o.TLSConfig != nil)

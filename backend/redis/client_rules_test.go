@@ -1,0 +1,425 @@
+package redis_test
+
+// This file tests the rules for requests (doc/dev/parts/redis.md) on each kind of client. No client
+// gives up a read while a test runs, so a call that waits for a dead connection fails the test. The
+// rules about time are tested in bubbles, in the packages client and wake.
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/redis"
+	"github.com/distmutex/distmutex/internal/lazy"
+	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/internal/testing/redistest"
+	"github.com/distmutex/distmutex/mutex"
+)
+
+// endlessReads is the part of a URL that keeps a client from giving up while a test runs.
+const endlessReads = "?read_timeout=1h&dial_timeout=1h"
+
+// clientKind is one way in which a program reaches its servers. It has either url or client.
+type clientKind struct {
+	name   string
+	start  func(*testing.T, redistest.Flavour) ruleServers
+	url    string // a format for the address
+	client func(addr string) goredis.UniversalClient
+}
+
+// ruleServers are the servers of a clientKind.
+type ruleServers struct {
+	primaries []*redistest.Server
+	sentinel  *redistest.Server // nil unless clients ask it for the primary
+}
+
+var clientKinds = []clientKind{
+	{name: "Open", start: startOneServer, url: "redis://%s"},
+	{name: "own client", start: startOneServer, client: endlessClient},
+	{name: "wrapped client", start: startOneServer, client: func(addr string) goredis.UniversalClient {
+		return wrapped{endlessClient(addr)}
+	}},
+	{name: "Open of sentinels", start: startOneSentinel, url: "redis+sentinel://%s/" + redistest.Watched},
+	{name: "own client of sentinels", start: startOneSentinel, client: func(addr string) goredis.UniversalClient {
+		return goredis.NewFailoverClient(&goredis.FailoverOptions{
+			MasterName: redistest.Watched, SentinelAddrs: []string{addr}, DialTimeout: time.Hour, ReadTimeout: time.Hour,
+		})
+	}},
+	{name: "Open of a cluster", start: startOneShard, url: "redis+cluster://%s"},
+	{name: "own client of a cluster", start: startOneShard, client: func(addr string) goredis.UniversalClient {
+		return goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{addr}, DialTimeout: time.Hour, ReadTimeout: time.Hour})
+	}},
+	{name: "Open of a quorum", start: startNewQuorum, url: "redis://%s"},
+	{name: "own clients of a quorum", start: startNewQuorum, client: endlessClient},
+}
+
+func endlessClient(addr string) goredis.UniversalClient {
+	return goredis.NewClient(&goredis.Options{Addr: addr, DialTimeout: time.Hour, ReadTimeout: time.Hour})
+}
+
+func startOneServer(t *testing.T, f redistest.Flavour) ruleServers {
+	return ruleServers{primaries: redistest.Start(t, f, 1)}
+}
+
+func startOneSentinel(t *testing.T, f redistest.Flavour) ruleServers {
+	effort.Full(t, "sentinels")
+	s := redistest.StartSentinels(t, f, 0, 1)
+	return ruleServers{primaries: []*redistest.Server{s.Primary}, sentinel: s.Sentinels[0]}
+}
+
+func startOneShard(t *testing.T, f redistest.Flavour) ruleServers {
+	effort.Full(t, "a cluster")
+	return ruleServers{primaries: redistest.StartCluster(t, f, 1, 0).Masters}
+}
+
+// startNewQuorum starts a quorum of two. It needs both nodes, so it can't hide the fault of either.
+func startNewQuorum(t *testing.T, f redistest.Flavour) ruleServers {
+	effort.Full(t, "a quorum")
+	s := redistest.Start(t, f, 2)
+	q, err := redis.NewQuorum([]goredis.UniversalClient{s[0].Client(), s[1].Client()}, ruleOptions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeWithin(t, q)
+	declare(t, q)
+	return ruleServers{primaries: s}
+}
+
+func ruleOptions() *redis.Options {
+	return &redis.Options{MaxTTL: time.Hour, Logger: slog.New(slog.DiscardHandler)}
+}
+
+// ruleTrial is one client with a faulty link to its first primary.
+type ruleTrial struct {
+	*testing.T
+	store  redis.Closer
+	stack  backend.Backend // store, possibly behind a layer
+	link   *redistest.Proxy
+	direct *goredis.Client // reaches the first primary without the link
+	key    string
+}
+
+func (k clientKind) newTrial(t *testing.T, servers ruleServers, o *redis.Options) *ruleTrial {
+	addrs := redistest.Addrs(servers.primaries)
+	r := &ruleTrial{T: t, link: redistest.NewProxy(t, addrs[0]), direct: servers.primaries[0].Look(), key: rand.Text()}
+	hidden, proxies := []string{addrs[0]}, []*redistest.Proxy{r.link}
+	if s := servers.sentinel; s != nil {
+		hidden = append(hidden, s.Addr)
+		proxies = append(proxies, redistest.NewProxy(t, s.Addr))
+	}
+	if len(addrs) == 1 {
+		redistest.HideServers(hidden, proxies)
+	}
+	addrs[0] = proxies[len(proxies)-1].Addr
+
+	var err error
+	r.store, err = k.connect(t, addrs, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.stack = r.store
+	t.Cleanup(func() { closeWithin(t, r.store) })
+	r.mustCycle()
+	return r
+}
+
+func (k clientKind) connect(t *testing.T, addrs []string, o *redis.Options) (redis.Closer, error) {
+	if k.client == nil {
+		var urls []string
+		for _, addr := range addrs {
+			urls = append(urls, fmt.Sprintf(k.url, addr)+endlessReads)
+		}
+		return redis.Open(t.Context(), o, urls...)
+	}
+	var clients []goredis.UniversalClient
+	for _, addr := range addrs {
+		c := k.client(addr)
+		t.Cleanup(func() { c.Close() })
+		clients = append(clients, c)
+	}
+	if len(clients) > 1 {
+		return redis.NewQuorum(clients, o)
+	}
+	return redis.New(clients[0], o)
+}
+
+// derivingLayer gives each call an ordinary context of its own.
+var derivingLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return c.Next(ctx)
+}})
+
+func TestRequestsFollowTheRulesOnEachClient(t *testing.T) {
+	t.Parallel()
+	faults := map[string]func(*ruleTrial){
+		"a late reply costs no connection":    (*ruleTrial).checkLateReply,
+		"reset connections cost no lock":      (*ruleTrial).checkResetConnections,
+		"a silent connection costs no lock":   (*ruleTrial).checkSilentConnection,
+		"a slow dial costs no lock":           (*ruleTrial).checkSlowDial,
+		"a dead server needs no release":      (*ruleTrial).checkDeadServer,
+		"a silent server does not hold Close": (*ruleTrial).checkSilentServer,
+	}
+	for _, kind := range clientKinds {
+		t.Run(kind.name, func(t *testing.T) {
+			t.Parallel()
+			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+				redistest.NeedsControl(t, f)
+				servers := kind.start(t, f)
+				for name, check := range faults {
+					t.Run(name, func(t *testing.T) { check(kind.newTrial(t, servers, ruleOptions())) })
+					t.Run(name+" behind a layer", func(t *testing.T) {
+						r := kind.newTrial(t, servers, ruleOptions())
+						r.stack = derivingLayer(r.store)
+						check(r)
+					})
+				}
+			})
+		})
+	}
+}
+
+func (r *ruleTrial) checkLateReply() {
+	r.link.Hold(false, true)
+	ctx := lazy.WithDeadline(r.Context(), time.Now().Add(50*time.Millisecond))
+	defer ctx.Cancel(nil)
+	want := lease(r.key, time.Hour)
+	if _, err := r.stack.Acquire(ctx, want); err == nil {
+		r.Fatal("the reply was not late")
+	}
+	r.link.Hold(false, false)
+	r.mustSucceed("release", func(ctx context.Context) error { return r.stack.Release(ctx, want) })
+	r.mustCycle()
+	eventually(r.T, "the late grant is undone", r.keyIsFree)
+	if got := r.link.Traffic().Closed; got != 0 {
+		r.Errorf("got %d closed connections, want none", got)
+	}
+}
+
+func (r *ruleTrial) checkResetConnections() {
+	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	r.resetConnections()
+	r.mustRenewAndRelease(held)
+}
+
+func (r *ruleTrial) checkSilentConnection() {
+	for _, reader := range []bool{false, true} {
+		want := lease(rand.Text(), time.Hour)
+		want.Reader = reader
+		held := mustInsist(r.T, r.stack, want)
+		_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, held.Key)), held)
+		r.mustCycle()
+		r.mustRenewAndRelease(held)
+	}
+	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	_ = r.store.(backend.Parker).Park(r.contextUntil(r.link.KeepReply(1, r.key)), held, time.Hour, backend.Holder{})
+	r.mustRenewAndRelease(held)
+}
+
+func (r *ruleTrial) checkSlowDial() {
+	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	r.resetConnections()
+	_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, "hello")), held)
+	r.mustRenewAndRelease(held)
+}
+
+func (r *ruleTrial) checkDeadServer() {
+	r.link.Refuse(true)
+	r.resetConnections()
+	r.wantNothingToRelease()
+}
+
+func (r *ruleTrial) checkSilentServer() {
+	r.link.BlackHole(true)
+	r.resetConnections()
+	r.wantNothingToRelease()
+}
+
+// wantNothingToRelease lets a Lock give up, and closes its session and the backend. Either would
+// wait for the term of an hour if it tried to release the attempt.
+func (r *ruleTrial) wantNothingToRelease() {
+	s, err := mutex.NewSession(r.stack, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
+	if err != nil {
+		r.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 100*time.Millisecond)
+	defer cancel()
+	if err := s.Mutex(r.key).Lock(ctx); err == nil {
+		r.Fatal("got the lock without a server")
+	}
+	ctx, cancel = context.WithTimeout(r.Context(), redistest.Patience)
+	defer cancel()
+	if err := errors.Join(s.Close(ctx), r.store.Close(ctx)); err != nil {
+		r.Errorf("Close: %v", err)
+	}
+}
+
+// go-redis writes a request once its connection is ready, however long ago the caller gave up.
+func TestUnsentRequestStoresNothingWhenItsConnectionIsReady(t *testing.T) {
+	for name, c := range map[string]struct {
+		plain, reader, sharedScript bool
+	}{
+		"a writer":        {},
+		"a reader":        {reader: true},
+		"a shared script": {sharedScript: true},
+		"Plain":           {plain: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onRealServer(t, func(t *testing.T, s *redistest.Server) {
+				o := ruleOptions()
+				o.Plain = c.plain
+				r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, o)
+				b := r.store.(*redis.Backend)
+				if c.sharedScript {
+					b.AlwaysShare()
+				}
+				want := lease(r.key, time.Hour)
+				want.Reader = c.reader
+				r.wantWithdrawn(func(ctx context.Context) error {
+					_, err := b.Acquire(ctx, want)
+					return err
+				})
+				if !r.keyIsFree() {
+					t.Error("the request has taken the lock")
+				}
+			})
+		})
+	}
+}
+
+func TestUnsentWaitTakesNoLock(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+		r.wantWithdrawn(func(ctx context.Context) error {
+			_, err := r.store.(*redis.Backend).Wait(ctx, lease(r.key, time.Hour))
+			return err
+		})
+		if !r.keyIsFree() {
+			t.Error("the request has taken the lock")
+		}
+	})
+}
+
+func TestUnsentTransferLeavesTheHolder(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+		held := mustAcquire(t, r.store, lease(r.key, time.Hour))
+		r.wantWithdrawn(func(ctx context.Context) error {
+			_, err := r.store.(*redis.Backend).Transfer(ctx, held, lease(r.key, time.Hour))
+			return err
+		})
+		r.mustRenewAndRelease(held)
+	})
+}
+
+// wantWithdrawn cancels a call while its connection waits for the server's greeting. It then lets
+// the greeting pass, waits for the end of the request, and checks that the connection serves on.
+func (r *ruleTrial) wantWithdrawn(call func(context.Context) error) {
+	b := r.store.(*redis.Backend)
+	r.link.BlackHole(true)
+	r.resetConnections()
+	opened := r.link.Traffic().Opened
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	result := make(chan error, 1)
+	go func() { result <- call(ctx) }()
+	eventually(r.T, "the client connects", func() bool { return r.link.Traffic().Opened > opened })
+	cancel()
+	if err := <-result; !backend.Unsent(err) || !errors.Is(err, context.Canceled) {
+		r.Errorf("got %v, want a cancelled call that is unsent", err)
+	}
+	r.link.BlackHole(false)
+	eventually(r.T, "the request has ended", func() bool { return b.Requests() == 0 })
+	r.mustCycle()
+	if got := r.link.Traffic().Opened - opened; got != 1 {
+		r.Errorf("got %d new connections, want 1", got)
+	}
+}
+
+func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
+		b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Hour})
+		delayRenewal := func(held backend.Lease) (deliver func() bool) {
+			if err := b.Renew(t.Context(), held); err != nil { // loads the script
+				t.Fatal(err)
+			}
+			deliver = p.KeepBack(held.Key)
+			_ = b.Renew(t.Context(), held)
+			return deliver
+		}
+		for _, reader := range []bool{false, true} {
+			want := lease(rand.Text(), time.Hour)
+			want.Reader = reader
+			held := mustAcquire(t, b, want)
+			deliver := delayRenewal(held)
+			mustRelease(t, b, held)
+			next := lease(want.Key, 10*time.Minute)
+			next.Reader = reader
+			mustAcquire(t, b, next)
+			if !deliver() || direct.PTTL(t.Context(), want.Key).Val() > next.TTL {
+				t.Errorf("reader %v: the renewal was not late, or has lengthened the next holder's lease", reader)
+			}
+		}
+
+		held := mustAcquire(t, b, lease("parked", 10*time.Minute))
+		deliver := delayRenewal(held)
+		if err := b.Park(t.Context(), held, time.Hour, backend.Holder{}); err != nil {
+			t.Fatal(err)
+		}
+		if !deliver() || direct.PTTL(t.Context(), held.Key).Val() <= held.TTL {
+			t.Error("the renewal was not late, or has shortened the park")
+		}
+	})
+}
+
+// resetConnections returns when the client can see that its connections are gone.
+func (r *ruleTrial) resetConnections() {
+	open := r.link.Traffic().Opened
+	r.link.Cut()
+	eventually(r.T, "the connections are closed", func() bool { return r.link.Traffic().Closed >= open })
+	time.Sleep(5 * time.Millisecond) // a client of Open trusts a connection that it has just read
+}
+
+// contextUntil returns a lazy context, as a session makes them, that ends with an event.
+func (r *ruleTrial) contextUntil(event <-chan struct{}) context.Context {
+	ctx := lazy.WithCancel(r.Context())
+	go func() {
+		defer ctx.Cancel(nil)
+		select {
+		case <-event:
+		case <-r.Context().Done():
+		}
+	}()
+	return ctx
+}
+
+// mustSucceed repeats a call while its outcome is unknown, as a session does.
+func (r *ruleTrial) mustSucceed(verb string, call func(context.Context) error) {
+	r.Helper()
+	ctx, cancel := context.WithTimeout(r.Context(), redistest.Patience)
+	defer cancel()
+	if err := insist(r.T, func() error { return call(ctx) }); err != nil {
+		r.Fatalf("%s: %v", verb, err)
+	}
+}
+
+func (r *ruleTrial) mustRenewAndRelease(held backend.Lease) {
+	r.Helper()
+	r.mustSucceed("renew", func(ctx context.Context) error { return r.stack.Renew(ctx, held) })
+	r.mustSucceed("release", func(ctx context.Context) error { return r.stack.Release(ctx, held) })
+}
+
+// mustCycle acquires, renews and releases another key.
+func (r *ruleTrial) mustCycle() {
+	r.Helper()
+	r.mustRenewAndRelease(mustInsist(r.T, r.stack, lease(rand.Text(), time.Hour)))
+}
+
+func (r *ruleTrial) keyIsFree() bool { return r.direct.Exists(r.Context(), r.key).Val() == 0 }

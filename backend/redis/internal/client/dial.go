@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+)
+
+const (
+	dialInterval       = time.Second           // the time between two dials of a dead server
+	holderDialInterval = 50 * time.Millisecond // the same, if a holder needs the server
+)
+
+// dialPacer is a hook that spaces the dials of a dead server, in place of go-redis's pool. Like the
+// pool, it dials once a second after as many failures as the pool has room for connections. But the
+// pool makes no exception for a holder, which would lose its lock if the server returned in the
+// last second of the term.
+type dialPacer struct {
+	unpacedFailures int // how many dials may fail in a row before the pacing begins
+
+	mu          sync.Mutex
+	failures    int // dials that have failed in a row
+	lastErr     error
+	lastDial    time.Time
+	holderWaits bool // DialSoon was called since the last dial
+}
+
+// DialSoon is called before a holder's request. If the server is dead, the next dial then does not
+// have to wait for the usual second.
+func (c *Client) DialSoon() {
+	c.dials.mu.Lock()
+	defer c.dials.mu.Unlock()
+	c.dials.holderWaits = true
+}
+
+// DialHook implements goredis.Hook. It turns a failed dial into a connection that fails at its
+// first use, since the pool can't be told not to count failed dials.
+func (d *dialPacer) DialHook(dial goredis.DialHook) goredis.DialHook {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if err := d.beginDial(); err != nil {
+			return newFailedConn(err), nil
+		}
+		conn, err := dial(ctx, network, addr)
+		d.endDial(err)
+		if err != nil {
+			return newFailedConn(err), nil
+		}
+		return conn, nil
+	}
+}
+
+// ProcessHook implements goredis.Hook, and changes nothing.
+func (*dialPacer) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+
+// ProcessPipelineHook implements goredis.Hook, and changes nothing.
+func (*dialPacer) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return next
+}
+
+// beginDial returns the error of the last dial if it is too early for another.
+func (d *dialPacer) beginDial() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	interval := dialInterval
+	if d.holderWaits {
+		interval = holderDialInterval
+	}
+	if d.failures >= d.unpacedFailures && time.Since(d.lastDial) < interval {
+		return d.lastErr
+	}
+	d.lastDial = time.Now()
+	d.holderWaits = false
+	return nil
+}
+
+func (d *dialPacer) endDial(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lastErr = err
+	if err == nil {
+		d.failures = 0
+	} else {
+		d.failures++
+	}
+}
+
+// failedConn stands for a connection that could not be made. go-redis gets the dial's error when it
+// writes its greeting, so no request is ever written to a failedConn.
+type failedConn struct {
+	net.Conn // leads nowhere, and only provides the other methods
+	err      error
+}
+
+func newFailedConn(dialErr error) net.Conn {
+	unconnected, _ := net.Pipe()
+	return &failedConn{unconnected, fmt.Errorf("%w", dialErr)} // go-redis unwraps this error once
+}
+
+func (c *failedConn) Read([]byte) (int, error)  { return 0, c.err }
+func (c *failedConn) Write([]byte) (int, error) { return 0, c.err }
+
+// SyscallConn fails, so that the pool discards a failedConn whose caller did not wait for the dial.
+func (c *failedConn) SyscallConn() (syscall.RawConn, error) { return nil, c.err }
