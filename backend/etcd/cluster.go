@@ -30,6 +30,7 @@ type cluster struct {
 	logins  *logins
 	watcher *watcher
 	running inflight.Counter // the requests, with those whose callers have given up
+	overdue chan struct{}    // It has an element for each request that counts towards maxOverdue.
 
 	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended as it does behind the gRPC proxy
 	stall     leaderStall
@@ -44,6 +45,7 @@ func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 		links:   links,
 		logins:  newLogins(),
 		watcher: newWatcher(links, timeout),
+		overdue: make(chan struct{}, maxOverdue),
 		stall:   leaderStall{timeout: timeout},
 	}
 }

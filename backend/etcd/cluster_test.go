@@ -256,6 +256,27 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 	}
 }
 
+func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var pending atomic.Int64
+		cluster := (&members{answer: func(ctx context.Context, _ int) error {
+			pending.Add(1)
+			defer pending.Add(-1)
+			return sleep(ctx, time.Hour)
+		}}).connect(t, "a")
+		for range 2 { // The second round needs the room that the first has given back.
+			for range 3 * maxOverdue {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				cluster.txn(ctx, &pb.TxnRequest{})
+				cancel()
+			}
+			synctest.Wait()
+			equal(t, "the requests at the member", pending.Load(), maxOverdue)
+			time.Sleep(finishWithin)
+		}
+	})
+}
+
 // withExpiredToken returns a cluster whose requests are refused until it has logged in again.
 func withExpiredToken(t *testing.T) (*members, *cluster) {
 	m := &members{answer: func(ctx context.Context, _ int) error {

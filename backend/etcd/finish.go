@@ -12,6 +12,10 @@ import (
 // etcd's client logs a warning for each request that is cancelled.
 const finishWithin = time.Second
 
+// maxOverdue limits the requests that go on after their callers' deadlines. A healthy program has a
+// few. When etcd is behind, every call would leave one, and renewals would queue behind them all.
+const maxOverdue = 8
+
 // finishingConn is a channel whose requests outlast a caller that gives up. To that caller they are
 // requests without an answer, which an attempt undoes as usual.
 type finishingConn struct {
@@ -40,12 +44,25 @@ func (c finishingConn) Invoke(ctx context.Context, method string, req, reply any
 		return err
 	case <-ctx.Done():
 	}
-	if rest := finishWithin - time.Since(began); rest > 0 {
+	mayFinish := ctx.Err() == context.Canceled || c.cluster.admitOverdue(own)
+	if rest := finishWithin - time.Since(began); rest > 0 && mayFinish {
 		time.AfterFunc(rest, cancel)
 	} else {
 		cancel()
 	}
 	return status.FromContextError(ctx.Err()).Err()
+}
+
+// admitOverdue reports whether there is room for another overdue request. If so, the request counts
+// until its context ends.
+func (c *cluster) admitOverdue(request context.Context) bool {
+	select {
+	case c.overdue <- struct{}{}:
+		context.AfterFunc(request, func() { <-c.overdue })
+		return true
+	default:
+		return false
+	}
 }
 
 // awaitRequests gives the requests of callers that have given up their time. Closing the client would
