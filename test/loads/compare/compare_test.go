@@ -29,24 +29,30 @@ func TestReleases(t *testing.T) {
 		seeds = 8
 	}
 	built := make(map[string]*version)
-	released := func(commit string) *version {
+	released := func(t *testing.T, commit string) *version {
 		root := unpack(t, commit)
 		if built[root] == nil {
 			built[root] = build(t, root, seeds)
 		}
 		return built[root]
 	}
-	c := comparison{today: build(t, "../../..", seeds), last: released("last"), mark: released(mark)}
+	c := comparison{today: build(t, "../../..", seeds), last: released(t, "last")}
 	c.lastCommit = filepath.Base(unpack(t, "last"))
-	bad := released(regressed)
+	if effort.IsLong() {
+		c.mark = released(t, mark)
+	}
 
 	t.Run("today", c.run)
-	t.Run("known regressions", func(t *testing.T) { findKnownRegressions(t, bad, c.mark) })
+	t.Run("known regressions", func(t *testing.T) {
+		effort.Long(t, "that the comparison finds known regressions")
+		findKnownRegressions(t, released(t, regressed), c.mark)
+	})
 }
 
 type comparison struct {
-	today, last, mark *version
-	lastCommit        string
+	today, last *version
+	mark        *version // It is nil outside make long, since no verdict on today's code needs it.
+	lastCommit  string
 }
 
 func (c comparison) run(t *testing.T) {
@@ -69,7 +75,11 @@ func (c comparison) run(t *testing.T) {
 			today := c.today.runsOf(t, kind)
 			last := c.last.runsOf(t, kind)
 			accepted := acceptedFor(kind, c.lastCommit)
-			rows[i] = row(kind, accepted, today(0), last(0), c.mark.runsOf(t, kind)(0))
+			shown := []run{today(0), last(0)}
+			if c.mark != nil {
+				shown = append(shown, c.mark.runsOf(t, kind)(0))
+			}
+			rows[i] = row(kind, accepted, shown...)
 			for f, best := range clearlyWorse(today, last, accepted) {
 				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
 					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, bySeed(f, today(0), last(0)))
@@ -101,7 +111,11 @@ func findKnownRegressions(t *testing.T, bad, good *version) {
 }
 
 func (c comparison) printTable(rows []string) {
-	fmt.Printf("In percent: today / the last release, %.8s / the mark, %s. A chosen price has a *.\n", c.lastCommit, mark)
+	fmt.Printf("In percent: today / the last release, %.8s", c.lastCommit)
+	if c.mark != nil {
+		fmt.Printf(" / the mark, %s", mark)
+	}
+	fmt.Println(". A chosen price has a *.")
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "load\tlost locks\tfailed calls\tuse of the lock\tsmallest share")
 	fmt.Fprint(table, strings.Join(rows, ""))
