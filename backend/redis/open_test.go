@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -68,11 +69,26 @@ func TestOpen(t *testing.T) {
 	})
 }
 
+// shortLinkTo returns another path for a socket. Such a path may have only about 100 bytes, which a
+// folder below TMPDIR can exceed.
+func shortLinkTo(t *testing.T, socket string) string {
+	dir, err := os.MkdirTemp("/tmp", "socket")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	link := filepath.Join(dir, "s")
+	if err := os.Symlink(socket, link); err != nil {
+		t.Fatal(err)
+	}
+	return link
+}
+
 func TestOpenOfASocketAndWithAPassword(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "p@ss" })
 		dir := admin.ConfigGet(t.Context(), "dir").Val()["dir"]
-		socket := "unix://:p%40ss@" + filepath.Join(dir, "s")
+		socket := "unix://:p%40ss@" + shortLinkTo(t, filepath.Join(dir, "s"))
 		for _, u := range []string{"redis://:p%40ss@" + s.Addr, "redis://default:p%40ss@" + s.Addr + "?max_retries=2", socket} {
 			b, err := open(t, nil, u)
 			if err != nil {
