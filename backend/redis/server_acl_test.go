@@ -3,6 +3,7 @@ package redis_test
 import (
 	"errors"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -25,6 +26,30 @@ var (
 	guardRights  = strings.Fields("+info +script|load +dbsize")
 	plainRights  = strings.Fields("+set +get +pttl +pexpire +watch +unwatch +multi +exec +del")
 )
+
+// documentedRights returns the rights in the row of doc/security.md that begins with use.
+func documentedRights(t *testing.T, use string) []string {
+	t.Helper()
+	page, err := os.ReadFile("../../doc/security.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, row, found := strings.Cut(string(page), "\n| "+use+" ")
+	if !found {
+		t.Fatalf("the page has no row for %q", use)
+	}
+	rights := strings.Split(row, "`")[1]
+	return strings.Fields(strings.ReplaceAll(rights, `\|`, "|"))
+}
+
+func TestDocumentedRightsForLocksServeTheDefaults(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		as := user(t, []*redistest.Server{s}, append(documentedRights(t, "locks"), "~*")...)
+		if err := errors.Join(drive(t, asUser(t, s, nil, as))...); err != nil {
+			t.Error(err)
+		}
+	})
+}
 
 // mode is a way to use servers, and what a user needs for that.
 type mode struct {
@@ -200,7 +225,7 @@ func TestLeastRightsOnACluster(t *testing.T) {
 		if errs := drive(t, with()); !slices.ContainsFunc(errs, refusal) {
 			t.Errorf("without +cluster|slots: got %v, want a refusal", errs)
 		}
-		b := with("+cluster|slots", "+asking")
+		b := with(documentedRights(t, "a cluster")...)
 		for _, err := range drive(t, b) {
 			if err != nil {
 				t.Error(err)
@@ -239,16 +264,22 @@ func TestOpenedClusterDoesNotSendCommand(t *testing.T) {
 // What a user of the sentinels needs.
 func TestLeastRightsOnSentinels(t *testing.T) {
 	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
-		with := func(rights string) (redis.Closer, error) {
-			user(t, s.Sentinels, append(strings.Fields(rights), "resetchannels", "&+switch-master", "&+replica-reconf-done")...)
+		with := func(changes ...string) (redis.Closer, error) {
+			user(t, s.Sentinels, slices.Concat([]string{"resetchannels"}, documentedRights(t, "sentinels"), changes)...)
 			return open(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
 		}
-		b, err := with("+sentinel|get-master-addr-by-name +sentinel|sentinels +subscribe")
+		b, err := with()
 		if err != nil {
 			t.Fatal(err)
 		}
 		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
-		if _, err := with("+sentinel|sentinels +subscribe"); !refusal(err) {
+		eventually(t, "the client listens for failovers", func() bool {
+			return slices.ContainsFunc(s.Sentinels, func(sentinel *redistest.Server) bool {
+				subscribers, _ := sentinel.Look().Do(t.Context(), "client", "list", "type", "pubsub").Text()
+				return strings.Contains(subscribers, "user=app")
+			})
+		})
+		if _, err := with("-sentinel|get-master-addr-by-name"); !refusal(err) {
 			t.Errorf("without the primary's address: got %v, want a refusal", err)
 		}
 	})
