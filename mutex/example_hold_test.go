@@ -32,12 +32,12 @@ func ExampleHold_Token() {
 	ctx := context.Background()
 	for range 2 {
 		h, _ := m.Hold(ctx)
-		fmt.Printf("UPDATE report SET token = %d WHERE token <= %[1]d\n", h.Token())
+		fmt.Printf("UPDATE report SET token = %d WHERE token <= %[1]d AND %[1]d > 0\n", h.Token())
 		h.Unlock(ctx)
 	}
 	// Output:
-	// UPDATE report SET token = 1 WHERE token <= 1
-	// UPDATE report SET token = 2 WHERE token <= 2
+	// UPDATE report SET token = 1 WHERE token <= 1 AND 1 > 0
+	// UPDATE report SET token = 2 WHERE token <= 2 AND 2 > 0
 }
 
 func ExampleHold_Lost() {

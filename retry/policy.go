@@ -64,8 +64,9 @@ func FullJitter(base, longest time.Duration) Policy {
 }
 
 // Decorrelated waits a random time between base and three times the wait
-// before, at most longest: the "decorrelated jitter" of the same article. It
-// panics unless 0 < base ≤ longest.
+// before, at most longest: the "decorrelated jitter" of M. Brooker, "Exponential
+// Backoff And Jitter", AWS Architecture Blog, 2015. It panics unless
+// 0 < base ≤ longest.
 func Decorrelated(base, longest time.Duration) Policy {
 	check("Decorrelated", base, longest)
 	return func() backoff.BackOff { return &decorrelated{base, longest, base} }

@@ -142,7 +142,10 @@ var ErrNotNew = guard.ErrNotNew
 // quorum it does nothing.
 //
 // If the only servers at fault are in use or down, and are behind sentinel URLs or wrapped clients, it
-// stops with a warning instead of an error: programs with such clients may call it at each start.
+// stops with a warning instead of an error.
+//
+// Never call it at each start of a program. Servers that have restarted without their data look new,
+// and would skip a quarantine that they need.
 func (q *Quorum) DeclareNew(ctx context.Context) error {
 	for _, step := range []func(*guard.Guard, context.Context) error{(*guard.Guard).CheckNew, (*guard.Guard).DeclareNew} {
 		var errs []error

@@ -91,6 +91,31 @@ func TestLargestMaxTTLOfAllClientsCounts(t *testing.T) {
 	})
 }
 
+// doc/stores/redis.md tells users to choose MaxTTL before the first use.
+func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
+	const lowered = time.Minute
+	for _, first := range []time.Duration{lowered, time.Hour} {
+		t.Run("first "+first.String(), func(t *testing.T) {
+			trio(t, func(t *testing.T, s []*redistest.Server) {
+				declare(t, join(t, redis.Options{MaxTTL: first}, s...).Quorum)
+				for _, server := range s {
+					server.Restart()
+				}
+				later := join(t, redis.Options{MaxTTL: lowered}, s...)
+				var left time.Duration
+				eventually(t, "the client learns of the quarantine", func() bool {
+					_, err := later.Acquire(t.Context(), lease("k", time.Second))
+					left = backend.UnavailableFor(err)
+					return left > 0
+				})
+				if left <= (first-lowered)/2 || left > guard.Quarantine(first) {
+					t.Errorf("the quarantine lasts for %v, want about %v", left, guard.Quarantine(first))
+				}
+			}, redistest.Durable()...)
+		})
+	}
+}
+
 // What no guard can know: the larger MaxTTL of a client that reached no node but
 // the one that then forgets it, and one that is out of reach. So MaxTTL is raised
 // everywhere before any term is longer; then it is one's own.

@@ -90,7 +90,8 @@ type Options struct {
 	// MaxTTL bounds the term of every lease; a longer term is refused. Zero means 30 s. All clients
 	// of a server should use the same value, because two other limits depend on it: a client's
 	// clock can move a token by at most a quarter of MaxTTL, and a server that may have lost locks
-	// is quarantined for a little longer than MaxTTL. In a URL it is max_ttl=10s.
+	// is quarantined for a little longer than MaxTTL. The nodes of a quorum remember the largest
+	// value, so lowering it later does not shorten their quarantine. In a URL it is max_ttl=10s.
 	MaxTTL time.Duration
 
 	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a little more than
@@ -142,9 +143,10 @@ type Options struct {
 	// single servers.
 	Unordered bool
 
-	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. It applies with
-	// Unordered, and on sentinels, clusters and Rings. A key that is read without a break then refuses new readers
-	// for up to 2.5 s in every 20 s, whether or not there is a writer.
+	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. A key that is
+	// read without a break then refuses new readers for up to 2.5 s in every 20 s, whether or not there is a writer.
+	// On one server and on a quorum, it applies only if the client is wrapped, or if waiters have no queue (see
+	// Unordered).
 	Gaps bool
 
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy

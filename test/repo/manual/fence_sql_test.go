@@ -1,6 +1,9 @@
 package manual_test
 
 import (
+	"os"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
@@ -20,12 +23,25 @@ func TestFencedUpdate(t *testing.T) {
 	t.Run("PostgreSQL read", func(t *testing.T) {
 		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[2], func(token int64) []any { return []any{token, 1} })
 	})
+	t.Run("ExampleHold_Token", func(t *testing.T) {
+		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], updateOfTheExample(t), func(token int64) []any { return []any{token} })
+	})
 	t.Run("MySQL", func(t *testing.T) {
 		if testing.Short() {
 			t.Skip("it takes long, and make check runs it")
 		}
 		fencedUpdates(t, sqltest.MySQL(t), statements[3], statements[4], func(token int64) []any { return []any{"text", token, 1, token, token} })
 	})
+}
+
+// updateOfTheExample returns the statement that ExampleHold_Token prints, with the token as $1.
+func updateOfTheExample(t *testing.T) string {
+	source, err := os.ReadFile(root + "/mutex/example_hold_test.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	format := regexp.MustCompile(`UPDATE report[^\\]*`).FindString(string(source))
+	return strings.NewReplacer("%d", "$1", "%[1]d", "$1").Replace(format)
 }
 
 func fencedUpdates(t *testing.T, server *sqltest.Server, alter, update string, args func(token int64) []any) {

@@ -2,7 +2,6 @@ package manual_test
 
 import (
 	"context"
-	"errors"
 	"testing"
 
 	"github.com/distmutex/distmutex/backend"
@@ -11,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func duringAMove(oldStore, newStore backend.Backend, use func(*mutex.Session) error) error {
+func duringAMove(ctx context.Context, oldStore, newStore backend.Backend, use func(*mutex.Session) error) error {
 	b, err := move.New(oldStore, newStore) // package backend/move; in the same order in all processes
 	if err != nil {
 		return err
@@ -20,12 +19,13 @@ func duringAMove(oldStore, newStore backend.Backend, use func(*mutex.Session) er
 	if err != nil {
 		return err
 	}
-	return errors.Join(use(locks), locks.Close(context.Background()))
+	defer locks.Close(ctx)
+	return use(locks)
 }
 
 func TestMoveLocksInBothStores(t *testing.T) {
 	stores := []*memory.Backend{memory.New(nil), memory.New(nil)}
-	err := duringAMove(stores[0], stores[1], func(locks *mutex.Session) error {
+	err := duringAMove(t.Context(), stores[0], stores[1], func(locks *mutex.Session) error {
 		return locks.Mutex("report").Do(t.Context(), func(ctx context.Context) error {
 			for i, store := range stores {
 				if seen, err := store.Inspect(ctx, "report"); err != nil || !seen.Held {

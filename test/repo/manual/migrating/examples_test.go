@@ -15,24 +15,24 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func onASession(client *goredis.Client, use func(*redsync.Redsync) error) error {
+func onASession(ctx context.Context, client *goredis.Client, use func(*redsync.Redsync) error) error {
 	b, err := redis.New(client, &redis.Options{Unordered: true, CounterLife: time.Minute}) // or any other store
 	if err != nil {
 		return err
 	}
+	defer b.Close(ctx)
 	locks, err := mutex.NewSession(b, nil)
 	if err != nil {
 		return err
 	}
+	defer locks.Close(ctx)
 	rs := redsync.On(locks) // was: redsync.New(pool)
-	defer b.Close(context.Background())
-	defer locks.Close(context.Background())
 	return use(rs)
 }
 
 func TestOneLineGivesTokens(t *testing.T) {
 	client := redistest.Start(t, redistest.Miniredis, 1)[0].Client()
-	check(t, nil, onASession(client, func(rs *redsync.Redsync) error {
+	check(t, nil, onASession(t.Context(), client, func(rs *redsync.Redsync) error {
 		m := rs.NewMutex(name)
 		err := m.Lock()
 		if m.FencingToken() == 0 {

@@ -26,6 +26,7 @@ func withS3(ctx context.Context, use func(backend.Backend) error) error {
 	if err != nil {
 		return err
 	}
+	defer b.Close(ctx)
 	return use(b)
 }
 
