@@ -161,6 +161,7 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 		err := r.Do(keepHeader(own, &header)).Into(reply)
 		if header != nil {
 			c.noteReply()
+			slot.Answered()
 		}
 		done <- err
 	})

@@ -112,6 +112,9 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 	go func() {
 		defer slot.Leave()
 		resp, err := c.HTTPClient.Do(req.WithContext(own))
+		if err == nil {
+			slot.Answered()
+		}
 		done <- outcome{resp, err}
 	}()
 	select {

@@ -43,10 +43,11 @@ func newRetryer() aws.Retryer {
 
 // reply is what a server has answered to a request that failed. It is zero if none has answered.
 type reply struct {
-	status int
-	code   string
-	header http.Header
-	fromS3 bool // and not from the source of the credentials
+	status  int
+	code    string
+	message string
+	header  http.Header
+	fromS3  bool // and not from the source of the credentials
 
 	toSession bool // the request had temporary credentials
 }
@@ -59,6 +60,7 @@ func replyOf(err error) (r reply) {
 	}
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
 		r.code = e.ErrorCode()
+		r.message = e.ErrorMessage()
 	}
 	_, r.fromS3 = errors.AsType[awss3.ResponseError](err)
 	return r
@@ -66,6 +68,12 @@ func replyOf(err error) (r reply) {
 
 // isMissingObject is false for other replies with status 404, as for a missing bucket.
 func (r reply) isMissingObject() bool { return r.code == "NoSuchKey" }
+
+// isWrongRegion reads the message too, since a malformed access key has the same code.
+func (r reply) isWrongRegion() bool {
+	signedForAnother := r.code == "AuthorizationHeaderMalformed" && strings.Contains(r.message, "region")
+	return signedForAnother || r.status == http.StatusMovedPermanently
+}
 
 // isFull knows the codes of MinIO and Ceph. Amazon S3 has no such error.
 func (r reply) isFull() bool {
@@ -140,7 +148,7 @@ func (s *store) mark(err error) error {
 		return fmt.Errorf("%w; check that the endpoint is an S3 server", err)
 	case r.code == "RequestTimeTooSkewed":
 		return fmt.Errorf("%w; set this machine's clock, or let the SDK correct for it", err)
-	case r.status == http.StatusMovedPermanently || r.code == "AuthorizationHeaderMalformed":
+	case r.isWrongRegion():
 		return fmt.Errorf("%w; give the client the bucket's region", err)
 	}
 	return err

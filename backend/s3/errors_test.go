@@ -306,6 +306,19 @@ func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 	}
 }
 
+func TestRegionIsAdvisedOnlyIfTheServerNamesIt(t *testing.T) {
+	for message, want := range map[string]bool{"the region is wrong": true, "the access key is empty": false} {
+		f := newFake()
+		f.hook = func(*http.Request, func() *http.Response) (*http.Response, error) {
+			return respond(http.StatusBadRequest, "<Error><Code>AuthorizationHeaderMalformed</Code><Message>"+message+"</Message></Error>"), nil
+		}
+		err := newBackend(t, f.client(), nil).Check(t.Context())
+		if err == nil || strings.Contains(err.Error(), "the bucket's region") != want {
+			t.Errorf("got %v; want advice about the region: %v", err, want)
+		}
+	}
+}
+
 // readToEnd is the body of a reply. net/http keeps the connection only if that is read to its end.
 type readToEnd struct {
 	io.ReadCloser
