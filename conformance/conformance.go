@@ -46,10 +46,9 @@ import (
 // Run checks every case as a subtest that is named by its id, and returns when all have ended. To
 // run one case, pass its id: -run 'TestConformance/term/ends'.
 //
-// It ends with a one-page report to publish with a release, which -v prints and Harness.Dir stores.
-// The report says of each law whether it is kept, broken, not offered by the backend, or not checked,
-// and which mistakes against it would have passed. It has a badge for a README. With
-// go test -buildvcs=true it names the commit.
+// It ends with a report, which -v prints: the verdict on each law, warnings, and the steps that
+// would check more. Harness.Dir stores it with details and a badge, to publish with a release.
+// With go test -buildvcs=true the stored report names the commit.
 //
 // The test fails if a rule is broken. It also fails, with the verdict "incomplete", if the harness
 // does not fit its backend, fails, or skips some cases, and if go test's time-out cuts the run off.
@@ -60,8 +59,8 @@ import (
 //
 // It first measures a few calls, and logs how long the run will take and which -timeout it needs.
 //
-// A case that fails after a stall of this process is repeated with new clients, twice at most. If it
-// keeps failing while the process stalls for a second or more, it is not checked. A case that hangs
-// or spins fails after about three minutes, or later on a slow store. It shows its goroutines, and
-// ends the run. The harness's own cleanups have no such limit.
+// A case whose failure a stall of this process may explain is repeated with new clients, twice at
+// most. If it keeps failing while the process stalls for a second or more, it is not checked. A case
+// that hangs or spins fails after about three minutes, or later on a slow store. It shows its
+// goroutines, and ends the run. The harness's own cleanups have no such limit.
 func Run(t *testing.T, h Harness) { suite.Run(t, h.forSuite()) }

@@ -51,14 +51,14 @@ type Harness struct {
 	// If it is empty, DISTMUTEX_CONFORMANCE_DIR names the folder, or nothing is written.
 	Dir string
 
-	// Seed seeds the random cases. In a bubble the same seed repeats most of a run. Zero means
-	// DISTMUTEX_CONFORMANCE_SEED, or a new seed if that is not set. A case that fails prints it.
+	// Seed chooses the calls of the cases model/…, store/model and history/…, but not their timing.
+	// Zero means DISTMUTEX_CONFORMANCE_SEED, or else a new seed. A case that fails prints it.
 	Seed uint64
 
 	// ObservedExpiry says that the store has no clock, so each client counts a term from when it
 	// first sees the lease, as in Kubernetes' leader election. That is safe, but a process that
 	// tries only once never gets a dead holder's key. The cases then let the clients see a lease
-	// before they wait for its end, and the report says so.
+	// before they wait for its end, and the stored report says so.
 	ObservedExpiry bool
 
 	// Progress adds the cases progress/…, which put sessions of package mutex under load. The report

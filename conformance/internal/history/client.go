@@ -18,32 +18,22 @@ func (h *History) Record(name string, b backend.Backend) *Client { return &Clien
 
 func (r *Client) Unwrap() backend.Backend { return r.Backend }
 
-func (r *Client) begin(ctx context.Context, verb string, asked backend.Lease) *Call {
-	c := r.h.Begin(r.name, verb, asked)
-	if ctx.Err() != nil {
-		r.h.mu.Lock()
-		defer r.h.mu.Unlock()
-		c.unsent = true
-	}
-	return c
-}
-
 func (r *Client) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	c := r.begin(ctx, "acquire", want)
+	c := r.h.Begin(r.name, "acquire", want)
 	got, err := r.Backend.Acquire(ctx, want)
 	r.h.End(c, got, err)
 	return got, err
 }
 
 func (r *Client) Renew(ctx context.Context, held backend.Lease) error {
-	c := r.begin(ctx, "renew", held)
+	c := r.h.Begin(r.name, "renew", held)
 	err := r.Backend.Renew(ctx, held)
 	r.h.End(c, backend.Lease{}, err)
 	return err
 }
 
 func (r *Client) Release(ctx context.Context, held backend.Lease) error {
-	c := r.begin(ctx, "release", held)
+	c := r.h.Begin(r.name, "release", held)
 	err := r.Backend.Release(ctx, held)
 	r.h.End(c, backend.Lease{}, err)
 	return err
@@ -59,7 +49,7 @@ type recordedWaiter struct {
 }
 
 func (r recordedWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	c := r.begin(ctx, "wait", want)
+	c := r.h.Begin(r.name, "wait", want)
 	got, err := r.waiter.Wait(ctx, want)
 	r.h.End(c, got, err)
 	if err == nil && got.TTL > 0 && got.Start.IsZero() {

@@ -37,7 +37,7 @@ type Call struct {
 	err        error
 	began      int
 	ended      int  // zero: it has not returned
-	unsent     bool // its context had ended before it began
+	endsHolds  bool // the fault may end the holds of its key early
 }
 
 // now is the next event. h.mu is held. The first is 1.
@@ -79,6 +79,14 @@ func (h *History) Fault(what, key, owner string) {
 	h.End(c, backend.Lease{}, nil)
 }
 
+// EndHolds is Fault for what may end a hold within its validity, such as a Transfer.
+func (h *History) EndHolds(what, key, owner string) {
+	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	c.endsHolds, c.ended = true, h.now()
+}
+
 // Empty reports whether nothing was recorded.
 func (h *History) Empty() bool { return len(h.calls) == 0 }
 
@@ -118,18 +126,26 @@ func (h *History) PendingVerb() string {
 	return ""
 }
 
-// CutOffVerb returns the verb of the latest call whose context ended while it ran, or "". It passes over a Wait,
-// for which that is usual.
-func (h *History) CutOffVerb() string {
+// LockError returns the first error before any fault with which a Lock would have failed, or nil.
+// It passes over a call that outlasted its term, since a backend may refuse a grant that is over.
+func (h *History) LockError() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, c := range slices.Backward(h.calls[:max(len(h.calls)-1, 0)]) { // the last call is the one that failed
-		if c.verb != "wait" && !c.unsent && (errors.Is(c.err, context.Canceled) || errors.Is(c.err, context.DeadlineExceeded)) {
-			return c.verb
+	for _, c := range h.calls {
+		if c.verb == "fault" && c.asked.Key == "" {
+			break
+		}
+		failed := c.asks() && c.err != nil && c.unknown()
+		expected := slices.ContainsFunc(expectedErrors, func(e error) bool { return errors.Is(c.err, e) })
+		if failed && !expected && h.time(c.ended).Before(c.asked.Until()) {
+			return c.err
 		}
 	}
-	return ""
+	return nil
 }
+
+// expectedErrors are an outage, a declined batch, and the suite's own cancellations.
+var expectedErrors = []error{backend.ErrUnavailable, errors.ErrUnsupported, context.Canceled, context.DeadlineExceeded}
 
 // asks reports whether the call may end in a grant.
 func (c *Call) asks() bool { return c.verb == "acquire" || c.verb == "wait" }
@@ -140,14 +156,9 @@ func (c *Call) granted() bool { return c.asks() && c.ended > 0 && c.err == nil &
 func (c *Call) hint() bool { return c.verb == "wait" && c.err == nil && c.ended > 0 && c.got.TTL == 0 }
 
 // unknown reports whether the call may have had its effect or not, or may have it yet.
-func (c *Call) unknown() bool {
-	return c.ended == 0 || c.err != nil && !errors.Is(c.err, backend.ErrHeld) && !errors.Is(c.err, backend.ErrLost) && !c.invalid()
-}
+func (c *Call) unknown() bool { return c.ended == 0 || c.err != nil && !backend.IsDefinite(c.err) }
 
-func (c *Call) invalid() bool {
-	var invalid *backend.InvalidError
-	return errors.As(c.err, &invalid)
-}
+func (c *Call) invalid() bool { return errors.As(c.err, new(*backend.InvalidError)) }
 
 // question is what was asked.
 func (c *Call) question() string {

@@ -18,6 +18,7 @@ type hold struct {
 	gave        int // the first Release began; zero: there was none
 	first, last backend.Token
 	until       time.Time // the end of its validity, all renewals included
+	shared      bool
 }
 
 // holds are those of the key, in the order in which their owners were told. A
@@ -37,11 +38,17 @@ func (h *History) holds() []*hold {
 				delete(of, owner)
 				asked[owner] = c.began
 			}
-			a = &hold{owner: owner, asked: asked[owner], told: c.ended, first: c.got.Token, last: c.got.Token, until: c.got.Until()}
+			a = &hold{owner: owner, asked: asked[owner], told: c.ended, first: c.got.Token, last: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
 			if h.time(a.told).Before(a.until) {
 				of[owner], all = a, append(all, a)
 			}
+		case c.endsHolds:
+			for _, a := range all {
+				a.gave = cmp.Or(a.gave, c.began)
+			}
 		case a == nil:
+		case c.verb == "renew" && !c.invalid() && c.asked.Until().Before(a.until):
+			a.until = c.asked.Until() // a shorter term may replace a longer one
 		case c.granted():
 			a.extend(c.got)
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
@@ -78,9 +85,6 @@ type Violation struct {
 	call   *Call // the answer that cannot be, if it is one
 }
 
-// BetweenHolds reports whether two holds contradict each other. Otherwise one answer is wrong.
-func (v *Violation) BetweenHolds() bool { return v.call == nil }
-
 // Scan looks for holds that overlap and tokens that go back, and returns nil if there are none.
 // It makes one sweep over the events, so the history may be long.
 func (h *History) Scan(unfenced bool) *Violation {
@@ -88,23 +92,22 @@ func (h *History) Scan(unfenced bool) *Violation {
 	if v := h.overlap(all); v != nil || unfenced {
 		return v
 	}
-	return tokensBack(all)
+	return tokensBack(slices.DeleteFunc(all, func(a *hold) bool { return a.shared }))
 }
 
 // overlap finds two that held the key at once.
 func (h *History) overlap(all []*hold) *Violation {
-	var last *hold // of those before, the one that ends last
+	var current []*hold // one writer, or readers
 	for _, b := range all {
-		if last != nil && h.beforeEnd(b.told, last) {
+		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.told, a) })
+		if len(current) > 0 && !(b.shared && current[0].shared) {
 			return &Violation{
 				Law:    1,
-				Text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", last.first, b.first),
-				owners: []string{last.owner, b.owner},
+				Text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", current[0].first, b.first),
+				owners: []string{current[0].owner, b.owner},
 			}
 		}
-		if last == nil || h.endsBefore(last, b) {
-			last = b
-		}
+		current = append(current, b)
 	}
 	return nil
 }
@@ -113,18 +116,6 @@ func (h *History) overlap(all []*hold) *Violation {
 // began, and within its validity.
 func (h *History) beforeEnd(event int, a *hold) bool {
 	return h.time(event).Before(a.until) && (a.gave == 0 || event < a.gave)
-}
-
-func (h *History) endsBefore(a, b *hold) bool {
-	at := func(x *hold) (time.Time, int) {
-		if x.gave > 0 && h.time(x.gave).Before(x.until) {
-			return h.time(x.gave), x.gave
-		}
-		return x.until, 0
-	}
-	timeA, eventA := at(a)
-	timeB, eventB := at(b)
-	return timeA.Before(timeB) || timeA.Equal(timeB) && eventA < eventB
 }
 
 // event is one of the three moments of a hold that matter for its token.

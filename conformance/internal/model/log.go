@@ -15,12 +15,17 @@ type Fault struct {
 	// The fault counts only if the same call keeps getting that answer.
 	Passing bool
 
-	TwoHolders bool // no stall of any machine explains that
+	Proven bool // no stall of the machine can cause the answer
 }
 
-// Faultf returns a fault that nothing can explain.
+// Faultf returns a fault that no request in flight can explain.
 func Faultf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...)}
+}
+
+// Provenf returns a fault that counts even after a stall.
+func Provenf(law int, format string, args ...any) *Fault {
+	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Proven: true}
 }
 
 // Passingf returns a fault that counts only if it lasts.

@@ -23,27 +23,29 @@ const (
 	ReadersFeature = "shared leases"
 )
 
+const exclusionLaw = 1
+
 // PromptCancel is the law that a call breaks if it never returns.
 const PromptCancel = 8
 
 // laws are numbered from 1.
 var laws = [...]law{
-	{name: "exclusion", text: "No two holds of one key overlap, and different keys are different locks."},
-	{name: "validity", text: "A lease lasts for its term, counted from before its request was sent."},
-	{name: "ownership", text: "Only the holder renews or releases a lease, and no Renew brings one back."},
+	{name: "exclusion", text: "No two holds of one key overlap."},
+	{name: "validity", text: "A lease lasts for its term, counted from its request."},
+	{name: "ownership", text: "Only the holder renews or releases a lease."},
 	{name: "repetition", text: "A call sent twice has the effect and the answer of one."},
-	{name: "tokens", text: "Each hold has a larger token than all holds of the key before it.", feature: TokensFeature},
+	{name: "tokens", text: "Each hold has a larger token than the holds before it.", feature: TokensFeature},
 	{name: "loss in time", text: "A holder learns of a loss before its lease ends.", beyond: "package mutex keeps it, over any backend"},
 	{name: "bounded renewal", text: "Nothing is renewed for ever, or after its end.", beyond: "package mutex keeps it, over any backend"},
-	{name: "prompt cancel", text: "A call ends with its context, whatever the network does, and leaves nothing."},
+	{name: "prompt cancel", text: "A call ends with its context, and leaves nothing."},
 	{name: "late release", text: "A Release whose context had ended can be repeated."},
-	{name: "no orphans", text: "A key that nobody holds is free, at the latest when its term ends.", feature: ExpiryFeature},
+	{name: "no orphans", text: "A key that nobody holds is free by the end of its term.", feature: ExpiryFeature},
 	{name: "sick minority", text: "A minority of nodes, however sick, changes nothing."},
-	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid are different answers."},
+	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid differ."},
 	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature, unseen: "a waiter that hangs if the network loses its wake-up"},
 	{name: "endings", text: "What a client starts ends with the client."},
-	{name: "input", text: "Good input is taken as it is, and bad input refused before anything is sent.", unseen: "bad input that only the store refuses"},
-	{name: "sharing", text: "Readers hold a key together, each for its own term, and keep no writer out for ever.", feature: ReadersFeature},
+	{name: "input", text: "Good input is taken as it is, and bad input is refused.", unseen: "bad input that only the store refuses"},
+	{name: "sharing", text: "Readers share a key, and keep no writer out for ever.", feature: ReadersFeature},
 	{name: "no idle lock", text: "A lock for which a live caller waits is free only briefly.", beyond: measuredOnly},
 	{name: "turns", text: "Where waiters have an order, every process gets its turn.", beyond: measuredOnly},
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", beyond: measuredOnly},

@@ -89,16 +89,18 @@ type Outcome struct {
 
 // Observations are what a case has seen besides its rule.
 type Observations struct {
-	Works      string        // a feature that the harness does not claim
-	Advice     string        // a likely mistake of the harness
-	Warning    string        // what the contract advises against
-	WouldPass  string        // a mistake against the case's law that the case could not have found, and why
-	HandOver   time.Duration // from a Release to the waiter's grant, if measured
-	Progress   *LoadFigures
-	Term, Park time.Duration // the longest that were seen to last
-	Size       Size
-	TwoClients bool   // the case had a second client of the store
-	LostKey    string // what a Release tells of a key that the store has lost
+	Works        string        // a feature that the harness does not claim
+	Advice       string        // a likely mistake of the harness
+	Warning      string        // what the contract advises against
+	WouldPass    string        // a mistake against the case's law that the case could not have found, and why
+	HandOver     time.Duration // from a Release to the waiter's grant, if measured
+	Progress     *LoadFigures
+	Term, Park   time.Duration // the longest that were seen to last
+	Size         Size
+	LockError    string // the text of an error that came without a fault, and would end a Lock
+	ExceedsFloor bool   // a grant had a larger token than its floor required
+	TwoClients   bool   // the case had a second client of the store
+	LostKey      string // what a Release tells of a key that the store has lost
 }
 
 // as returns the outcome of a case for a law, or nil if it has none. A case that saw another law

@@ -9,120 +9,147 @@ import (
 	"time"
 )
 
-// String is the report for people: one page, to be put beside a release.
+// pageWidth leaves room within 100 columns for the indentation of go test.
+const pageWidth = 92
+
+// page is a text of rows, each of which has a label and is wrapped at pageWidth.
+type page struct{ strings.Builder }
+
+// row writes the label and the text, unless the text is empty.
+func (p *page) row(label, text string) {
+	indent := strings.Repeat(" ", len(label))
+	for paragraph := range strings.Lines(text) {
+		line := label
+		for _, word := range strings.Fields(paragraph) {
+			if len(line)+len(word) > pageWidth && len(line) > len(indent) {
+				fmt.Fprintln(p, strings.TrimRight(line, " "))
+				line = indent
+			}
+			line += word + " "
+		}
+		fmt.Fprintln(p, strings.TrimRight(line, " "))
+		label = indent
+	}
+}
+
+func (p *page) fact(name, text string) { p.row(fmt.Sprintf("  %-13s", name), text) }
+
+// String is the report for one screen.
 func (r *Report) String() string {
-	var b strings.Builder
+	p := new(page)
 	subject := cmp.Or(r.Backend, "a backend")
 	if r.Store != "" {
 		subject += " on " + r.Store
 	}
-	fmt.Fprintf(&b, "conformance of %s: %s\n\n", subject, r.headline())
-	r.origin(&b)
-	r.printLaws(&b)
-	printProgress(&b, r.Progress)
-	for _, s := range r.Unclaimed {
-		fmt.Fprintf(&b, "\n  not claimed, and seen to work: %s", s)
+	headline := "conformance of " + subject + ": " + r.headline()
+	if len(headline) > pageWidth { // keep the verdict in one piece
+		headline = strings.Replace(headline, ": ", ":\n", 1)
 	}
+	p.row("", headline)
+	if r.Verdict == saysBroken {
+		p.fact("advice", r.Advice)
+	}
+	p.WriteString("\n")
+	r.printLaws(p)
+	printProgress(p, r.Progress)
+	p.WriteString("\n")
 	for _, s := range r.Warnings {
-		fmt.Fprintf(&b, "\n  WARNING: %s", s)
+		p.fact("WARNING", s)
 	}
 	if i := slices.IndexFunc(r.runs, func(o *Outcome) bool { return o.Result == Broken }); r.Broken > 1 {
-		fmt.Fprintf(&b, "\n  begin with %s, the simplest case that failed: the other failures may follow from it", r.runs[i].ID)
+		p.fact("begin with", r.runs[i].ID+", the simplest case that failed: the others may follow from it")
 	}
-	fmt.Fprintf(&b, "\n  %d cases kept, %d broken, %d not checked", r.Held, r.Broken, r.NotChecked)
-	if r.NotOffered > 0 {
-		fmt.Fprintf(&b, ", %d not offered", r.NotOffered)
+	if r.Broken == 0 && r.Held > 0 {
+		r.printNextSteps(p)
 	}
-	if impossible := r.NotApplied - r.NotOffered; impossible > 0 {
-		fmt.Fprintf(&b, ", %d not applicable", impossible)
-	}
-	if r.NotRun > 0 {
-		fmt.Fprintf(&b, ", %d not run", r.NotRun)
-	}
-	fmt.Fprintf(&b, "; %.1f s, seed %d", r.Seconds, r.Seed)
-	if r.Badge != "" {
-		fmt.Fprintf(&b, "\n  for a README: %s", r.Badge)
-	}
-	return b.String()
+	r.printLimits(p)
+	fmt.Fprintf(p, "  %d cases kept, %d broken, %d not checked, %d not applicable; %.1f s, seed %d",
+		r.Held, r.Broken, r.missed(), r.NotApplied, r.Seconds, r.Seed)
+	return p.String()
 }
 
-// printLaws writes the verdicts. Of a run that ended early at a failure it writes only the broken
-// laws, so that the failure stays on the reader's screen.
-func (r *Report) printLaws(b *strings.Builder) {
+// printLaws writes a line for each law that concerns the backend. It states a law only if all of it
+// was checked. Of a run that ended early at a failure it writes only the broken laws.
+func (r *Report) printLaws(p *page) {
 	endedEarly := r.Verdict == saysBroken && r.Incomplete != "" && r.mostlyMissed()
 	for _, v := range r.Laws {
-		if !endedEarly || v.Says == saysBroken {
-			v.print(b, r.Incomplete)
+		says, text := saysInPart, v.coverage()
+		switch {
+		case v.Says == saysBroken:
+			says, text = v.Says, ""
+			for _, o := range v.Cases {
+				if o.Result == Broken {
+					text += o.ID + ": " + o.Rule + "\n"
+				}
+			}
+		case endedEarly, v.Says == saysElsewhere, v.Says == saysNotOffered:
+			continue
+		case v.Says == saysNotChecked:
+			says = v.Says
+		case v.Law == exclusionLaw && !r.TwoClients:
+			text += ", with only one client"
+		case len(distinct(v.Cases, seenWouldPass)) > 0:
+			text += `; see "would pass"`
+		case v.missed() == 0:
+			says, text = v.Says, v.Text
 		}
+		p.row(fmt.Sprintf("  %-11s  %2d %-13s  ", strings.ToUpper(says), v.Law, v.Name), text)
 	}
 	if endedEarly {
-		fmt.Fprintf(b, "  %-11s  the other laws\n", strings.ToUpper(saysNotChecked))
+		p.fact("NOT CHECKED", "the other laws")
 	}
 }
 
-// origin says what was tested, and how.
-func (r *Report) origin(b *strings.Builder) {
-	handOver := "not measured"
-	if r.HandOver > 0 {
-		handOver = time.Duration(r.HandOver*float64(time.Second)).Round(time.Microsecond).String() + " from a Release to a waiter"
-	}
-	late := r.Late + " late"
-	if r.Observed {
-		late += ", counted from when a client first sees them"
-	}
-	needs := strings.Join(r.Needs, ", ")
-	if strings.Contains(needs, "Faults.") {
-		needs += " (or name a fault that can't happen in Faults.NotApplicable)"
-	}
-	var advice string
-	if r.Verdict == saysBroken {
-		advice = r.Advice
-	}
-	for _, line := range [][2]string{
-		{"advice", advice},
-		{"yet to set", needs},
-		{"not offered", strings.Join(r.Lacks, ", ")},
-		{"backend", strings.TrimSpace(r.Package + " " + r.Version)},
-		{"store", strings.TrimSpace(r.StorePackage + " " + r.StoreVersion)},
-		{"server", cmp.Or(r.Server, "not named (Harness.Server)")},
-		{"suite", "distmutex " + r.Suite},
-		{"tested", r.Began.UTC().Format(time.DateOnly) + ", with terms of " + r.Term + " that may end " + late},
-		{"clients", r.clients()},
-		{"longest", r.longest()},
-		{"size", r.Size.String()},
-		{"lost key", cmp.Or(r.LostKey, saysNotChecked)},
-		{"faults", cmp.Or(strings.Join(r.Faults, ", "), "none")},
-		{"can't happen", strings.Join(r.Impossible, ", ")},
-		{"hand-over", handOver},
-	} {
-		if line[1] != "" {
-			fmt.Fprintf(b, "  %-13s%s\n", line[0], line[1])
+func seenWouldPass(o *Outcome) string { return o.Seen.WouldPass }
+
+// printLimits writes what the backend lacks, and the gaps that no next step names.
+func (r *Report) printLimits(p *page) {
+	p.fact("would pass", strings.Join(distinct(r.runs, seenWouldPass), "; "))
+	p.fact("not checked", strings.Join(distinct(r.runs, func(o *Outcome) string {
+		inNextStep := stepFor(o.Needs) != "" && o.Finding == NeedsField(o.Needs)
+		if o.Result != NotChecked || o.Aborted || inNextStep {
+			return ""
 		}
+		return o.Why
+	}), "; "))
+	p.fact("not offered", strings.Join(r.Lacks, ", "))
+	p.fact("seen to work", strings.Join(r.Unclaimed, "; "))
+	p.fact("lost key", r.LostKey)
+	if r.has(func(o *Outcome) bool { return o.Seen.ExceedsFloor }) {
+		p.fact("floors", "A token was larger than its floor required. The contract allows that, "+
+			"but a node of a quorum must reach a floor exactly.")
 	}
-	b.WriteString("\n")
 }
 
-// clients says whether the cases had two clients of the store.
-func (r *Report) clients() string {
-	switch {
-	case r.TwoClients:
-		return "two"
-	case r.Held+r.Broken == 0:
-		return ""
+// appendix follows the stored report. It says what was tested, and how far the checks went.
+func (r *Report) appendix() string {
+	p := new(page)
+	p.fact("backend", strings.TrimSpace(r.Package+" "+r.Version))
+	p.fact("store", strings.TrimSpace(r.StorePackage+" "+r.StoreVersion))
+	p.fact("server", cmp.Or(r.Server, "not named (Harness.Server)"))
+	p.fact("suite", "distmutex "+r.Suite+", run on "+r.Began.UTC().Format(time.DateOnly))
+	expiry := "checked with a TTL of " + r.Term
+	if r.Observed {
+		expiry += ", counted from when a client first sees the lease"
 	}
-	return "one: whether two clients exclude each other was NOT CHECKED. Set Harness.Peer to a function that returns a second client of the store"
-}
-
-// longest says up to which length terms and parks were seen to last.
-func (r *Report) longest() string {
-	if slices.Contains(r.Lacks, ExpiryFeature) {
-		return ""
+	if r.Late != "0s" {
+		expiry += "; the store may free a key up to " + r.Late + " later"
 	}
-	text := checkedUpTo("terms", r.LongestTerm)
-	if !slices.Contains(r.Lacks, "Parker") {
-		text += ", " + checkedUpTo("parks", r.LongestPark)
+	if !slices.Contains(r.Lacks, ExpiryFeature) {
+		p.fact("expiry", expiry)
+		longest := checkedUpTo("terms", r.LongestTerm)
+		if !slices.Contains(r.Lacks, "Parker") {
+			longest += ", " + checkedUpTo("parks", r.LongestPark)
+		}
+		p.fact("longest", longest)
 	}
-	return text
+	p.fact("size", r.Size.String())
+	p.fact("faults", cmp.Or(strings.Join(r.Faults, ", "), "none"))
+	p.fact("can't happen", strings.Join(r.Impossible, ", "))
+	if d := time.Duration(r.HandOver * float64(time.Second)); d > 0 {
+		p.fact("hand-over", d.Round(time.Microsecond).String()+" from a Release to a waiter")
+	}
+	return strings.TrimRight("\n\n"+p.String()+"\n"+r.Badge, "\n")
 }
 
 func checkedUpTo(what string, seconds float64) string {
@@ -136,40 +163,20 @@ func checkedUpTo(what string, seconds float64) string {
 	return fmt.Sprintf("%s checked up to %v", what, d)
 }
 
-// print writes the law and its details. It does not repeat the reason that the headline gives.
-func (v *verdict) print(b *strings.Builder, inHeadline string) {
-	fmt.Fprintf(b, "  %-11s  %2d %-15s  %s\n", strings.ToUpper(v.Says), v.Law, v.Name, v.Text)
-	detail := func(text string) { fmt.Fprintf(b, "%35s%s\n", "", text) }
-	switch {
-	case v.Says == saysBroken:
-		for _, o := range v.Cases {
-			if o.Result == Broken {
-				detail(o.ID + ": " + o.Rule)
-			}
-		}
-	case v.Says == saysNotOffered, v.Says == saysElsewhere:
-		detail(v.Why)
-	case v.missed() == 0:
-	case v.Why == inHeadline:
-		detail(v.coverage())
-	default:
-		detail(v.coverage() + "; for the rest: " + v.Why)
-	}
-	if len(v.WouldPass) > 0 {
-		detail("would pass: " + strings.Join(v.WouldPass, "; "))
-	}
-}
-
 // Pointer is one line that gives the verdict, and says where the report is.
-func (r *Report) Pointer() string {
-	text := r.headline()
-	if len(r.Warnings) > 0 {
-		text += ", with a WARNING"
-	}
-	return text + "; the report is above this list"
-}
+func (r *Report) Pointer() string { return r.headline() + "; the report is above this list" }
 
 func (r *Report) headline() string {
+	switch len(r.Warnings) {
+	case 0:
+		return r.verdictText()
+	case 1:
+		return r.verdictText() + ", with 1 WARNING"
+	}
+	return fmt.Sprintf("%s, with %d WARNINGS", r.verdictText(), len(r.Warnings))
+}
+
+func (r *Report) verdictText() string {
 	switch {
 	case r.Verdict == saysKept:
 		return "the contract is " + r.kept()
@@ -215,12 +222,12 @@ func (r *Report) badge() string {
 		label, says, url.PathEscape(label), url.PathEscape(says), color, fileName(r.Test+".txt"))
 }
 
-func printProgress(b *strings.Builder, all []LoadFigures) {
+func printProgress(p *page, all []LoadFigures) {
 	if len(all) == 0 {
 		return
 	}
-	fmt.Fprintf(b, "\n  %-26s %9s %12s %8s %11s\n", "progress under load", "idle lock", "worst share", "calls/s", "lost locks")
+	fmt.Fprintf(p, "\n  %-26s %9s %12s %8s %11s\n", "progress under load", "idle lock", "worst share", "calls/s", "lost locks")
 	for _, f := range all {
-		fmt.Fprintf(b, "  %-26s %7.0f %% %10.0f %% %8.1f %11d\n", f.Load, 100*f.Idle, 100*f.Share, f.Calls, f.Lost)
+		fmt.Fprintf(p, "  %-26s %7.0f %% %10.0f %% %8.1f %11d\n", f.Load, 100*f.Idle, 100*f.Share, f.Calls, f.Lost)
 	}
 }

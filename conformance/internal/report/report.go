@@ -96,7 +96,7 @@ func (r *Report) has(match func(*Outcome) bool) bool { return slices.ContainsFun
 // End prints a report that is summed up, and lets the test pass only if enough was checked.
 func (r *Report) End(t *testing.T) {
 	t.Helper()
-	t.Logf("%s", r)
+	t.Logf("\n%s", r)
 	var skipped []string
 	for _, o := range r.runs {
 		if o.Why == SkippedByHarness {
@@ -114,6 +114,9 @@ func (r *Report) End(t *testing.T) {
 		t.Skip("not checked: " + r.Incomplete)
 	}
 }
+
+const lockErrorWarning = "an error that would end a Lock came without any fault, in %s:\n%.200s\n" +
+	"Return ErrHeld to the loser of a race, and mark a temporary error with backend.Unavailable"
 
 // Sum fills in the results. all includes the cases that go test's flags have left out.
 func (r *Report) Sum(runs []*Outcome, all []Case) {
@@ -138,6 +141,9 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 	}
 	r.Unclaimed = distinct(r.runs, func(o *Outcome) string { return o.Seen.Works })
 	r.Warnings = distinct(r.runs, func(o *Outcome) string { return o.Seen.Warning })
+	if i := slices.IndexFunc(runs, func(o *Outcome) bool { return o.Seen.LockError != "" }); i >= 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf(lockErrorWarning, runs[i].ID, runs[i].Seen.LockError))
+	}
 	r.Lacks = distinct(r.runs, func(o *Outcome) string { return o.Lacks })
 	r.Needs = distinct(r.runs, func(o *Outcome) string { return o.Needs })
 	r.Incomplete = r.shortfall()
@@ -193,7 +199,7 @@ func (r *Report) Write(tb testing.TB, dir string) {
 		_, err = Save(dir, r.Test+".json", text)
 	}
 	if err == nil {
-		_, err = Save(dir, r.Test+".txt", []byte(r.String()))
+		_, err = Save(dir, r.Test+".txt", []byte(r.String()+r.appendix()))
 	}
 	if err != nil {
 		tb.Errorf("the report could not be written: %v", err)

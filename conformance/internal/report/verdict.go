@@ -14,6 +14,7 @@ const (
 	saysNotOffered = "not offered" // of a law
 	saysNotChecked = "not checked" // of a law
 	saysElsewhere  = "elsewhere"   // of a law
+	saysInPart     = "in part"     // of a law on the page; the JSON says kept
 	saysIncomplete = "incomplete"  // of a run
 )
 

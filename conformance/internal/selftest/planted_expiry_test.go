@@ -267,26 +267,26 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 	effort.Full(t, "the suite's report")
 	const (
 		tooFew  = "a read and then a write in Release, Renew, Acquire, "
-		warning = "WARNING: 300 calls of Wait kept their client's Renew from the store"
+		warning = "WARNING 300 calls of Wait kept their client's Renew from the store"
 		clock   = "leases did not follow the clock"
 	)
 	for name, want := range map[string]struct{ says, omits []string }{
-		"sound":             {[]string{tooFew, "would pass: a late request that hits the next holder", "a cleaner"}, []string{"WARNING", "cancelled calls", clock}},
+		"sound":             {[]string{tooFew, "a lease that a restart loses", "a cleaner"}, []string{"WARNING", "cancelled calls", clock}},
 		"remote":            {nil, []string{"a write in Release", "WARNING"}},
-		"waits in its pool": {[]string{warning, "with_a_WARNING"}, nil},
+		"waits in its pool": {[]string{warning, "with_1_WARNING"}, nil},
 		"ignores the clock": {[]string{clock}, nil},
-		"whole":             {nil, []string{clock, "a late request", "a restart"}},
+		"whole":             {nil, []string{clock, "next step", "a restart"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			out, passed := guest(t, name)
 			for _, text := range want.says {
-				if !strings.Contains(out, text) {
+				if !containsWords(out, text) {
 					t.Errorf("it does not say %q", text)
 				}
 			}
 			for _, text := range want.omits {
-				if strings.Contains(out, text) {
+				if containsWords(out, text) {
 					t.Errorf("it says %q", text)
 				}
 			}

@@ -103,6 +103,20 @@ var inputFaults = []planted{
 }
 
 var cancelFaults = []planted{
+	{fault: "an expiry that a second request sets", id: "cancel/abandoned", plant: func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			oneWay()
+			if ctx.Err() != nil {
+				return backend.Lease{}, ctx.Err()
+			}
+			oneWay()
+			if ctx.Err() != nil { // between the two requests
+				want.TTL = backend.MaxTTL
+			}
+			got, err := f.Backend.Acquire(context.WithoutCancel(ctx), want)
+			return got, errors.Join(err, ctx.Err())
+		}
+	}},
 	{fault: "a context that nobody looks at", id: "cancel/dead-context", plant: func(f *faulty) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error { return renew(context.WithoutCancel(ctx), l) }

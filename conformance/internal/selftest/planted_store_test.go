@@ -136,8 +136,7 @@ func TestRunOfABrokenStore(t *testing.T) {
 		"returns the database's error for a duplicate":                {"duplicate key", "broken rule"},
 		"returns the database's error for a duplicate and New checks": {"duplicate key", "ErrConflict", "nothing was checked"},
 		"has a Check that fails":                                      {"forbidden"},
-		"Delete reports no conflict": {"broken rule store/delete-version", "on selftest_test.casPager: the contract is BROKEN",
-			"store        github.com/distmutex/distmutex/conformance/internal/selftest unreleased"},
+		"Delete reports no conflict":                                  {"broken rule store/delete-version", "on selftest_test.casPager:", "the contract is BROKEN"},
 	} {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestRunOfABrokenStore$")
 		cmd.Env = append(os.Environ(), storeGuestEnv+"="+m)
@@ -147,14 +146,5 @@ func TestRunOfABrokenStore(t *testing.T) {
 				t.Fatalf("%s: %v, %d bytes and %d times %q; want a short failure that says it once\n%.10000s", m, err, len(out), n, text, out)
 			}
 		}
-	}
-}
-
-func TestOutputOfACaseIsBounded(t *testing.T) {
-	r := recordOf(t, func(t testing.TB) {
-		suite.Flood(t, suite.Harness{New: newMemory}, strings.Repeat("x", 20_000))
-	})
-	if out := r.String(); !r.failed || len(out) > 100_000 || !strings.Contains(out, "logged: x") || !strings.Contains(out, "failed: x") {
-		t.Errorf("failed: %v, with %d bytes", r.failed, len(out))
 	}
 }

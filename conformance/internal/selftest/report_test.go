@@ -165,6 +165,20 @@ func guestCases(t *testing.T, run, name string, env ...string) (output string, p
 	return string(out), err == nil
 }
 
+// containsWords is strings.Contains for a text that may be wrapped at any space.
+func containsWords(text, words string) bool {
+	return regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(words), " ", `\s+`)).MatchString(text)
+}
+
+func TestReportFitsOneScreen(t *testing.T) {
+	effort.Full(t, "the suite's report")
+	out, _ := guest(t, "sound")
+	page := regexp.MustCompile(`(?s) *conformance of .*seed \d+`).FindString(out)
+	if page == "" || strings.Count(page, "\n") >= 40 || regexp.MustCompile(`.{101}`).MatchString(page) {
+		t.Errorf("want at most 40 lines of 100 columns\n%s", page)
+	}
+}
+
 func TestReportReadsLikeACertificate(t *testing.T) {
 	effort.Full(t, "the suite's report")
 	for name, want := range map[string]struct {
@@ -174,16 +188,15 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"sound": {true, []string{
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
-			"KEPT          1 exclusion        No two holds of one key overlap",
-			"19 of 25 cases checked; for the rest: set Faults.Hold; set Faults.Slow; set Faults.Crash; set Faults.Pause; set Faults.MoveClock",
+			"IN PART       1 exclusion      19 of 25 cases checked, with only one client",
+			"IN PART       8 prompt cancel",
 			"NOT CHECKED  11 sick minority",
 			"KEPT         13 waking",
-			"ELSEWHERE     6 loss in time",
-			"package mutex keeps it, over any backend",
-			"with Harness.Progress the report has figures",
+			"next step    Use package faultnet", "a late reply that answers the next call",
+			"expiry       checked with a TTL of 200ms\n",
 			"longest      terms checked up to 24h, parks checked up to 744h",
 			" keys held at once, ", " holds of one key, ", " renewals of one lease, ", " reads during writes, the largest token\n",
-			"lost key     told at its Release",
+			"lost key     Unlock reports it",
 			" 0 broken, ",
 		}},
 		"whole": {true, []string{
@@ -191,10 +204,10 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"server       a simulated store",
 			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, Deny, CutOff, Pause, Crash, Forget, MoveClock",
 			"lost key     not offered: Unlock and Do return nil",
-			"NOT OFFERED  16 sharing",
-			"NOT OFFERED  11 sick minority",
-			"Faults.Minority can't happen to the backend",
-			"0 broken, 0 not checked, 61 not offered, 2 not applicable; ",
+			"KEPT          5 tokens         Each hold has a larger token",
+			"shared leases",
+			"can't happen Minority",
+			"0 broken, 0 not checked, 63 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
 		"polls": {true, []string{
@@ -206,19 +219,16 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		"no server": {false, []string{"connection refused", "nothing was checked", "the harness could not make a client: New or Peer failed"}},
 		"exempt": {true, []string{
 			"the contract is kept, without tokens, without expiry, ",
-			"NOT OFFERED   5 tokens",
-			"NOT OFFERED  10 no orphans",
-			"the backend has no expiry",
-			"not claimed, and seen to work: leases that end by themselves (the harness says NoExpiry)",
+			"seen to work leases that end by themselves (the harness says NoExpiry)",
 		}},
-		"modest": {true, []string{"not claimed, and seen to work: tokens that rise (the harness says Unfenced)"}},
+		"modest": {true, []string{"seen to work tokens that rise (the harness says Unfenced)"}},
 		"broken": {false, []string{
 			"broken rule release/never-granted: A lease that was never granted may be released",
 			"part of law 10, no orphans; seed ",
 			"history of the key",
 			"the contract is BROKEN",
 			"BROKEN       10 no orphans",
-			"    release/never-granted: A lease",
+			"no orphans release/never-granted: A lease",
 		}},
 		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
 		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
@@ -230,12 +240,18 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out, passed := guest(t, name)
+			dir := t.TempDir()
+			out, passed := guest(t, name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
+			stored, err := os.ReadFile(filepath.Join(dir, "TestGuest.txt"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			out += string(stored)
 			if passed != want.passed {
 				t.Errorf("passed: %v, want %v", passed, want.passed)
 			}
 			for _, line := range want.lines {
-				if !strings.Contains(out, line) {
+				if !containsWords(out, line) {
 					t.Errorf("it does not say %q", line)
 				}
 			}
@@ -249,9 +265,9 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
-		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "-orange)", "  1 cases kept, 0 broken, 0 not checked, ",
+		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "  1 cases kept, 0 broken, ",
 	} {
-		if !passed || !strings.Contains(out, line) {
+		if !passed || !containsWords(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
 		}
 	}
@@ -351,10 +367,10 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 }
 
 func TestReportSaysWhetherTwoClientsWereChecked(t *testing.T) {
-	const one = "clients      one: whether two clients exclude each other was NOT CHECKED. Set Harness.Peer"
-	for name, want := range map[string]string{"sound": one, "its own peer": one, "whole": "clients      two\n"} {
-		if out, passed := guestCases(t, "/^exclusion$/^one-holder$", name); !passed || !strings.Contains(out, want) {
-			t.Errorf("%s passed: %v; it should say %q\n%s", name, passed, want, out)
+	const one = "Set Harness.Peer to a second client"
+	for name, want := range map[string]bool{"sound": true, "its own peer": true, "whole": false} {
+		if out, passed := guestCases(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
+			t.Errorf("%s passed: %v; it should ask for a peer: %v\n%s", name, passed, want, out)
 		}
 	}
 }

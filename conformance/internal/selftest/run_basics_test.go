@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -162,8 +161,8 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 			t.Errorf("a backend that %s: want one failure, of %s, that says %q\n%s", s.slip, s.rule, s.says, out)
 		}
 		basic := s.rule != "errors/text"
-		if halted := strings.Contains(reportHead(out), "mend "+s.rule+" first"); halted != basic {
-			t.Errorf("a backend that %s: the run ended at %s: %v, want %v\n%s", s.slip, s.rule, halted, basic, reportHead(out))
+		if halted := strings.Contains(reportText(out), "mend "+s.rule+" first"); halted != basic {
+			t.Errorf("a backend that %s: the run ended at %s: %v, want %v\n%s", s.slip, s.rule, halted, basic, reportText(out))
 		}
 	}
 	if out, passed := guest(t, hastyGuest(len(slips))); !passed {
@@ -181,36 +180,6 @@ func renewsOnlyToAnotherSecond(f *faulty) {
 			return backend.ErrLost
 		}
 		return err
-	}
-}
-
-// leavesReplyUnread gives each call the reply to the one before, once an Acquire was cancelled in flight.
-func leavesReplyUnread(f *faulty) {
-	var outOfStep atomic.Bool
-	f.remote()
-	acquire := f.acquire
-	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-		sent := ctx.Err() == nil
-		got, err := acquire(ctx, l)
-		switch {
-		case sent && ctx.Err() != nil:
-			outOfStep.Store(true)
-			return backend.Lease{}, ctx.Err()
-		case outOfStep.Load():
-			return backend.Lease{}, backend.ErrHeld // the reply to a Release has no token
-		}
-		return got, err
-	}
-}
-
-func TestNoUnreadReplyIsBlamedWithoutOne(t *testing.T) {
-	for _, p := range faults() {
-		if p.id != "churn/cancels" && p.id != "cancel/dead-context" { // no reply comes, or no request was sent
-			continue
-		}
-		if r := record(t, p.harness(), p.id); strings.Contains(r.String(), "reply unread") {
-			t.Errorf("%s:\n%s", p.fault, r)
-		}
 	}
 }
 
@@ -232,7 +201,6 @@ var subtleMistakes = map[string]struct {
 }{
 	"arms a timer on refusal":   {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
 	"counts changed rows":       {renewsOnlyToAnotherSecond, "", `"0 rows changed"`},
-	"leaves a reply unread":     {leavesReplyUnread, "/^cancel$", "an earlier acquire was cancelled. If that left its reply unread"},
 	"queues readers as writers": {queuesReadersAsWriters, "/^share$", "broken rule share/after-writer"},
 }
 

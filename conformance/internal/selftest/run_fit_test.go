@@ -130,26 +130,26 @@ func misfitGuest(name string) suite.Harness {
 	return misfits[field].h
 }
 
-// reportHead returns the first three lines of the report in the output of a guest.
-func reportHead(output string) string {
+// reportText returns the report in the output of a guest, as one line.
+func reportText(output string) string {
 	_, report, _ := strings.Cut(output, "conformance of ")
-	lines := strings.Split(report, "\n")
-	return strings.Join(lines[:min(3, len(lines))], "\n")
+	report, _, _ = strings.Cut(report, " cases kept, ")
+	return strings.Join(strings.Fields(report), " ")
 }
 
-func TestFirstLinesNameTheFieldToSet(t *testing.T) {
+func TestReportNamesTheFieldToSet(t *testing.T) {
 	effort.Full(t, "the suite with harnesses that lack a field")
 	for field, m := range misfits {
 		t.Run(field, func(t *testing.T) {
 			out, passed := guest(t, field)
-			if passed == m.fails || !strings.Contains(reportHead(out), m.says) || strings.Contains(out, "broken rule") {
-				t.Errorf("passed: %v, want %v, %q in the first lines, and no broken rule\n%s", passed, !m.fails, m.says, out)
+			if passed == m.fails || !strings.Contains(reportText(out), m.says) || strings.Contains(out, "broken rule") {
+				t.Errorf("passed: %v, want %v, %q in the report, and no broken rule\n%s", passed, !m.fails, m.says, out)
 			}
 			if m.mend == nil {
 				return
 			}
 			out, passed = guest(t, field+" mended")
-			if head := reportHead(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
+			if head := reportText(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
 				t.Errorf("the advice does not help\n%s", out)
 			}
 		})
@@ -159,7 +159,7 @@ func TestFirstLinesNameTheFieldToSet(t *testing.T) {
 func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
 	for _, name := range []string{"stranger", "other store"} {
 		out, _ := guestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
-		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportHead(out), want) {
+		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportText(out), want) {
 			t.Errorf("it does not say %q\n%s", want, out)
 		}
 	}
@@ -168,7 +168,7 @@ func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
 func TestWrongUnitIsTheBackendsMistake(t *testing.T) {
 	for _, name := range []string{"times 30", "times 1000"} {
 		out, passed := guestCases(t, "/^(harness|term)$/^ends$", name)
-		if head := reportHead(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
+		if head := reportText(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
 			t.Errorf("%s passed: %v, want a broken contract and advice on the unit\n%s", name, passed, out)
 		}
 	}

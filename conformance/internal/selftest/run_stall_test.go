@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -95,7 +98,45 @@ func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
 	}
 }
 
-// No case reports a failure past the mechanism, and only the verdict on a history is final.
+// proofs matches the failures that no stall can cause.
+var proofs = regexp.MustCompile(`two held the key at once|part of law 5|want more than the \d+ before|` +
+	`(granted|got|Renew) .* before the end of |a rival was granted the key|granted a key that is held`)
+
+func TestStallExcusesNoProof(t *testing.T) {
+	for _, id := range []string{
+		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
+	} {
+		all := faults()
+		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]
+		if r := record(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), id); !r.failed {
+			t.Errorf("%s has excused %s\n%s", id, p.fault, r)
+		}
+	}
+}
+
+// A stall during any one Acquire lets the leases before it run out, so a second grant proves nothing.
+func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
+	for _, id := range []string{
+		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
+	} {
+		for nth := range int64(12) {
+			h := harness(func(f *faulty) {
+				var calls atomic.Int64
+				f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+					if calls.Add(1) == nth+1 {
+						time.Sleep(21 * time.Second)
+					}
+					return f.Backend.Acquire(ctx, want)
+				}
+			})
+			if r := record(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), id); r.failed {
+				t.Errorf("%s fails after a stall in Acquire %d\n%s", id, nth+1, r)
+			}
+		}
+	}
+}
+
+// No case reports a failure past the mechanism, and only a proof is final.
 func TestEveryCaseAllowsForStalls(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	final, seen := 0, make(map[string]bool)
@@ -106,7 +147,7 @@ func TestEveryCaseAllowsForStalls(t *testing.T) {
 		seen[p.id] = true
 		r := record(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), p.id)
 		switch {
-		case r.failed && (strings.Contains(r.String(), "two held the key at once") || strings.Contains(r.String(), "part of law 5")):
+		case r.failed && proofs.MatchString(r.String()):
 			final++
 		case r.failed:
 			t.Errorf("%s: case %s failed on a machine that stalls\n%s", p.fault, p.id, r)

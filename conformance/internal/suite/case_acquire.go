@@ -75,16 +75,11 @@ func acquireRepeat(t *trial) {
 		}
 	}
 	t.refused(t.peer)
-	t.release(t.b, first)
-	t.free()
+	t.wantReleaseFrees(t.b, first)
 }
 
 func acquireRepeatRenews(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		first, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(first backend.Lease, term time.Duration) string {
 		granted := time.Now()
 		sleepUntil(first.Start.Add(term * 6 / 10))
 		began := time.Now()
@@ -127,8 +122,7 @@ func acquireRefusalLeavesNothing(t *trial) {
 		t.refused(t.b)
 	}
 	time.Sleep(50 * time.Millisecond) // for what is still on its way
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func acquireRefusalChangesNothing(t *trial) {
@@ -142,9 +136,7 @@ func acquireRefusalChangesNothing(t *trial) {
 		if _, err := t.tryAcquire(b, greedy); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 		}
-		if again := t.acquire(t.b, want); again.Token != held.Token {
-			t.Errorf("after the refusal of another the holder's token is %d, want %d as before", again.Token, held.Token)
-		}
+		t.wantSameToken(want, held)
 	}
 	t.release(t.b, held)
 }

@@ -51,9 +51,7 @@ func batchTokens(t *trial) {
 	for round := range 3 {
 		for i := range wants {
 			earlier := t.acquire(t.peer, t.batches.rival(wants[i]))
-			if earlier.Token <= last[i] {
-				t.Fatalf("token %d after a batch had granted %d, want a larger one", earlier.Token, last[i])
-			}
+			t.wantLaterToken(earlier.Token, last[i])
 			if i == 1 { // far ahead of any clock, so that only the counter can exceed it
 				earlier.Token += 1e9
 				earlier = t.acquire(t.peer, earlier)
@@ -64,7 +62,7 @@ func batchTokens(t *trial) {
 		wants[round].Token = last[round] + 1e10
 		for i, held := range t.batches.acquireAll(wants...) {
 			if held.Token <= last[i] || held.Token < wants[i].Token || held.First != 0 && held.First <= last[i] {
-				t.Fatalf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
+				t.provenf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
 			}
 			last[i] = held.Token
 			t.release(t.b, held)
@@ -208,9 +206,7 @@ func batchLost(t *trial) {
 	wants := t.batches.leases(3)
 	t.faults.loseReply(t.b, wants[1])
 	for i, held := range t.batches.acquireAll(wants...) {
-		if again := t.acquire(t.b, wants[i]); again.Token != held.Token {
-			t.Errorf("repeated: token %d, want %d as the first time", again.Token, held.Token)
-		}
+		t.wantSameToken(wants[i], held)
 		t.batches.holdsAndFrees(held)
 	}
 

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
 var cancelChecks = []check{
@@ -15,6 +19,7 @@ var cancelChecks = []check{
 	{"cancel/renew", 8, "A Renew whose context had ended loses nothing.", 0, cancelRenew},
 	{"cancel/release", 9, "A Release whose context had ended can be repeated under another.", 0, cancelRelease},
 	{"cancel/race", 10, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", 0, cancelRace},
+	{"cancel/abandoned", 10, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", expiry, cancelAbandoned},
 }
 
 func cancelDeadContext(t *trial) {
@@ -31,8 +36,7 @@ func cancelDeadContext(t *trial) {
 		}
 	}
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func cancelUndone(t *trial) {
@@ -68,8 +72,7 @@ func cancelRelease(t *trial) {
 		if err := t.b.Release(ctx, held); !errors.Is(err, want) {
 			t.Errorf("Release: %v, want %v", err, want)
 		}
-		t.release(t.b, held)
-		t.free()
+		t.wantReleaseFrees(t.b, held)
 	}
 }
 
@@ -88,4 +91,45 @@ func cancelRace(t *trial) {
 	// Nothing is still on its way.
 	time.Sleep(50 * time.Millisecond)
 	t.free()
+}
+
+// cancelAbandoned spreads its cancels over the time of a grant, so that some come between two of
+// its requests. Only a lasting refusal fails the case, since a cancelled request may arrive late.
+func cancelAbandoned(t *trial) {
+	abandoned := t.batches.leases(16)
+	grantTime := soon
+	for i, want := range abandoned {
+		// An ordinary hold replaces the connection that the last cancel may have closed.
+		began := time.Now()
+		if held, err := take(t, t.b, t.key, long); err == nil {
+			grantTime = min(grantTime, time.Since(began))
+			giveUp(t.ctx, t.b, held)
+		}
+		want.TTL, want.Start = t.short, time.Now()
+		t.note(want)
+		cancelAcquireAt(t, want, want.Start.Add(grantTime*time.Duration(i+1)/time.Duration(len(abandoned))))
+	}
+	time.Sleep(t.short + t.late)
+	isFree := func(l backend.Lease) bool { return peerGets(t, strings.TrimPrefix(l.Key, t.key)) }
+	if !stall.Eventually(waitLimit+t.short+t.late, func() bool {
+		abandoned = slices.DeleteFunc(abandoned, isFree)
+		return len(abandoned) == 0
+	}) {
+		t.key = abandoned[0].Key
+		t.Fatalf("the key of a cancelled Acquire is still held %v after its term", waitLimit)
+	}
+}
+
+func cancelAcquireAt(t *trial, want backend.Lease, at time.Time) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	t.background.Go(func() {
+		defer cancel()
+		if t.virtual || time.Until(at) > time.Millisecond {
+			sleepUntil(at)
+		}
+		for time.Now().Before(at) { // a real timer is too coarse for a store on the same machine
+			runtime.Gosched()
+		}
+	})
+	_, _ = t.b.Acquire(ctx, want)
 }

@@ -33,9 +33,7 @@ func churnHolds(t *trial) {
 		if err != nil {
 			t.Fatalf("Acquire of a key that was released after hold %d: %v, want a grant", round, err)
 		}
-		if !t.unfenced && held.Token <= last {
-			t.Fatalf("hold %d of one key has token %d, want more than the %d before", round+1, held.Token, last)
-		}
+		t.wantLaterToken(held.Token, last)
 		last = held.Token
 		t.relyOn(held)
 		if !l.refuses(other, held, fmt.Sprint("in hold ", round+1, " of one key")) {

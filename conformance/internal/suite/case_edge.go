@@ -14,7 +14,7 @@ import (
 var edgeChecks = []check{
 	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", rationed, edgeTerm},
 	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", rationed, edgeTermBeyond},
-	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", fencing, edgeToken},
+	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", fencing | exhausting, edgeToken},
 	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", rationed, edgeKey},
 	{"edge/owner", 15, "An owner may be very short.", rationed, edgeOwner},
 }
@@ -112,7 +112,7 @@ func ownsTokens(t *trial) bool {
 	held := t.acquire(t.b, want)
 	defer t.release(t.b, held)
 	rival := t.lease(long)
-	got, err := other.b.Acquire(t.ctx, rival)
+	got, err := raw(other.b).Acquire(t.ctx, rival) // the history is that of one store
 	giveUp(t.ctx, other.b, rival)
 	return err == nil && got.Token < want.Token
 }
@@ -120,32 +120,30 @@ func ownsTokens(t *trial) bool {
 // edgeKey finds a backend that appends to the key for its queue, its park or a description.
 func edgeKey(t *trial) {
 	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
-	offers := func(n needs) bool { return n.missing(t) == report.Finding{} }
 	t.relyOn(t.lease(long)) // the attempt may run out too
 	var held backend.Lease
-	if offers(waiting) {
+	if waiting.met(t) {
 		held = t.waiters.locked(t.b, long, 0)
 	} else {
 		held = t.acquire(t.b, t.lease(long))
 	}
 	t.relyOn(held)
-	if offers(inspecting | describing) {
+	if (inspecting | describing).met(t) {
 		succeedsInTime(t, "Describe", held, t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker) }))
 		if seen := t.operator.inspect(); !shows(seen, held, parker) {
 			t.Fatalf("Inspect of the longest key: %+v by %+v, want it held with token %d by %+v", seen, seen.Holder, held.Token, parker)
 		}
 	}
-	if offers(parking) {
+	if parking.met(t) {
 		t.parks.park(held, held.Until(), t.long)
 	}
 	t.holds(held)
 	holder := t.b
-	if offers(transferring) {
+	if transferring.met(t) {
 		held = transferFor(t, held, long)
 		holder = t.peer
 	}
-	t.release(holder, held)
-	t.free()
+	t.wantReleaseFrees(holder, held)
 	t.allReleased()
 }
 

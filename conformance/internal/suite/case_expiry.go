@@ -250,7 +250,7 @@ func (d *duel) judge() {
 	t := d.t
 	fail := func(harm string) {
 		if time.Now().Before(d.rival.Until()) {
-			t.Fatalf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call, harm)
+			t.provenf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call, harm)
 		}
 	}
 	if d.answer == nil && d.kept.TTL > 0 && time.Now().Before(d.kept.Until()) {
@@ -336,7 +336,7 @@ func staysLocked(t *trial, key string, term time.Duration) bool {
 	sleepUntil(held.Start.Add(held.TTL * 2 / 3))
 	_, err = take(t, t.peer, key, term)
 	if err == nil && time.Now().Before(held.Until()) {
-		t.Fatalf("a key whose earlier leases had expired was granted to another owner %v before the end of its holder's validity",
+		t.provenf("a key whose earlier leases had expired was granted to another owner %v before the end of its holder's validity",
 			time.Until(held.Until()).Round(time.Millisecond))
 	}
 	sleepUntil(held.Start.Add(held.TTL))

@@ -59,8 +59,7 @@ func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
 	spoil(&bad)
 	wantInvalid(t, bad, field, value)
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func inputOwner(t *trial) {

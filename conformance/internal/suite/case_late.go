@@ -65,11 +65,7 @@ func lateRelease(t *trial) { overdue(t, "Release", t.b.Release) }
 // overdue has a call of a holder arrive when its lease has run out and another
 // has the key.
 func overdue(t *trial, verb string, call func(context.Context, backend.Lease) error) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		ctx, cancel := context.WithTimeout(t.ctx, term/10)

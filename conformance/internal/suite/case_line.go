@@ -53,8 +53,7 @@ func queueCancelledHead(t *trial) {
 	cancel()
 	wg.Wait() // gone, and its queue entry released
 	t.release(t.b, held)
-	t.release(t.b, t.waiters.served(second, waitLimit))
-	t.free()
+	t.wantReleaseFrees(t.b, t.waiters.served(second, waitLimit))
 }
 
 func queueDeadHead(t *trial) {
@@ -68,6 +67,5 @@ func queueDeadHead(t *trial) {
 	cancel() // and no Release follows, as if its process had died
 	t.release(t.b, held)
 	wg.Wait()
-	t.release(t.b, t.waiters.served(second, dead.TTL+t.late+waitLimit))
-	t.free()
+	t.wantReleaseFrees(t.b, t.waiters.served(second, dead.TTL+t.late+waitLimit))
 }

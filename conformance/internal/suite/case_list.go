@@ -41,8 +41,7 @@ func listPrefix(t *trial) {
 	t.operator.listsAll("", holds)
 
 	l, _ := backend.As[backend.Lister](raw(t.b)) // Stack.List would refuse it itself
-	var invalid *backend.InvalidError
-	if _, err := l.List(t.ctx, t.key+"\x00"); !errors.As(err, &invalid) {
+	if _, err := l.List(t.ctx, t.key+"\x00"); !errors.As(err, new(*backend.InvalidError)) {
 		t.Errorf("List of a prefix with a NUL byte: %v, want an *InvalidError", err)
 	}
 }
@@ -58,11 +57,7 @@ func listMany(t *trial) {
 func listEnded(t *trial) {
 	t.release(t.b, t.operator.described("")[0])
 	t.operator.listsNothing("after the Release")
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		err := t.operator.describe(held)
 		if !time.Now().Before(held.Until()) {
 			return stalled

@@ -26,12 +26,9 @@ func lostAcquire(t *trial) {
 		want := t.lease(long)
 		t.faults.loseReply(t.b, want)
 		first := t.acquire(t.b, want)
-		if again := t.acquire(t.b, want); again.Token != first.Token {
-			t.Errorf("repeated: token %d, want %d as the first time", again.Token, first.Token)
-		}
+		t.wantSameToken(want, first)
 		t.refused(t.peer)
-		t.release(t.b, first)
-		t.free()
+		t.wantReleaseFrees(t.b, first)
 	}
 }
 
@@ -43,8 +40,7 @@ func lostRenew(t *trial) {
 		t.refused(t.peer)
 	}
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func lostRelease(t *trial) {
@@ -52,8 +48,7 @@ func lostRelease(t *trial) {
 		held := t.acquire(t.b, t.lease(long))
 		t.faults.loseReply(t.b, held)
 		t.release(t.b, held)
-		t.release(t.b, held)
-		t.free()
+		t.wantReleaseFrees(t.b, held)
 	}
 }
 
@@ -62,15 +57,12 @@ func lostRefusal(t *trial) {
 	for range 3 {
 		other := t.lease(long)
 		t.faults.loseReply(t.peer, other)
-		if got, err := t.tryAcquire(t.peer, other); err == nil {
-			t.Fatalf("an attempt whose refusal was lost: granted with token %d, want ErrHeld", got.Token)
-		} else if !errors.Is(err, backend.ErrHeld) {
+		if _, err := t.tryAcquire(t.peer, other); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("an attempt whose refusal was lost, repeated: %v, want ErrHeld", err)
 		}
 	}
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func lostUndone(t *trial) {

@@ -15,9 +15,7 @@ func minorityVerbs(t *trial) {
 		for _, b := range []backend.Backend{t.b, t.peer} {
 			t.promptly("Acquire, Renew and Release with a minority sick", func() {
 				held := t.soonAcquired(b)
-				if !t.unfenced && held.Token <= last {
-					t.Fatalf("token %d, want more than the %d before", held.Token, last)
-				}
+				t.wantLaterToken(held.Token, last)
 				last = held.Token
 				t.refused(t.peer)
 				t.refused(t.b)
@@ -40,7 +38,6 @@ func minorityAfter(t *trial) {
 	if err != nil {
 		t.Fatalf("the key should be free: %v", err)
 	}
-	if !t.unfenced && (during.Token <= before.Token || token <= during.Token) {
-		t.Errorf("tokens %d, %d with a minority sick, and %d after: want them to rise", before.Token, during.Token, token)
-	}
+	t.wantLaterToken(during.Token, before.Token)
+	t.wantLaterToken(token, during.Token)
 }

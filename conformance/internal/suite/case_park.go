@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
-	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
 var parkChecks = []check{
@@ -30,9 +29,7 @@ func parkLasts(t *trial) {
 		if !ok || t.terms.lockedUntil(until, term) != judged {
 			return stalled
 		}
-		if next := t.terms.ends(term); !t.unfenced && next.Token <= held.Token {
-			t.Errorf("token %d after a park with %d, want a larger one", next.Token, held.Token)
-		}
+		t.wantLaterToken(t.terms.ends(term).Token, held.Token)
 		t.lost("Renew after the park", func() error { return t.b.Renew(t.ctx, held) })
 		return judged
 	})
@@ -56,7 +53,8 @@ func parkLongest(t *trial) {
 func parkNeverShortens(t *trial) {
 	held := t.acquire(t.b, t.lease(long))
 	if _, ok := t.parks.park(held, held.Until(), backend.MinTTL); ok {
-		t.parks.outlasts(5 * backend.MinTTL)
+		t.terms.letPass(5 * backend.MinTTL)
+		t.refused(t.peer)
 		t.release(t.b, held)
 	}
 	t.terms.timed(func(term time.Duration) string {
@@ -122,11 +120,7 @@ func parkForeign(t *trial) {
 	refuses("after Release", t.b, released)
 	t.free()
 
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		other := t.lease(long)
 		other.Token = held.Token
 		refuses("by another than the holder", t.peer, other)
@@ -139,8 +133,7 @@ func parkForeign(t *trial) {
 
 func parkRelease(t *trial) {
 	t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
-		t.release(t.b, held)
-		t.free()
+		t.wantReleaseFrees(t.b, held)
 		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
 			return stalled
 		}
@@ -158,9 +151,8 @@ func parkTransfer(t *trial) {
 			return stalled
 		case err != nil:
 			t.Fatalf("Transfer of a parked key: %v, want a grant", err)
-		case next.Token <= held.Token && !t.unfenced:
-			t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
 		}
+		t.wantLaterToken(next.Token, held.Token)
 		if _, err := t.parks.try(t.b, held, longPark); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Park by the previous holder: %v, want ErrLost", err)
 		}
@@ -184,27 +176,12 @@ func parkRevoke(t *trial) {
 }
 
 func parkRevokeTerm(t *trial) {
-	revoked := func(held backend.Lease, term time.Duration) string {
-		left, err := t.operator.revoke(held.Token)
-		relies := time.Until(held.Until())
-		switch {
-		case relies <= 0:
-			return stalled
-		case err != nil:
-			t.Fatalf("Revoke of a parked key: %v, want nil", err)
-		case left < relies:
-			t.Errorf("Revoke says that the term ends in %v, but the holder may rely on it for %v", left, relies)
-		}
-		missed := t.terms.lockedUntil(held.Until(), term)
-		t.terms.ends(term)
-		return missed
-	}
 	t.terms.timed(func(term time.Duration) string {
 		held, _, ok := t.parks.parked(term, longPark)
 		if !ok {
 			return stalled
 		}
-		return revoked(held, term)
+		return t.operator.revokeWithinTerm(held, term)
 	})
 	for _, r := range restarts {
 		t.parks.afterTerm(longPark, func(held backend.Lease, term time.Duration) string {
@@ -212,7 +189,7 @@ func parkRevokeTerm(t *trial) {
 			if !ok {
 				return stalled
 			}
-			return revoked(held, term)
+			return t.operator.revokeWithinTerm(held, term)
 		})
 	}
 }
@@ -246,7 +223,7 @@ func parkWaiter(t *trial) {
 	t.release(t.b, held)
 	t.release(t.peer, t.waiters.served(w, waitLimit))
 
-	if (revoking | fencing | expiry).missing(t) != (report.Finding{}) {
+	if !(revoking | fencing | expiry).met(t) {
 		return
 	}
 	t.terms.timed(func(term time.Duration) string {
@@ -265,14 +242,9 @@ func parkWaiter(t *trial) {
 
 func parkInput(t *trial) {
 	p, _ := backend.As[backend.Parker](raw(t.b)) // a backend.Stack would refuse the times itself
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		for _, d := range []time.Duration{0, -time.Hour, time.Hour + time.Microsecond, backend.MaxPark + time.Millisecond} {
-			var invalid *backend.InvalidError
-			if err := p.Park(t.ctx, held, d, parker); !errors.As(err, &invalid) {
+			if err := p.Park(t.ctx, held, d, parker); !errors.As(err, new(*backend.InvalidError)) {
 				t.Errorf("Park for %v: %v, want an *InvalidError", d, err)
 			}
 		}

@@ -40,9 +40,7 @@ func pauseTerm(t *trial) {
 	if err != nil {
 		t.Fatalf("a lease goes on though its term has passed twice: %v", err)
 	}
-	if !t.unfenced && token <= held.Token {
-		t.Errorf("token %d after a lease with %d, want a larger one", token, held.Token)
-	}
+	t.wantLaterToken(token, held.Token)
 }
 
 func pauseCancel(t *trial) { cancelsAll(t, paused) }

@@ -37,7 +37,7 @@ func receiptGone(t *trial) {
 		}
 		time.Sleep(pause)
 		if foundGone(t, held) {
-			t.seen.LostKey = "told at its Release"
+			t.seen.LostKey = "Unlock reports it if the store has lost the key"
 			return
 		}
 	}

@@ -19,8 +19,7 @@ var releaseChecks = []check{
 
 func releaseFrees(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		t.release(b, t.acquire(b, t.lease(long)))
-		t.free()
+		t.wantReleaseFrees(b, t.acquire(b, t.lease(long)))
 	}
 }
 
@@ -72,11 +71,7 @@ func hidesLosses(t *trial, token backend.Token) bool {
 }
 
 func releaseAfterExpiry(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.lapsed(term)
-		if !ok {
-			return stalled
-		}
+	t.terms.withLapsedLease(func(held backend.Lease) string {
 		missed := judged
 		if !t.unfenced { // without a token nil is right as well
 			missed = t.terms.gone("Release", func() error { return t.b.Release(t.ctx, held) })
@@ -87,24 +82,15 @@ func releaseAfterExpiry(t *trial) {
 }
 
 func releaseAfterRenewal(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		sleepUntil(held.Start.Add(term / 2))
 		first := held
-		held.Start = time.Now()
-		err := t.persist(func() error { return t.b.Renew(t.ctx, held) })
-		if !time.Now().Before(first.Until()) {
+		if !t.terms.renewInTime(&held) {
 			return stalled
-		}
-		if err != nil {
-			t.Fatalf("Renew %v before the end of validity: %v, want nil", time.Until(first.Until()), err)
 		}
 		sleepUntil(first.Start.Add(term * 12 / 10)) // after the first term, within the second
 		for range 2 {
-			err = t.tryRelease(t.b, held)
+			err := t.tryRelease(t.b, held)
 			if !time.Now().Before(held.Until()) {
 				return stalled
 			}
@@ -117,11 +103,7 @@ func releaseAfterRenewal(t *trial) {
 }
 
 func releaseTaken(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.lapsed(term)
-		if !ok {
-			return stalled
-		}
+	t.terms.withLapsedLease(func(held backend.Lease) string {
 		next, ok := t.terms.next(t.peer)
 		if !ok {
 			return late

@@ -21,24 +21,12 @@ var renewChecks = []check{
 }
 
 func renewExtends(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		for range 4 {
 			sleepUntil(held.Start.Add(term / 2))
-			began := time.Now()
-			renewed := held
-			renewed.Start = began
-			err := t.persist(func() error { return t.b.Renew(t.ctx, renewed) })
-			if !time.Now().Before(held.Until()) {
+			if !t.terms.renewInTime(&held) {
 				return stalled
 			}
-			if err != nil {
-				t.Fatalf("Renew %v before the end of validity: %v, want nil", time.Until(held.Until()), err)
-			}
-			held = renewed
 		}
 		sleepUntil(held.Start.Add(term * 8 / 10))
 		return t.terms.refusedUntil(held.Until())
@@ -46,11 +34,7 @@ func renewExtends(t *trial) {
 }
 
 func renewLonger(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		longer := held
 		longer.TTL, longer.Start = t.long, time.Now()
 		err := t.persist(func() error { return t.b.Renew(t.ctx, longer) })
@@ -58,7 +42,7 @@ func renewLonger(t *trial) {
 			return stalled
 		}
 		if errors.Is(err, backend.ErrLost) {
-			t.Fatalf("Renew %v before the end of validity: %v", time.Until(held.Until()), err)
+			t.provenf("Renew %v before the end of validity: %v", time.Until(held.Until()), err)
 		}
 		if err != nil {
 			return t.terms.refusedUntil(held.Until())
@@ -71,22 +55,11 @@ func renewLonger(t *trial) {
 }
 
 func renewEnds(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(term))
-		if !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		for range 5 + (soon+t.late)/term { // terms that add up are too long to be just late
-			renewed := held
-			renewed.Start = time.Now()
-			err := t.persist(func() error { return t.b.Renew(t.ctx, renewed) })
-			if !time.Now().Before(held.Until()) {
+			if !t.terms.renewInTime(&held) {
 				return stalled
 			}
-			if err != nil {
-				t.Fatalf("Renew %v before the end of validity: %v, want nil", time.Until(held.Until()), err)
-			}
-			held = renewed
 		}
 		t.terms.ends(term)
 		return judged
@@ -99,8 +72,7 @@ func renewRepeat(t *trial) {
 		t.renew(t.b, held)
 	}
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func renewKeepsToken(t *trial) {
@@ -108,9 +80,7 @@ func renewKeepsToken(t *trial) {
 	held := t.acquire(t.b, want)
 	for range 3 {
 		t.renew(t.b, held)
-		if again := t.acquire(t.b, want); again.Token != held.Token {
-			t.Errorf("after a Renew the token is %d, want %d as before", again.Token, held.Token)
-		}
+		t.wantSameToken(want, held)
 	}
 	t.release(t.b, held)
 }
@@ -122,7 +92,7 @@ func renewAssertsToken(t *trial) {
 	t.renew(t.b, held)
 	t.release(t.b, held)
 	if next := t.acquire(t.peer, t.lease(long)); next.Token <= held.Token {
-		t.Errorf("token %d after a Renew with %d, want a larger one", next.Token, held.Token)
+		t.provenf("token %d after a Renew with %d, want a larger one", next.Token, held.Token)
 	}
 }
 
@@ -147,11 +117,7 @@ func renewAfterRelease(t *trial) {
 }
 
 func renewAfterExpiry(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.lapsed(term)
-		if !ok {
-			return stalled
-		}
+	t.terms.withLapsedLease(func(held backend.Lease) string {
 		held.TTL = t.long
 		missed := t.terms.gone("Renew", func() error { return t.b.Renew(t.ctx, held) })
 		if missed == judged {
@@ -162,11 +128,7 @@ func renewAfterExpiry(t *trial) {
 }
 
 func renewAfterAnother(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.lapsed(term)
-		if !ok {
-			return stalled
-		}
+	t.terms.withLapsedLease(func(held backend.Lease) string {
 		held.TTL = t.long
 		next, ok := t.terms.next(t.peer)
 		if !ok {

@@ -33,23 +33,9 @@ func revokeTerm(t *trial) {
 	t.terms.timed(func(term time.Duration) string {
 		want := t.lease(term)
 		held, ok := t.terms.acquireShort(t.b, want)
-		if !ok {
+		if !ok || t.operator.revokeWithinTerm(held, term) != judged {
 			return stalled
 		}
-		left, err := t.operator.revoke(held.Token)
-		relies := time.Until(held.Until())
-		switch {
-		case relies <= 0:
-			return stalled
-		case err != nil:
-			t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
-		case left < relies:
-			t.Errorf("Revoke says that the term ends in %v, and the holder may rely on it for %v", left, relies)
-		}
-		if t.terms.lockedUntil(held.Until(), term) != judged {
-			return stalled
-		}
-		t.terms.ends(term)
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}

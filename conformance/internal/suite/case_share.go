@@ -40,8 +40,7 @@ func shareWriter(t *trial) {
 	if !reader.Shared {
 		t.readers.keptOut("another reader holds with a grant that is not Shared")
 	}
-	t.release(t.b, reader)
-	t.free()
+	t.wantReleaseFrees(t.b, reader)
 }
 
 func shareTogether(t *trial) {
@@ -55,8 +54,7 @@ func shareTogether(t *trial) {
 		t.Errorf("the ErrHeld of a writer that readers keep out came without Shared, want it set")
 	}
 	t.renew(t.peer, second)
-	t.release(t.peer, second)
-	t.free()
+	t.wantReleaseFrees(t.peer, second)
 }
 
 func shareOwnLease(t *trial) {
@@ -73,8 +71,7 @@ func shareOwnLease(t *trial) {
 	t.undo(t.peer, t.readers.attempt(long))
 	t.undo(t.peer, t.lease(long))
 	t.holds(stays)
-	t.release(t.b, stays)
-	t.free()
+	t.wantReleaseFrees(t.b, stays)
 }
 
 func shareTokens(t *trial) {
@@ -100,8 +97,7 @@ func shareDeadReader(t *trial) {
 		if missed := t.terms.gone("Renew by a reader", func() error { return t.b.Renew(t.ctx, dead) }); missed != judged {
 			return missed
 		}
-		t.release(t.peer, live)
-		t.free()
+		t.wantReleaseFrees(t.peer, live)
 
 		// The key does not keep the term of a reader that has left.
 		live = t.readers.read(t.peer, long)
@@ -128,14 +124,9 @@ func shareLiveReader(t *trial) {
 			if !anotherReads() {
 				return stalled
 			}
-			valid := live.Until()
 			sleepUntil(live.Start.Add(term / 3))
-			live.Start = time.Now()
-			switch err := t.persist(func() error { return t.b.Renew(t.ctx, live) }); {
-			case time.Now().After(valid):
+			if !t.terms.renewInTime(&live) {
 				return stalled
-			case err != nil:
-				t.Fatalf("Renew by a reader within its term: %v, want nil", err)
 			}
 		}
 		if !anotherReads() {
@@ -171,8 +162,7 @@ func shareWriterLeaves(t *trial) {
 	second := t.waiters.queueReader(t.peer)
 	giveUp()
 	t.release(t.peer, t.waiters.served(second, waitLimit))
-	t.release(t.b, first)
-	t.free()
+	t.wantReleaseFrees(t.b, first)
 }
 
 func shareAfterWriter(t *trial) {
@@ -285,6 +275,5 @@ func shareLost(t *trial) {
 	t.undo(t.b, want)
 	t.refused(t.b)
 	t.renew(t.peer, stays)
-	t.release(t.peer, stays)
-	t.free()
+	t.wantReleaseFrees(t.peer, stays)
 }

@@ -118,7 +118,7 @@ func (c *crowd) verify() {
 			case err != nil: // a store at its limit may fail every Acquire, so the holder has to tell
 				c.renews(held, when)
 			case time.Now().Before(held.Until()):
-				t.Fatalf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
+				t.provenf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
 					when, i+1, time.Until(held.Until()).Round(time.Millisecond))
 			default: // the lease has run out, and compareTokens needs the key free
 				giveUp(t.ctx, t.peer, got)
@@ -176,7 +176,7 @@ func (c *crowd) compareTokens(released []backend.Lease, when string) {
 			case errors.Is(err, backend.ErrHeld):
 				t.Fatalf("Acquire of a key that %s %d keys were held: %v, want a grant", when, len(c.held), err)
 			case err == nil && !t.unfenced && next.Token <= last.Token:
-				t.Fatalf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
+				t.provenf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
 					when, len(c.held), next.Token, last.Token)
 			}
 		})

@@ -174,7 +174,7 @@ func (r *rewritten) swapStale(s cas.Store) {
 	}
 	_, err := s.Swap(t.ctx, r.key, stale, t.record(""))
 	if !errors.Is(err, cas.ErrConflict) && !r.load.overloads(err) {
-		t.Fatalf("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.named(r.key), old+1, err)
+		t.failureFor(err)("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.named(r.key), old+1, err)
 	}
 }
 
@@ -215,7 +215,7 @@ func (r *rewritten) judge(method string, e cas.Entry, least int) int {
 		t.Fatalf("%s of %s after write %d: %d bytes that no successful Swap has written, ending with %q. %s",
 			method, t.named(r.key), r.newest+1, len(e.Data), e.Data[max(len(e.Data)-20, 0):], atomically)
 	case n < least:
-		t.Fatalf("%s of %s: write %d, although write %d was confirmed or read before the call", method, t.named(r.key), n+1, least+1)
+		t.provenf("%s of %s: write %d, although write %d was confirmed or read before the call", method, t.named(r.key), n+1, least+1)
 	}
 	r.pair(method, n, e.Version)
 	return n
@@ -226,7 +226,7 @@ func (r *rewritten) pair(method string, n int, version string) {
 	t := r.t
 	t.Helper()
 	if other, ok := r.versions[version]; ok && other != n {
-		t.Fatalf("%s of %s: write %d has the version %.200q, which write %d had too. "+
+		t.provenf("%s of %s: write %d has the version %.200q, which write %d had too. "+
 			"Check that versions never repeat, and that a record and its version are read and written in one step",
 			method, t.named(r.key), n+1, version, other+1)
 	}

@@ -67,7 +67,7 @@ func storeAtomic(t *storeTrial) {
 		case 1:
 			t.expect("after one of several Swaps succeeded", key, won[0])
 		default:
-			t.Fatalf("%d Swaps with the version %q succeeded, want one", len(won), before.Version)
+			t.provenf("%d Swaps with the version %q succeeded, want one", len(won), before.Version)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func storeVersions(t *storeTrial) {
 	for n := 1; n <= 12; n++ {
 		last = t.put(t.mine, t.key, last, t.record(""))
 		if earlier, ok := written[last.Version]; ok {
-			t.Fatalf("writes %d and %d both got the version %q; a store that can delete has the record deleted after every fourth", earlier, n, last.Version)
+			t.provenf("writes %d and %d both got the version %q; a store that can delete has the record deleted after every fourth", earlier, n, last.Version)
 		}
 		written[last.Version] = n
 		if removers := t.removers(t.mine); n%4 == 0 && len(removers) > 0 {

@@ -33,10 +33,7 @@ func termLasts(t *trial) {
 }
 
 func termEnds(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
 		t.terms.ends(term)
 		return judged
 	})
@@ -54,10 +51,7 @@ func termShortest(t *trial) {
 }
 
 func termAgain(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		if _, ok := t.terms.lapsed(term); !ok {
-			return stalled
-		}
+	t.terms.withLapsedLease(func(backend.Lease) string {
 		next, ok := t.terms.next(t.b)
 		if !ok {
 			return late

@@ -25,9 +25,7 @@ func transferHolder(t *trial) {
 	want := t.lease(long)
 	held := t.acquire(t.b, want)
 	next := mustTransfer(t, held, t.lease(long))
-	if next.Token <= held.Token && !t.unfenced {
-		t.Errorf("Transfer gives token %d after %d", next.Token, held.Token)
-	}
+	t.wantLaterToken(next.Token, held.Token)
 	t.lost("Renew by the previous holder", func() error { return t.b.Renew(t.ctx, held) })
 	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("Acquire by the previous holder: %v, want ErrHeld", err)
@@ -45,8 +43,7 @@ func transferHolder(t *trial) {
 	t.lostRelease("by the previous holder", t.b, held)
 	t.refused(t.b)
 	t.renew(t.peer, next)
-	t.release(t.peer, next)
-	t.free()
+	t.wantReleaseFrees(t.peer, next)
 }
 
 func transferOnce(t *trial) {

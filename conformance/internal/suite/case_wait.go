@@ -42,12 +42,9 @@ func waitOwn(t *trial) {
 			t.Errorf("Wait by the holder: token %d, want %d as before", got.Token, held.Token)
 		}
 	})
-	if again := t.acquire(t.b, want); again.Token != held.Token {
-		t.Errorf("after a Wait by the holder: token %d, want %d as before", again.Token, held.Token)
-	}
+	t.wantSameToken(want, held)
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func waitRelease(t *trial) {
@@ -55,16 +52,12 @@ func waitRelease(t *trial) {
 		held := t.acquire(t.b, t.lease(long))
 		w := t.waiters.queue(b, long, 0)
 		t.release(t.b, held)
-		t.release(b, t.waiters.served(w, waitLimit))
-		t.free()
+		t.wantReleaseFrees(b, t.waiters.served(w, waitLimit))
 	}
 }
 
 func waitExpiry(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		if _, ok := t.terms.acquireShort(t.b, t.lease(term)); !ok {
-			return stalled
-		}
+	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
 		w := t.waiters.queue(t.peer, long, 0)
 		t.release(t.peer, t.waiters.served(w, term+t.late+waitLimit))
 		return judged
@@ -76,17 +69,12 @@ func waitGrant(t *trial) {
 	w := t.waiters.queue(t.b, long, 0)
 	t.release(t.b, held)
 	got := t.waiters.served(w, waitLimit)
-	if !t.unfenced && got.Token <= held.Token {
-		t.Errorf("token %d for a waiter, want more than the %d before", got.Token, held.Token)
-	}
-	if again := t.acquire(t.b, got); again.Token != got.Token {
-		t.Errorf("the grant repeated: token %d, want %d as the first time", again.Token, got.Token)
-	}
+	t.wantLaterToken(got.Token, held.Token)
+	t.wantSameToken(got, got)
 	t.holds(got)
 	t.lostRelease("repeated after another got the key", t.b, held)
 	t.holds(got)
-	t.release(t.b, got)
-	t.free()
+	t.wantReleaseFrees(t.b, got)
 }
 
 func waitFloor(t *trial) {
@@ -120,8 +108,7 @@ func waitCancel(t *trial) {
 		t.promptly("cancelling a Wait", func() { t.waiters.cancelled(b) })
 	}
 	t.holds(held)
-	t.release(t.b, held)
-	t.free()
+	t.wantReleaseFrees(t.b, held)
 }
 
 func waitSeen(t *trial) {

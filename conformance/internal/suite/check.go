@@ -17,7 +17,9 @@ type check struct {
 
 // heading is the first message of a case that has seen a law broken.
 func (c check) heading(law int, seed uint64) string {
-	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d", c.id, c.rule, law, report.LawName(law), seed)
+	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d\n"+
+		"the seed does not repeat the timing of calls: to see a rare failure again, use -count=20",
+		c.id, c.rule, law, report.LawName(law), seed)
 }
 
 // needs is what a case asks of the backend.
@@ -41,6 +43,7 @@ const (
 	lengthy    // it waits for many seconds, so in real time it runs beside the following groups
 	alone      // it loads the store so much that no other case runs beside it
 	rationed   // it adds depth to the other cases, so in real time it shares an allowance with its like
+	exhausting // it uses up the tokens of a key, so an error is a right answer
 	storing    // the backend is one of package cas; the next ones are of its store
 	basic      // all later cases rely on the rule
 	storeClock

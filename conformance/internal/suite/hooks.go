@@ -107,13 +107,3 @@ func StoreRules() map[string]string {
 	}
 	return rules
 }
-
-// Flood fails a case with many long messages.
-func Flood(tb testing.TB, h Harness, text string) {
-	check{"flood/flood", 1, "A rule.", 0, func(t *trial) {
-		for range 1000 {
-			t.Logf("logged: %s", text)
-			t.Errorf("failed: %s", text)
-		}
-	}}.on(tb, h.withDefaults(), new(outcome))
-}

@@ -173,6 +173,7 @@ var manyCalls = map[string]int{
 	"owners/whole":          380,
 	"input/ttl":             200,
 	"cancel/race":           140,
+	"cancel/abandoned":      90,
 	"wait/cancel-race":      200,
 	"line/hand-over":        100,
 	"park/revoke-term":      120,

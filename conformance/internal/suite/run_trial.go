@@ -39,11 +39,11 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	o.backend = raw(t.b)
 	t.play()
 	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
-		number := t.number + 1
-		longest := max(t.stall(), t.earlierStall)
+		previous := t
 		t = newTrial(tb, h, c)
-		t.number = number
-		t.earlierStall = longest
+		t.number = previous.number + 1
+		t.earlierStall = max(previous.stall(), previous.earlierStall)
+		t.seen.LockError = previous.seen.LockError
 		t.play()
 	}
 	if h.watchdog.abandoned.Load() {
@@ -75,7 +75,6 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		unfenced: h.Unfenced,
 		late:     h.Late,
 	}
-	t.calls = &t.history
 	t.terms = termSteps{t}
 	t.faults = &faultSteps{trial: t}
 	t.waiters = waiterSteps{t}
@@ -124,6 +123,7 @@ func (t *trial) play() {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer t.cleanUp()
+		defer t.conclude()
 		t.ration()
 		if f := t.missing(t); f != (report.Finding{}) {
 			if try := unclaimed[t.id]; try != nil {
@@ -146,14 +146,23 @@ func (t *trial) play() {
 	wg.Wait()
 }
 
-// cleanUp ends the faults and the waiters, and releases what the case may have left on a shared
-// server.
-func (t *trial) cleanUp() {
+// conclude ends the faults and the waiters. An excuse stands only if the history proves no breach.
+func (t *trial) conclude() {
 	for _, end := range slices.Backward(t.atEnd) {
 		end()
 	}
 	t.cancel()
 	t.background.Wait()
+	if err := t.history.LockError(); err != nil && t.needs&(faults|exhausting) == 0 {
+		t.seen.LockError = strings.ReplaceAll(err.Error(), t.key, "…")
+	}
+	if t.hasExcuse() && !t.out.failed() {
+		judgeHistory(t)
+	}
+}
+
+// cleanUp shows the history of a failure, and releases what the case may have left on a server.
+func (t *trial) cleanUp() {
 	if t.out.failed() {
 		showHistory(t)
 	}

@@ -127,8 +127,7 @@ func (t batchSteps) holdsAndFrees(held backend.Lease) {
 	t.Helper()
 	t.about(held, func() {
 		t.holds(held)
-		t.release(t.b, held)
-		t.free()
+		t.wantReleaseFrees(t.b, held)
 	})
 }
 

@@ -25,9 +25,7 @@ type faultSteps struct {
 // record notes in the history what the harness is about to do.
 func (t *faultSteps) record(what string) { t.recordOf(what, "") }
 
-func (t *faultSteps) recordOf(what, owner string) {
-	t.history.Fault(what, "", owner)
-}
+func (t *faultSteps) recordOf(what, owner string) { t.history.Fault(what, "", owner) }
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
 	t.recordOf("a reply is lost, to", l.Owner)
@@ -204,13 +202,13 @@ func (t *faultSteps) crash() (restart func()) {
 }
 
 func (t *faultSteps) forget() {
-	t.record("the store loses its data")
+	t.history.EndHolds("the store loses its data", "", "")
 	t.h.Faults.Forget(t.TB, raw(t.b))
 	t.recovered()
 }
 
 func (t *faultSteps) moveClock(by time.Duration) {
-	t.record("the store's clock moves by " + by.String())
+	t.history.EndHolds("the store's clock moves by "+by.String(), "", "")
 	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
 }
 

@@ -138,7 +138,7 @@ func ownReply(t *trial, begin outage) {
 		end()
 		for range reuses {
 			if _, err := t.tryAcquire(t.b, t.lease(long)); err == nil && time.Now().Before(held.Until()) {
-				t.Fatalf("after a call had ended by %s, the client granted a key that is held: %s", e.name, staleReply)
+				t.provenf("after a call had ended by %s, the client granted a key that is held: %s", e.name, staleReply)
 			}
 		}
 		t.faults.recovered()

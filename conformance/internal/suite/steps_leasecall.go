@@ -88,7 +88,7 @@ func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
 
 func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
 	to := t.batches.rival(held)
-	t.history.Fault("a Transfer is asked for by", held.Key, held.Owner)
+	t.history.EndHolds("a Transfer is asked for by", held.Key, held.Owner)
 	got, err := backend.Resolve(raw(t.b)).Transfer(t.ctx, held, to)
 	if err != nil {
 		return to, err

@@ -107,7 +107,7 @@ func (l *load) refuses(b backend.Backend, held backend.Lease, when string) bool 
 	switch {
 	case errors.Is(err, backend.ErrHeld):
 	case err == nil && time.Now().Before(held.Until()):
-		t.Fatalf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
+		t.provenf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
 			when, time.Until(held.Until()).Round(time.Millisecond), got.Token, held.Token)
 	case err == nil: // the lease has run out, so no more can be judged
 		l.stopped.Store(true)

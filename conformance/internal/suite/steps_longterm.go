@@ -126,7 +126,7 @@ func keepsPromises(t *trial, c caseClock, all []promise) (longest time.Duration)
 			t.undo(t.peer, want)
 		case left <= 0:
 		case err == nil:
-			t.Fatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
+			t.provenf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
 				"Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire",
 				p.call, p.length, left.Round(time.Millisecond))
 		case !errors.Is(err, backend.ErrHeld):

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/distmutex/distmutex/conformance/internal/history"
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
@@ -47,16 +46,17 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 	}
 
 	t.law = failure.Log.Fault.Law
-	if failure.Log.Fault.TwoHolders {
-		t.found = new(history.Violation)
+	fail := t.Fatalf
+	if failure.Log.Fault.Proven {
+		fail = t.provenf
 	}
-	if !t.excused() {
+	if failure.Log.Fault.Proven || !t.excused() {
 		ctx, cancel := searchContext(t, 2*size.time)
 		defer cancel()
 		realEnd = t.h.watchdog.elapsed() + 5*busyLimit
 		failure = search.Shrink(ctx, failure)
 	}
-	t.Fatalf("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
+	fail("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
 }
 
 // searchContext returns a context that ends after limit. In virtual time it outlasts the trial's budget.

@@ -136,3 +136,19 @@ func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err erro
 func holderOf(held backend.Lease) backend.Holder {
 	return backend.Holder{Host: "host", Label: fmt.Sprintf("%+q", held.Key)}
 }
+
+// revokeWithinTerm checks that the key of a revoked lease stays locked until its term ends.
+func (t operatorSteps) revokeWithinTerm(held backend.Lease, term time.Duration) string {
+	left, err := t.revoke(held.Token)
+	switch relies := time.Until(held.Until()); {
+	case relies <= 0:
+		return stalled
+	case err != nil:
+		t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
+	case left < relies:
+		t.Errorf("Revoke says that the term ends in %v, but the holder may rely on it for %v", left, relies)
+	}
+	missed := t.terms.lockedUntil(held.Until(), term)
+	t.terms.ends(term)
+	return missed
+}

@@ -48,9 +48,8 @@ func (t parkSteps) parked(term, d time.Duration) (held backend.Lease, until time
 // afterTerm runs a scenario with a key that is parked for d, and whose holder's term is over.
 func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration) string) {
 	t.Helper()
-	t.terms.timed(func(term time.Duration) string {
-		held, _, ok := t.parked(term, d)
-		if !ok {
+	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
+		if _, ok := t.park(held, held.Until(), d); !ok {
 			return stalled
 		}
 		t.outlasts(term)
@@ -58,12 +57,12 @@ func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, 
 	})
 }
 
-// outlasts checks that the key is still locked when a term that began before now is over.
+// outlasts checks that a key with a park of at least longPark is still locked after a term.
 func (t parkSteps) outlasts(term time.Duration) {
 	t.Helper()
-	t.terms.look()
-	sleepUntil(surelyOver(time.Now(), term).Add(t.late))
-	t.refused(t.peer)
+	until := time.Now().Add(longPark / 2)
+	t.terms.letPass(term)
+	t.terms.refusedUntil(until)
 }
 
 // restarted starts the term of a parked lease anew. It returns false if the machine stalled.

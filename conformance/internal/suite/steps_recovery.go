@@ -44,8 +44,12 @@ func (t *faultSteps) recoveryLimit() time.Duration {
 func (t *faultSteps) recovers(b backend.Backend) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // the case may have used up its budget
 	defer cancel()
+	mayLoseLeases := t.needs&(crashing|forgetting|clock) != 0 // such a fault may still be taking effect
 	first := t.cycle(ctx, b)
 	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
+		if errors.Is(err, errTwoHolders) && !mayLoseLeases {
+			t.provenf("while a client recovered, %v", err)
+		}
 		if ctx.Err() != nil || !t.virtual && t.h.pastDeadline() {
 			return first
 		}
@@ -56,6 +60,8 @@ func (t *faultSteps) recovers(b backend.Backend) error {
 }
 
 const callsInCycle = 4
+
+var errTwoHolders = errors.New("two held the key at once")
 
 // cycle makes each call of a hold on a new key, and returns the first answer that is not the right one.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
@@ -71,7 +77,10 @@ func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	if _, err := b.Acquire(ctx, rival); !errors.Is(err, backend.ErrHeld) {
 		t.note(want)
 		t.note(rival)
-		giveUp(ctx, b, rival, held)
+		defer giveUp(ctx, b, rival, held)
+		if err == nil && time.Now().Before(held.Until()) {
+			return errTwoHolders
+		}
 		return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
 	}
 	held.Start = time.Now()

@@ -141,7 +141,7 @@ func (t *storeTrial) conflicts(what, key, version string, present cas.Entry) {
 		return err
 	})
 	if !errors.Is(err, cas.ErrConflict) {
-		t.Fatalf("Swap %s: %v, want cas.ErrConflict", what, err)
+		t.failureFor(err)("Swap %s: %v, want cas.ErrConflict", what, err)
 	}
 	t.expect("after a Swap that was refused", key, present)
 }

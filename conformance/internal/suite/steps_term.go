@@ -38,6 +38,7 @@ func (t termSteps) timed(scenario func(term time.Duration) string) {
 		if missed = scenario(term); missed == judged {
 			return
 		}
+		judgeHistory(t.trial)
 		t.Logf("with a term of %v: %s", term, missed)
 		t.slack = term
 	}
@@ -48,6 +49,41 @@ func (t termSteps) timed(scenario func(term time.Duration) string) {
 		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
 	}
 	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, sayLate)
+}
+
+// withShortLease runs a timed scenario that begins with a lease of the first client.
+func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration) string) {
+	t.Helper()
+	t.timed(func(term time.Duration) string {
+		if held, ok := t.acquireShort(t.b, t.lease(term)); ok {
+			return scenario(held, term)
+		}
+		return stalled
+	})
+}
+
+// withLapsedLease runs a timed scenario that begins with a lease whose term is over.
+func (t termSteps) withLapsedLease(scenario func(lapsed backend.Lease) string) {
+	t.Helper()
+	t.timed(func(term time.Duration) string {
+		if held, ok := t.lapsed(term); ok {
+			return scenario(held)
+		}
+		return stalled
+	})
+}
+
+// renewInTime renews held, and reports whether the answer came within its previous validity.
+func (t termSteps) renewInTime(held *backend.Lease) bool {
+	t.Helper()
+	until := held.Until()
+	held.Start = time.Now()
+	err := t.persist(func() error { return t.b.Renew(t.ctx, *held) })
+	left := time.Until(until)
+	if left > 0 && err != nil {
+		t.failureFor(err)("Renew %v before the end of validity: %v, want nil", left, err)
+	}
+	return left > 0
 }
 
 // gone expects ErrLost from a call after the end of the term. A server may end a term late, but not
@@ -88,11 +124,15 @@ func (t termSteps) lapsed(term time.Duration) (backend.Lease, bool) {
 	return held, ok
 }
 
+// letPass sleeps until a term that began before now is over for both clients.
+func (t termSteps) letPass(term time.Duration) {
+	t.look()
+	sleepUntil(surelyOver(time.Now(), term).Add(t.late))
+}
+
 // look lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
 // count its term. It returns false if that was over already.
-func (t termSteps) look() bool {
-	return t.lookBy(t.peer) && t.lookBy(t.b)
-}
+func (t termSteps) look() bool { return t.lookBy(t.peer) && t.lookBy(t.b) }
 
 func (t termSteps) lookBy(b backend.Backend) bool {
 	if !t.h.ObservedExpiry {
@@ -175,7 +215,7 @@ func (t termSteps) refusedUntil(end time.Time) string {
 		}
 		return stalled
 	case err == nil:
-		t.Fatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
+		t.provenf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
 	case !errors.Is(err, backend.ErrHeld):
 		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 	}

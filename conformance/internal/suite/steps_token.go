@@ -2,13 +2,39 @@ package suite
 
 import "github.com/distmutex/distmutex/backend"
 
+// wantLaterToken checks the token of a hold that was asked for after the grant of another.
+func (t *trial) wantLaterToken(token, earlier backend.Token) {
+	t.Helper()
+	if !t.unfenced && token <= earlier {
+		t.provenf("token %d, want more than the %d before", token, earlier)
+	}
+}
+
+// wantSameToken repeats the holder's Acquire, and checks that the token stays.
+func (t *trial) wantSameToken(want, held backend.Lease) {
+	t.Helper()
+	if again := t.acquire(t.b, want); again.Token != held.Token {
+		t.Errorf("the holder's Acquire with a floor of %d: token %d, want %d as before", want.Token, again.Token, held.Token)
+	}
+}
+
+// acquireAtLeast acquires with a floor above all earlier tokens, and notes a grant that exceeds it.
+func (t *trial) acquireAtLeast(want backend.Lease, floor backend.Token) backend.Lease {
+	t.Helper()
+	want.Token = floor
+	got := t.acquire(t.b, want)
+	if got.Token < floor {
+		t.provenf("token %d for a floor of %d, want at least the floor", got.Token, floor)
+	}
+	t.seen.ExceedsFloor = t.seen.ExceedsFloor || got.Token > floor
+	return got
+}
+
 // rising takes the key and releases it, and checks that its token is above last.
 func rising(t *trial, b backend.Backend, want backend.Lease, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.acquire(b, want)
-	if got.Token <= last {
-		t.Fatalf("token %d, want more than the %d before", got.Token, last)
-	}
+	t.wantLaterToken(got.Token, last)
 	t.release(b, got)
 	return got.Token
 }
@@ -17,9 +43,7 @@ func rising(t *trial, b backend.Backend, want backend.Lease, last backend.Token)
 func soonRising(t *trial, b backend.Backend, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.soonAcquired(b)
-	if got.Token <= last {
-		t.Fatalf("token %d, want more than the %d before", got.Token, last)
-	}
+	t.wantLaterToken(got.Token, last)
 	t.release(b, got)
 	return got.Token
 }

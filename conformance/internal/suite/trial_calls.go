@@ -10,9 +10,7 @@ import (
 
 // unknown reports whether err leaves the outcome open, so that the call has to be repeated.
 func (t *trial) unknown(err error) bool {
-	var invalid *backend.InvalidError
-	return err != nil && t.ctx.Err() == nil && !errors.As(err, &invalid) &&
-		!errors.Is(err, backend.ErrHeld) && !errors.Is(err, backend.ErrLost)
+	return err != nil && t.ctx.Err() == nil && !backend.IsDefinite(err)
 }
 
 // persist repeats a call whose outcome is unknown: on a busy machine a server
@@ -160,6 +158,12 @@ func (t *trial) free() {
 	}
 }
 
+func (t *trial) wantReleaseFrees(b backend.Backend, held backend.Lease) {
+	t.Helper()
+	t.release(b, held)
+	t.free()
+}
+
 // soonFree takes the key as soon as it can be had, and releases it.
 func (t *trial) soonFree() (backend.Token, error) {
 	t.Helper()
@@ -225,7 +229,7 @@ func (t *trial) fits(want, got backend.Lease) {
 	case got.Start.Before(want.Start) || got.Start.After(now):
 		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
 	case !t.unfenced && got.Token < max(want.Token, 1):
-		t.Errorf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
+		t.provenf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
 	}
 }
 
@@ -243,16 +247,10 @@ func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) 
 	all := map[string]func(context.Context, backend.Lease) error{
 		"Renew":   b.Renew,
 		"Release": b.Release,
-		"Acquire": func(ctx context.Context, l backend.Lease) error {
-			_, err := b.Acquire(ctx, l)
-			return err
-		},
+		"Acquire": func(ctx context.Context, l backend.Lease) error { return errorOf(b.Acquire(ctx, l)) },
 	}
 	if w := waiterOf(b); w != nil {
-		all["Wait"] = func(ctx context.Context, l backend.Lease) error {
-			_, err := w.Wait(ctx, l)
-			return err
-		}
+		all["Wait"] = func(ctx context.Context, l backend.Lease) error { return errorOf(w.Wait(ctx, l)) }
 	}
 	return all
 }
@@ -260,6 +258,7 @@ func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) 
 // transfer has the peer, as another process, make the owner of a new lease the holder.
 func transfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
 	t.note(to)
+	t.history.EndHolds("a Transfer is asked for by", from.Key, from.Owner)
 	err = t.persist(func() (err error) {
 		got, err = backend.Resolve(raw(t.peer)).Transfer(t.ctx, from, to)
 		return err
@@ -273,7 +272,7 @@ func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got 
 	want.Key += suffix
 	got, err := t.tryAcquire(b, want)
 	if err != nil && !errors.Is(err, backend.ErrHeld) {
-		t.notChecked("the harness could not be compared with its backend, since an Acquire failed")
+		t.notChecked("an Acquire failed, so it is not known whether a key was free")
 	}
 	return got, err == nil
 }

@@ -50,14 +50,15 @@ var hints = map[string]string{
 	"release/taken":         useReleaseAnswer,
 
 	"acquire/refused-term": "a refused Acquire must start no timer and set no expiry",
-	"expiry/calls":         "compare the owner and write in one atomic step: a script, a transaction or a conditional write",
+	"expiry/calls":         "compare the owner and write in one atomic step: a script, one statement or a conditional write",
 	"expiry/retaken":       "whatever removes expired leases has to check the expiry again, in the step in which it removes one",
 	"churn/cancels":        "a call that is cancelled has to give its connection back to the pool, or close it and make room for another",
 
 	"share/after-writer":  readersTogether,
 	"share/writer-leaves": "if share/after-writer fails too, the writer is not to blame: " + readersTogether,
 
-	"cancel/race": "an Acquire that is still on its way must not lock the key after its owner's Release",
+	"cancel/abandoned": "write a lease and its expiry in one request",
+	"cancel/race":      "an Acquire that is still on its way must not lock the key after its owner's Release",
 
 	"keys/collisions": "if the store needs short names, use all of SHA-256, or store the key too and compare it",
 	"edge/token":      "if a free key's last token is backend.MaxToken, Acquire has to return an error",
@@ -73,24 +74,7 @@ var hints = map[string]string{
 	"lost/unavailable": useWrapError,
 }
 
-// hint returns advice on a failure, or "". args are those of the failure's message.
-func (r *referee) hint(args []any) string {
-	advice := hintFor(r.id, args)
-	verb := r.calls.CutOffVerb()
-	namesCutOff := r.needs&faults != 0 // in the rule of the case
-	if verb == "" || namesCutOff || slices.ContainsFunc(args, isNoReply) {
-		return advice
-	}
-	return strings.TrimPrefix(advice+"\n", "\n") + "an earlier " + verb + " was cancelled. If that left its reply unread, " +
-		"the next call on the connection takes it for its own. Close such a connection, or read the reply first"
-}
-
-// isNoReply reports whether arg is the error of a call that got no reply, and so not that of another call either.
-func isNoReply(arg any) bool {
-	err, _ := arg.(error)
-	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
-}
-
+// hintFor returns advice on a failure, or "". args are those of the failure's message.
 func hintFor(id string, args []any) string {
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && flattened(err) != "" {

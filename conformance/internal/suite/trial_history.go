@@ -6,12 +6,12 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// judgeHistory looks for what is wrong in the history of the trial's key.
+// judgeHistory ends the case if the trial's key has had two holders, or a token that went back.
 func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
 		t.found = v
-		t.Fatalf("%s", v.Text)
+		t.provenf("%s", v.Text)
 	}
 }
 

@@ -22,8 +22,7 @@ type referee struct {
 	check
 	h       Harness
 	out     *output
-	calls   *history.History // those of the trial
-	virtual bool             // waiting costs no time
+	virtual bool // waiting costs no time
 
 	number       int                  // counts the trials of the case, from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
@@ -47,16 +46,38 @@ func (r *referee) Logf(format string, args ...any) {
 
 func (r *referee) Errorf(format string, args ...any) {
 	r.Helper()
-	if r.forgives(format, args...) {
-		return
+	if !r.forgives(format, args...) {
+		r.countFailure(format, args...)
 	}
-	r.out.fail(r.heading(r.breaks(), r.h.Seed), r.hint(args), format, args...)
 }
 
 func (r *referee) Fatalf(format string, args ...any) {
 	r.Helper()
 	r.Errorf(format, args...)
 	runtime.Goexit()
+}
+
+// provenf is Fatalf for a failure that no stall can cause, such as two holders within their
+// validity. It counts even if an earlier failure of the trial was excused.
+func (r *referee) provenf(format string, args ...any) {
+	r.Helper()
+	r.countFailure(format, args...)
+	runtime.Goexit()
+}
+
+// failureFor returns provenf for a wrong answer, and Fatalf for an error that is no answer.
+func (r *referee) failureFor(err error) func(format string, args ...any) {
+	if err == nil || backend.IsDefinite(err) {
+		return r.provenf
+	}
+	return r.Fatalf
+}
+
+func (r *referee) countFailure(format string, args ...any) {
+	r.Helper()
+	if !r.h.watchdog.abandoned.Load() {
+		r.out.fail(r.heading(r.breaks(), r.h.Seed), hintFor(r.id, args), format, args...)
+	}
 }
 
 // relyOn says that the following steps expect a lease to hold. A failure after the end of its validity
@@ -138,19 +159,17 @@ func (r *referee) forgives(format string, args ...any) bool {
 // decides, since the others may follow from it.
 func (r *referee) excused() bool {
 	r.decide.Do(func() {
-		switch {
-		case r.found != nil && r.found.BetweenHolds(): // no stall explains two holders, or tokens that go back
-		case r.h.pastDeadline() && !r.virtual:
+		r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
+		if r.h.pastDeadline() && !r.virtual {
 			r.excuse = stall.TimeIsUp
-		default:
-			r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
-			if r.excuse == stall.NoExcuse {
-				r.tooSlow = r.overtime()
-			}
+		} else if r.excuse == stall.NoExcuse {
+			r.tooSlow = r.overtime()
 		}
 	})
-	return r.excuse != stall.NoExcuse || r.tooSlow != ""
+	return r.hasExcuse()
 }
+
+func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlow != "" }
 
 // breaks is the law that the case has seen broken, if any.
 func (r *referee) breaks() int {

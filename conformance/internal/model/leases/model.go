@@ -167,10 +167,8 @@ func (s *state) judgeGrant(c *call) *model.Fault {
 	h := c.by
 	excluded := func(other *hold) bool { return other != h && !(other.shared && c.got.Shared) }
 	if rival := s.find(func(other *hold) bool { return excluded(other) && other.locks(c) }); rival != nil {
-		f := model.Faultf(model.Exclusion, "two held the key at once: %s got it %v before the end of the validity that %s was promised",
+		return model.Provenf(model.Exclusion, "two held the key at once: %s got it %v before the end of the validity that %s was promised",
 			h.name, rival.promised().Sub(c.answered).Round(time.Microsecond), rival.name)
-		f.TwoHolders = true
-		return f
 	}
 	if h.revoked {
 		return model.Faultf(model.Ownership, "%s got the key although its hold was revoked", h.name)
@@ -252,11 +250,11 @@ func (s *state) judgeToken(c *call) *model.Fault {
 	case got.Token < max(floor, h.least, 1):
 		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, h.least, 1))
 	case got.Token <= others:
-		return model.Faultf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
+		return model.Provenf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
 	case got.Token > h.most && keepsToken:
 		return model.Faultf(model.Repetition, "the token of a holder has changed to %d, want %d", got.Token, h.most)
 	case got.First != 0 && (got.First <= others || got.First > got.Token):
-		return model.Faultf(model.Tokens, "First is %d, want zero or a token from %d to %d, which no earlier hold had", got.First, others+1, got.Token)
+		return model.Provenf(model.Tokens, "First is %d, want zero or a token from %d to %d, which no earlier hold had", got.First, others+1, got.Token)
 	}
 	return nil
 }

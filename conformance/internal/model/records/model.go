@@ -38,7 +38,7 @@ func (r *record) write(version, data string) *model.Fault {
 	case version == "":
 		return model.Faultf(model.Exclusion, "the write returns no version")
 	case slices.Contains(r.versions, version):
-		return model.Faultf(model.Exclusion, "%s has had the version %.40q before", r.name, version)
+		return model.Provenf(model.Exclusion, "%s has had the version %.40q before", r.name, version)
 	}
 	r.version = version
 	r.data = data

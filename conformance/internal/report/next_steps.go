@@ -1,0 +1,50 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// nextStep is a change of the harness with which the suite would check more.
+type nextStep string
+
+const (
+	addPeer          nextStep = "Set Harness.Peer to a second client."
+	addNetworkFaults nextStep = "Use package faultnet, or without TCP write these faults:"
+	addServerFaults  nextStep = "Write these faults, or list them in Faults.NotApplicable:"
+)
+
+const mistakesPerStep = 3
+
+// stepFor returns the step that sets a field of the harness, or "".
+func stepFor(field string) nextStep {
+	switch fault, isFault := strings.CutPrefix(field, "Faults."); {
+	case field == "Harness.Peer":
+		return addPeer
+	case slices.Contains([]string{"Crash", "Forget", "MoveClock", "Deny", "Minority"}, fault):
+		return addServerFaults
+	case isFault:
+		return addNetworkFaults
+	}
+	return ""
+}
+
+// printNextSteps writes the steps that the harness lacks, each with mistakes that it would find.
+func (r *Report) printNextSteps(p *page) {
+	for _, step := range []nextStep{addPeer, addNetworkFaults, addServerFaults} {
+		cases := slices.DeleteFunc(slices.Clone(r.runs), func(o *Outcome) bool { return stepFor(o.Needs) != step })
+		slices.SortStableFunc(cases, func(a, b *Outcome) int { return a.Law - b.Law }) // safety first
+		faults := distinct(cases, func(o *Outcome) string { return strings.TrimPrefix(o.Needs, "Faults.") })
+		mistakes := distinct(cases, func(o *Outcome) string { return OnlyFoundBy[o.ID] })
+		text := fmt.Sprintf("%s %s.", step, strings.Join(faults, ", "))
+		if len(mistakes) > 0 {
+			text += " They find, for example, " + strings.Join(mistakes[:min(len(mistakes), mistakesPerStep)], "; ") + "."
+		}
+		if step == addPeer && !r.TwoClients {
+			p.fact("next step", string(step)+" It finds a lock that excludes only the goroutines of one process.")
+		} else if len(cases) > 0 {
+			p.fact("next step", text)
+		}
+	}
+}
