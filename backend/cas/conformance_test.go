@@ -3,6 +3,7 @@ package cas_test
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,9 +11,13 @@ import (
 	"time"
 
 	"github.com/distmutex/distmutex/backend"
+	"github.com/distmutex/distmutex/backend/move"
+	"github.com/distmutex/distmutex/backend/quorum"
 	"github.com/distmutex/distmutex/conformance"
+	"github.com/distmutex/distmutex/fencing"
 	"github.com/distmutex/distmutex/internal/sleep"
 	"github.com/distmutex/distmutex/internal/testing/effort"
+	"github.com/distmutex/distmutex/retry"
 )
 
 func TestConformance(t *testing.T) {
@@ -28,6 +33,50 @@ func TestConformance(t *testing.T) {
 			conformance.Run(t, harness(store.tick, store.full))
 		})
 	}
+}
+
+// The manual offers a quorum of any backends, layers over any backend, and a move between any two.
+func TestConformanceInCombinations(t *testing.T) {
+	effort.Long(t, "the suite on combinations of package cas")
+	overLayers := func(b backend.Backend) backend.Backend {
+		again := retry.Middleware(retry.FullJitter(time.Millisecond, 50*time.Millisecond))
+		return backend.Wrap(b, backend.Prefix("app/"), again, fencing.Middleware(fencing.NewCounter(0)))
+	}
+	for name, open := range map[string]func(testing.TB) backend.Backend{
+		"quorum":               quorumOfRemoteStores,
+		"layers":               func(t testing.TB) backend.Backend { return overLayers(remoteStore(t)) },
+		"layers over a quorum": func(t testing.TB) backend.Backend { return overLayers(quorumOfRemoteStores(t)) },
+		"move": func(t testing.TB) backend.Backend {
+			b, err := move.New(remoteStore(t), quorumOfRemoteStores(t))
+			is(t, "New", err, nil)
+			t.Cleanup(func() { is(t, "Close", b.Close(context.Background()), nil) })
+			return b
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			conformance.Run(t, conformance.Harness{New: open, Around: synctest.Test})
+		})
+	}
+}
+
+// remoteStore returns the client of a new store whose requests take random times.
+func remoteStore(t testing.TB) backend.Backend {
+	c := connect(t, newServer(time.Microsecond), false, nil)
+	travel := func() { time.Sleep(100*time.Microsecond + rand.N(300*time.Microsecond)) }
+	c.setRoute(func(ctx context.Context, r request) error {
+		travel()
+		r.apply()
+		travel()
+		return ctx.Err()
+	})
+	return c.Backend
+}
+
+func quorumOfRemoteStores(t testing.TB) backend.Backend {
+	q, err := quorum.New([]backend.Backend{remoteStore(t), remoteStore(t), remoteStore(t)}, nil)
+	is(t, "New", err, nil)
+	t.Cleanup(func() { is(t, "Close", q.Close(context.Background()), nil) })
+	return q
 }
 
 var errReset = backend.Unavailable(errors.New("connection reset"))
