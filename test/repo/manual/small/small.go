@@ -11,7 +11,7 @@ import (
 )
 
 // Backend keeps leases in a map. Its zero value is ready to use. To use another store, replace update
-// by a transaction or a script of that store.
+// by one request to that store, such as a script.
 type Backend struct {
 	mu      sync.Mutex
 	records map[string]record
