@@ -40,9 +40,10 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	t.play()
 	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
 		previous := t
+		longest := max(t.stall(), t.earlierStall)
 		t = newTrial(tb, h, c)
 		t.number = previous.number + 1
-		t.earlierStall = max(previous.stall(), previous.earlierStall)
+		t.earlierStall = longest
 		t.seen.LockError = previous.seen.LockError
 		t.play()
 	}
