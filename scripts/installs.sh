@@ -8,6 +8,10 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 ours=github.com/distmutex/distmutex
 
+# These builds have a module cache of their own, so they compile every dependency anew. They need no fast code.
+GOFLAGS="$(go env GOFLAGS) '-gcflags=all=-N -l -dwarf=false'"
+export GOFLAGS
+
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 git init -q "$work/clone"

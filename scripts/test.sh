@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs one level of tests for the Makefile, after it has fetched that level's servers.
 #
-#   scripts/test.sh test|rest|compare|search|long-PART
+#   scripts/test.sh test|rest|oldest|compare|search|long-PART
 #
 # SKIPS=1 names each skipped test and its reason. PACKAGES is the number of packages that are tested at
 # a time. VET goes to go test -vet; it is off, since make check vets all code.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/go-env.sh
 
 level=$1
 left_out=$PWD/.cache/left-out
@@ -14,6 +15,13 @@ left_out=$PWD/.cache/left-out
 # One more than there are cores, since many packages wait for servers.
 at_a_time=${PACKAGES:-$(($(getconf _NPROCESSORS_ONLN) + 1))}
 [ -z "${DISTMUTEX_REDIS_SERVERS:-}" ] || at_a_time=1 # packages would wipe each other's data
+
+# The race detector needs cgo, except on macOS. Go turns cgo off if it finds no C compiler.
+race=-race
+if ! go list -race runtime >/dev/null 2>&1; then
+  echo "make $level: running WITHOUT the race detector, which needs a C compiler and a supported platform."
+  race=-race=false
+fi
 
 # fetch gets the named servers, or all light ones. Once they are here, no test may skip for lack of one.
 fetch() {
@@ -37,8 +45,8 @@ fetch_all() {
 # however few cores there are.
 # The runner is built with -race too, so that the standard library is compiled only once.
 run() {
-  go run -race ./test/repo/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
-    -race -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 "$@"
+  go run "$race" ./test/repo/testrun ${SKIPS:+-skips} -left-out="${record:-}" -- \
+    "$race" -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 "$@"
 }
 
 # run_long also rewrites the stores' reports, unless DISTMUTEX_REPORTS is set and empty.
@@ -54,10 +62,10 @@ run_search() { go test -C "$interrupt" -vet="${VET:-off}" -timeout=60m "$@"; }
 # without prints the packages of the patterns in $1 that are not among those of $2.
 without() { go list $1 | grep -vxF "$(go list $2)"; }
 
-# The packages of make test. Those that take seconds come first, the quickest at the front, and show their
-# results while the Redis client is compiled. Of the three that take longer, the slowest starts first.
-framework='./mutex/internal/... ./backend ./retry ./backend/memory ./fencing ./telemetry'
-framework+=' ./backend/redis ./mutex ./backend/quorum ./backend/redis/internal/...'
+# The packages of make test. A few quick ones show their results while the Redis client is compiled. Then the
+# slowest starts, and the others are compiled while it waits for its servers.
+framework='./retry ./backend/memory ./fencing ./backend/redis ./mutex ./backend/quorum'
+framework+=' ./telemetry ./backend ./mutex/internal/...'
 
 redis='./backend/redis/...'
 sim='./test/faults/sim'
@@ -71,14 +79,12 @@ stores='./test/stores/command ./test/stores/kubernetes ./test/stores/etcd ./test
 
 case $level in
   test)
-    export GOGC=${GOGC:-400} # saves the compiler and the tests nearly a tenth of their time
-
     # The race detector would watch each test binary for one more second at its exit. make long keeps that.
     export GORACE=${GORACE:-atexit_sleep_ms=0}
 
     # On a fresh machine, what the first packages need is compiled while the servers arrive. run reports its errors.
-    echo 'make test: mutex, backend, memory, Redis and its quorum, fencing, retry and telemetry, under the race detector'
-    go build -race ./conformance 2>/dev/null &
+    echo 'make test: mutex, backend, memory, Redis and its quorum, fencing, retry and telemetry'
+    go build "$race" ./conformance 2>/dev/null &
     fetch_redis
     wait
     mkdir -p .cache
@@ -95,6 +101,11 @@ case $level in
     others=$(without work "$framework $compare")
     slow="$stores ./cmd/dmutex ./conformance/internal/selftest ./backend/cas"
     run -timeout=30m -exec="'$PWD/scripts/left-out.sh' '$left_out'" $slow $unfinished $others
+    ;;
+  oldest)
+    # The workspace has the newest OpenTelemetry and go-redis, and the root module alone the oldest that it supports.
+    fetch_redis
+    GOWORK=off go test -short -vet="${VET:-off}" -count=1 -p="$at_a_time" -parallel=8 $redis ./adapters/... ./telemetry
     ;;
   compare)
     run_comparison

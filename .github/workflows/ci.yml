@@ -22,7 +22,7 @@ jobs:
   check:
     runs-on: ubuntu-latest
     container: golang:1.26
-    timeout-minutes: 150
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
         with: { fetch-depth: 0 } # released commits are compared with
@@ -30,7 +30,7 @@ jobs:
       - run: apt-get update && apt-get install -y bzip2
       - uses: mamba-org/setup-micromamba@v2 # for kube-apiserver, MinIO and Garage
       - run: .ci/run
-        timeout-minutes: 45
+        timeout-minutes: 75
       - run: make --keep-going long
         if: env.NIGHTLY == 'true'
         env: { DISTMUTEX_REQUIRE_SERVERS: 1 }
