@@ -177,7 +177,7 @@ func cure(err error) string {
 	switch text := err.Error(); { // the Redis backend names the remedies for these denials itself
 	case strings.Contains(text, "the user may not use the lock's key"):
 		return "; you can also name a lock that the user may take (--lock)"
-	case strings.Contains(text, "the server does not run scripts"):
+	case strings.Contains(text, "the server does not run scripts"), strings.Contains(text, "the sentinels refuse the login"):
 		return ""
 	}
 	for word, cure := range map[string]string{

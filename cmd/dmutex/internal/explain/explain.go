@@ -121,7 +121,7 @@ func advise(err error) string {
 			return "in the URL, ?sse= sets the encryption header"
 		}
 	case smithy.APIError:
-		if e.ErrorCode() == "AuthorizationHeaderMalformed" {
+		if e.ErrorCode() == "AuthorizationHeaderMalformed" && strings.Contains(e.ErrorMessage(), "region") { // a bad access key has that code too
 			return region
 		}
 	case *smithyhttp.ResponseError:

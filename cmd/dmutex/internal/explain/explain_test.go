@@ -25,7 +25,8 @@ func TestErrorsAreWordedByTheirTypes(t *testing.T) {
 	}
 	leftover := &quorum.LeftoverError{Token: 7}
 	moved := &smithyhttp.ResponseError{Response: &smithyhttp.Response{Response: &http.Response{StatusCode: http.StatusMovedPermanently}}, Err: cause}
-	malformed := &smithy.GenericAPIError{Code: "AuthorizationHeaderMalformed"}
+	malformed := &smithy.GenericAPIError{Code: "AuthorizationHeaderMalformed", Message: "the region is wrong"}
+	badKey := &smithy.GenericAPIError{Code: malformed.Code, Message: "the access key is empty"}
 	const region = " (name the bucket's region with ?region= or AWS_REGION)"
 	for _, c := range []struct {
 		err  error
@@ -46,6 +47,7 @@ func TestErrorsAreWordedByTheirTypes(t *testing.T) {
 		{fmt.Errorf("grpc: %v", x509.UnknownAuthorityError{}), "grpc: x509: certificate signed by unknown authority (name the authority with --cacert, " +
 			"but for Kubernetes in the kubeconfig, and for --move-to in the new store's config file)"},
 		{moved, moved.Error() + region},
+		{badKey, badKey.Error()},
 		{malformed, malformed.Error() + region},
 		{errors.Join(cause, errors.New("hosts:\n\ta\n\t\tb")), "refused; hosts: a b"},
 	} {
