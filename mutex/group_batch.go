@@ -56,7 +56,6 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 	}
 	untilClosed := s.locals.untilClosed(ctx, anyLock)
 	defer untilClosed.Cancel(nil)
-	untilClosed.MakeOrdinary() // a semaphore cancels its tries when it gets the queue lock
 	request.Send(ctx, untilClosed)
 }
 

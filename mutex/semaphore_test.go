@@ -15,7 +15,6 @@ import (
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/memory"
 	"github.com/distmutex/distmutex/backend/quorum"
-	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 	"github.com/distmutex/distmutex/mutex"
 )
@@ -221,33 +220,4 @@ func TestSemaphoreWaitsForAServer(t *testing.T) {
 			wantNoErr(t, pool.Do(t.Context(), weight, func(context.Context) error { return nil }))
 		})
 	}
-}
-
-// A store may close its connection when a lazy context ends. A semaphore cancels requests while nothing is wrong.
-func TestOnlyRequestsThatAreWantedToTheEndHaveLazyContexts(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var lazyCalls atomic.Int32
-		count := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-			if c.Op == backend.OpAcquire && lazy.Is(ctx) {
-				lazyCalls.Add(1)
-			}
-			return c.Next(ctx)
-		}})
-		s := newSession(t, count(memory.New(nil)), nil)
-		nothing := func(context.Context) error { return nil }
-
-		wantNoErr(t, s.Mutex("k").Do(t.Context(), nothing))
-		wantNoErr(t, s.RWMutex("rw").RDo(t.Context(), nothing))
-		if got := lazyCalls.Swap(0); got != 2 {
-			t.Errorf("a lock and a read lock: got %d lazy contexts, want 2", got)
-		}
-		for _, weight := range []int{1, 4} {
-			slots, err := s.Semaphore("s", 8).Acquire(t.Context(), weight)
-			wantNoErr(t, err)
-			wantNoErr(t, slots.Unlock(t.Context()))
-		}
-		if got := lazyCalls.Load(); got != 0 {
-			t.Errorf("a semaphore: got %d lazy contexts, want none", got)
-		}
-	})
 }

@@ -41,13 +41,6 @@ func Is(ctx context.Context) bool {
 	return c.made == nil
 }
 
-// MakeOrdinary makes c an ordinary context, for requests that may be cancelled as a matter of course.
-func (c *Context) MakeOrdinary() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.make()
-}
-
 // Cancel ends the context, as a context.CancelCauseFunc does.
 func (c *Context) Cancel(cause error) {
 	c.mu.Lock()

@@ -96,8 +96,8 @@ func TestIsSeesThroughKeptValuesOnly(t *testing.T) {
 	if !Is(c) || !Is(twice) || Is(hidden) || Is(t.Context()) || twice.Value(key{}) != 2 {
 		t.Errorf("lazy %v, kept %v, hidden %v, ordinary %v, value %v", Is(c), Is(twice), Is(hidden), Is(t.Context()), twice.Value(key{}))
 	}
-	c.MakeOrdinary()
+	c.Done()
 	if Is(c) || Is(twice) || c.Err() != nil {
-		t.Errorf("after MakeOrdinary: lazy %v, kept %v, error %v", Is(c), Is(twice), c.Err())
+		t.Errorf("after Done: lazy %v, kept %v, error %v", Is(c), Is(twice), c.Err())
 	}
 }
