@@ -163,7 +163,7 @@ func (q *Backend) Close(ctx context.Context) error {
 	q.closedAt.CompareAndSwap(nil, new(time.Now()))
 	q.inFlight.Close()
 	if q.inFlight.Wait(ctx) > 0 {
-		return fmt.Errorf("closing a quorum: calls are still under way: %w", ctx.Err())
+		return fmt.Errorf("closing a quorum: requests to its nodes are still under way: %w", ctx.Err())
 	}
 	return nil
 }

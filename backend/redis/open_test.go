@@ -376,6 +376,32 @@ func TestFirstErrorNamesTheRightKindOfClient(t *testing.T) {
 	})
 }
 
+func TestPasswordOfSentinelsIsNotTakenForTheServers(t *testing.T) {
+	t.Parallel()
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
+		watched := redistest.StartSentinels(t, f, 0, 1)
+		sentinel := watched.Sentinels[0]
+		if err := sentinel.Client().Do(t.Context(), "acl", "setuser", "default", ">hush").Err(); err != nil {
+			t.Fatal(err)
+		}
+		for _, password := range []string{"", "wrong"} {
+			_, err := open(t, nil, watched.URL()+"?sentinel_password="+password)
+			if err == nil || !strings.Contains(err.Error(), "sentinel_password in the URL") {
+				t.Errorf("Open: got %v, want advice on sentinel_password", err)
+			}
+			c := goredis.NewFailoverClient(&goredis.FailoverOptions{
+				MasterName: redistest.Watched, SentinelAddrs: []string{sentinel.Addr}, SentinelPassword: password,
+				MaxRetries: -1, DialerRetries: 1, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
+			})
+			for constructor, err := range firstErrors(t, c) {
+				if err == nil || !strings.Contains(err.Error(), "SentinelPassword") {
+					t.Errorf("%s: got %v, want advice on SentinelPassword", constructor, err)
+				}
+			}
+		}
+	})
+}
+
 // The program's Dialer leads through a tunnel, which is broken.
 func TestFirstErrorDialsNothingAroundTheClient(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {

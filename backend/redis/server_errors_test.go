@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alicebob/miniredis/v2"
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distmutex/distmutex/backend"
@@ -406,4 +407,14 @@ func TestIdentityOfAServerThatIsAwayIsUnavailable(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	})
+}
+
+func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
+	m := miniredis.RunT(t)
+	m.SetError("ERR max number of clients + cluster connections reached")
+	for constructor, err := range firstErrors(t, redistest.NewClient(t, m.Addr())) {
+		if !errors.Is(err, backend.ErrUnavailable) {
+			t.Errorf("%s: got %v, want ErrUnavailable", constructor, err)
+		}
+	}
 }

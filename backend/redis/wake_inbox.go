@@ -71,6 +71,9 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 		s.inboxes.perLock.Store(!perLock)
 	case !perLock:
 		s.inboxes.reached.Store(new(time.Now()))
+		if s.inboxes.warned.Swap(false) {
+			s.subscribers.all.Log.InfoContext(ctx, "distmutex: the server lets scripts publish again", "server", s.Name)
+		}
 	}
 	return true
 }

@@ -193,9 +193,9 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 		broken.Store(err != nil)
 		if err == nil {
 			heard.Store(true)
-			s.failed.Store(false)
 			pause = first
 			s.deliver(m)
+			s.logRecovery(ctx)
 			continue
 		}
 		if ctx.Err() != nil || errors.Is(err, goredis.ErrClosed) {
@@ -212,6 +212,21 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 		}
 		sleep.For(ctx, pause)
 		pause = min(2*pause, s.Heartbeat)
+	}
+}
+
+// logRecovery takes back the warning that waiters poll, once the channels of all waiters are confirmed.
+func (s *Subscriber) logRecovery(ctx context.Context) {
+	if !s.failed.Load() {
+		return
+	}
+	confirmed, missing := false, false
+	s.each(func(c *channel) {
+		confirmed = confirmed || c.live
+		missing = missing || !c.live && len(c.waiters) > 0
+	})
+	if confirmed && !missing && s.failed.Swap(false) {
+		s.Log.InfoContext(ctx, "distmutex: waiters get notifications again", "server", s.Name)
 	}
 }
 

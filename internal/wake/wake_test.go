@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -217,6 +218,30 @@ func TestSubscriberEndsWithItsClient(t *testing.T) {
 		running.Wait()
 		if took := time.Since(closed); took > 100*time.Millisecond {
 			t.Errorf("the waiter and the goroutines went on for %v, want at most 100ms", took)
+		}
+	})
+}
+
+func TestWarningThatWaitersPollIsTakenBackOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := new(pipeServer)
+		c := goredis.NewClient(&goredis.Options{Dialer: server.dial, Protocol: 2, DisableIdentity: true})
+		defer c.Close()
+		var log strings.Builder
+		var running sync.WaitGroup
+		s := wake.New(wake.Config{
+			Redis: c, Log: slog.New(slog.NewTextHandler(&log, nil)), Inbox: inbox,
+			Go: running.Go, ClosedConns: func() uint32 { return 0 },
+		})
+		listen(t, s, "a", inbox)
+		synctest.Wait()
+		server.hangUp()
+		time.Sleep(20 * time.Second)
+		s.Close()
+		running.Wait()
+		lines := slices.Collect(strings.Lines(log.String()))
+		if len(lines) != 2 || !strings.Contains(lines[0], "waiters poll") || !strings.Contains(lines[1], "notifications again") {
+			t.Errorf("got %q, want the warning and its end", lines)
 		}
 	})
 }

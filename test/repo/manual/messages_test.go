@@ -28,7 +28,7 @@ var needNoRow = []string{
 	"another client has taken over the sweep", "the lease is to be repeated outside its batch",
 	"the lease was granted for other options",
 	// They say what to do.
-	"a quarantine ",
+	"a quarantine ", "the sentinels refuse the login",
 	"the database is in memory", "notifications do not arrive", "the connection does not commit",
 	"semaphore %q: another process allows", "its key has no expiry", "the user needs the right +scan", "the user may not read all",
 	"the server speaks TLS", "the server does not speak TLS", "the server is not part of a cluster", "the server is not a sentinel",
@@ -52,6 +52,7 @@ var needNoRow = []string{
 	"the two stores don't agree on a token", "the source gave", "the lease was not valid any more when its token",
 	// All is well.
 	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: a lock server is in use again",
+	"distmutex: waiters get notifications again", "distmutex: the server lets scripts publish again",
 	"distmutex: hold ended", "distmutex: lock acquired", "distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
 }
 

@@ -46,7 +46,8 @@ func (e *timeoutError) Temporary() bool { return true }
 // temporary are the first words of replies by which a server refuses a command for now:
 // while it starts, fails over, joins a cluster or moves a slot, or is overloaded.
 var temporary = []string{
-	"LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "CLUSTERDOWN", "TRYAGAIN", "ASK ", "BUSY", "max number of clients reached",
+	"LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "CLUSTERDOWN", "TRYAGAIN", "ASK ", "BUSY",
+	"max number of clients reached", "max number of clients + cluster connections reached",
 }
 
 // IsTemporary reports whether a call that failed with err may succeed if it is repeated

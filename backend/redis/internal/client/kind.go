@@ -12,10 +12,11 @@ import (
 
 // Errors about a server of another kind than its URL says.
 var (
-	errTLS        = errors.New("the server speaks TLS: begin its URL with rediss")
-	errNoTLS      = errors.New("the server does not speak TLS: begin its URL with redis in place of rediss")
-	errNoCluster  = errors.New("the server is not part of a cluster: begin its URL with redis:// or rediss://")
-	errNoSentinel = errors.New("the server is not a sentinel: begin its URL with redis:// or rediss://, without the name of a primary")
+	errTLS           = errors.New("the server speaks TLS: begin its URL with rediss")
+	errNoTLS         = errors.New("the server does not speak TLS: begin its URL with redis in place of rediss")
+	errNoCluster     = errors.New("the server is not part of a cluster: begin its URL with redis:// or rediss://")
+	errNoSentinel    = errors.New("the server is not a sentinel: begin its URL with redis:// or rediss://, without the name of a primary")
+	errSentinelLogin = errors.New("the sentinels refuse the login: check sentinel_username and sentinel_password in the URL")
 
 	// ErrSentinel is the error for a URL that leads to a sentinel instead of a server.
 	ErrSentinel = errors.New("the server is a sentinel: begin its URL with redis+sentinel://, and end it with the name of the primary")
@@ -48,6 +49,9 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 		o := c.cluster.Options()
 		return otherTransport(ctx, err, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
 	case Sentinels:
+		if sentinelsRefuseLogin(text) && IsRefusal(err) {
+			return errSentinelLogin
+		}
 		if strings.Contains(text, "unknown command") && strings.Contains(text, "sentinel") {
 			return errNoSentinel
 		}
@@ -57,6 +61,14 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 		}
 	}
 	return nil
+}
+
+// sentinelsRefuseLogin reports whether the text of an error, in lower case, says that a sentinel
+// wants other credentials. Sentinels use the same replies as a primary, and go-redis calls them
+// unreachable then.
+func sentinelsRefuseLogin(text string) bool {
+	refused := strings.Contains(text, "noauth ") || strings.Contains(text, "wrongpass ")
+	return refused && strings.Contains(text, "all sentinels")
 }
 
 // otherTransport finds out whether a server that gave no reply speaks TLS while the client does not, or the other

@@ -13,15 +13,16 @@ import (
 )
 
 var (
-	errMaySetTLS      = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
-	errMayUnsetTLS    = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
-	errUnsetTLS       = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
-	errSetCertificate = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
-	errSetPassword    = errors.New("the server wants a password: set the client's Password")
-	errUseFailover    = errors.New("the server is a sentinel: make the client with goredis.NewFailoverClient")
-	errNotForCluster  = errors.New("the server is not part of a cluster: make the client with goredis.NewClient")
-	errNotForFailover = errors.New("the server is not a sentinel: make the client with goredis.NewClient")
-	errMasterName     = errors.New("the sentinels know no primary of the client's MasterName")
+	errMaySetTLS        = errors.New("the server hangs up (if it speaks TLS, set the client's TLSConfig)")
+	errMayUnsetTLS      = errors.New("the server does not answer (if it has no TLS, leave the client's TLSConfig nil)")
+	errUnsetTLS         = errors.New("the server does not speak TLS: leave the client's TLSConfig nil")
+	errSetCertificate   = errors.New("the server wants a client certificate: set one in the client's TLSConfig")
+	errSetPassword      = errors.New("the server wants a password: set the client's Password")
+	errSetSentinelLogin = errors.New("the sentinels refuse the login: check the client's SentinelUsername and SentinelPassword")
+	errUseFailover      = errors.New("the server is a sentinel: make the client with goredis.NewFailoverClient")
+	errNotForCluster    = errors.New("the server is not part of a cluster: make the client with goredis.NewClient")
+	errNotForFailover   = errors.New("the server is not a sentinel: make the client with goredis.NewClient")
+	errMasterName       = errors.New("the sentinels know no primary of the client's MasterName")
 )
 
 // Misfit returns what the program has to change in its go-redis client, if a call has failed with err because that
@@ -46,6 +47,8 @@ func (c *Client) Misfit(ctx context.Context, err error) error {
 func (c *Client) misfitByText(err error) error {
 	text := strings.ToLower(err.Error())
 	switch {
+	case sentinelsRefuseLogin(text):
+		return errSetSentinelLogin
 	case strings.Contains(text, "noauth "), strings.Contains(text, "protocol error: unauthenticated"):
 		return errSetPassword
 	case strings.Contains(text, "tls: certificate required"):
