@@ -8,6 +8,6 @@ var batches = []fault{
 		{quorumPkg, "*r = got[i]", "if *r = got[i]; got[0].Err == nil {\n*r = got[0]\n}"},
 	}},
 	{"an unanswered batch counts as refused", sim.Truth, 500, []edit{
-		{quorumPkg, "r.Err = &timeoutError{nr.q.opts.NodeTimeout}", "r.Err = backend.ErrHeld"},
+		{quorumPkg, "timeout := &timeoutError{nr.q.opts.NodeTimeout}", "timeout := backend.ErrHeld"},
 	}},
 }

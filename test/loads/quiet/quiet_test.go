@@ -33,7 +33,7 @@ func budgetOf(c cost, s store, h health) budget {
 	b := budget{
 		requests: rate{perCall: c.requests.on(s), perSecond: 3 * s.voters(), once: 3 * s.voters()},
 		spans:    rate{perCall: c.spans, perSecond: 1, once: 1},
-		opened:   rate{once: 5 * s.voters()}, // a client has up to five pipelines in flight
+		opened:   rate{once: 5 * s.voters()}, // a pool grows up to the client's four pipelines and two spares
 	}
 	switch c.program {
 	case idle:
@@ -42,10 +42,6 @@ func budgetOf(c cost, s store, h health) budget {
 	case impatient:
 		b.failedSpans = rate{perCall: 3} // of the Lock, its wait, and the request that it was in
 		b.opened.once *= 2               // requests that are left to finish keep their connections meanwhile
-	}
-	if c.program == impatient && s == oneServer { // a caller that reads a reply itself has to hang up
-		b.opened.perCall = 1
-		b.replaced.perCall = 1
 	}
 	switch {
 	case h == nodeDown && s == sentinels:
@@ -57,9 +53,9 @@ func budgetOf(c cost, s store, h health) budget {
 		b.stderr = rate{perSecond: 2, once: 3} // go-redis logs each failed dial
 		b.slog = rate{once: 1}
 	case h == storeDown && c.program != idle: // the back-offs of locks, renewals, releases and the subscription set the pace
-		b.stderr = rate{perSecond: 10, once: 10}
+		b.stderr = rate{once: 1}
 		b.slog = rate{once: 1}
-		b.spans.perSecond = 40
+		b.spans.perSecond = 20
 		b.spans.perCall = spanbudget.MaxCalls // the release after a Lock that gave up in flight is repeated for a term
 		b.failedSpans = b.spans
 	}
