@@ -146,3 +146,42 @@ func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
 		})
 	}
 }
+
+// lateTimerContext ends 10 ms after the deadline that it reports.
+type lateTimerContext struct{ context.Context }
+
+func (c lateTimerContext) Deadline() (time.Time, bool) {
+	end, ok := c.Context.Deadline()
+	return end.Add(-10 * ms), ok
+}
+
+func TestLockThatFailsJustAfterItsDeadlineSaysSo(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, &backend.Error{Err: backend.ErrUnavailable, Unsent: true}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 10*ms)
+		defer cancel()
+		wantErr(t, newMutex(t, n, nil).Lock(lateTimerContext{ctx}), context.DeadlineExceeded, backend.ErrUnavailable)
+	})
+}
+
+func TestUnsentRequestThatWasPassedOnNeedsNoRelease(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, &backend.Error{Err: silence(ctx, l), Unsent: true}
+		})
+		m := newMutex(t, n, nil)
+		for range 10 {
+			ctx, cancel := context.WithTimeout(t.Context(), 50*ms)
+			wantErr(t, m.Lock(ctx), context.DeadlineExceeded)
+			cancel()
+		}
+		time.Sleep(time.Minute)
+		if acquires, releases := len(n.Calls("acquire")), len(n.Calls("release")); acquires == 10 || releases > 0 {
+			t.Errorf("got %d acquires and %d releases, want fewer than 10 and none", acquires, releases)
+		}
+	})
+}

@@ -23,6 +23,9 @@ import (
 // lastCallTimeout limits one call when all of Config.Patience is over.
 const lastCallTimeout = 5 * time.Second
 
+// deadlineLag limits the wait for a context whose deadline has passed, and whose timer is late.
+const deadlineLag = 100 * time.Millisecond
+
 // knownOutagePause is the time between attempts in an outage of known length. Such an outage can
 // end early, as when an operator declares the servers new.
 const knownOutagePause = 2 * time.Second
@@ -172,6 +175,9 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	}
 
 	left := p.left(now)
+	if temporary && left <= 0 && p.hasDeadline() {
+		sleep.For(ctx, deadlineLag) // let the context end, so that the caller's error says so
+	}
 	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
 	if !temporary || outOfTime {
 		// Tell the callers behind this one if Config.Patience is over, since it ends for them too. A deadline

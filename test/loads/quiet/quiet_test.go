@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/distmutex/distmutex/internal/spanbudget"
 	"github.com/distmutex/distmutex/internal/testing/effort"
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
@@ -55,8 +54,7 @@ func budgetOf(c cost, s store, h health) budget {
 	case h == storeDown && c.program != idle: // the back-offs of locks, renewals, releases and the subscription set the pace
 		b.stderr = rate{once: 1}
 		b.slog = rate{once: 1}
-		b.spans.perSecond = 20
-		b.spans.perCall = spanbudget.MaxCalls // the release after a Lock that gave up in flight is repeated for a term
+		b.spans = rate{perCall: 5, perSecond: 20, once: 10}
 		b.failedSpans = b.spans
 	}
 	return b
