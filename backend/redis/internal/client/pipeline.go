@@ -18,8 +18,10 @@ type pipeline struct {
 	requests []request
 	inline   [1]request // saves a lone request the allocation of requests
 
-	done       chan struct{}  // closed when each command has its reply or its error
-	doneOrSlow sync.WaitGroup // ends with done, or after watchAfter if that is earlier
+	mu   sync.Mutex
+	done chan struct{} // made by doneChan, so a prompt reply to a lazy context needs none
+
+	doneOrSlow sync.WaitGroup // ends with the pipeline, or after watchAfter if that is earlier
 	slowTimer  *time.Timer
 
 	// users counts the callers that have not given up, and one more while requests can be added.
@@ -33,14 +35,14 @@ const watchAfter = 10 * time.Millisecond
 // newPipeline returns an empty pipeline with room for size requests. It calls onSuspect if the
 // replies take longer than suspectAfter.
 func newPipeline(size int, onSuspect func()) *pipeline {
-	p := &pipeline{done: make(chan struct{}), expired: make(chan struct{})}
+	p := &pipeline{expired: make(chan struct{})}
 	p.requests = slices.Grow(p.inline[:0], size)
 	p.users.Store(1)
 	p.doneOrSlow.Add(1)
 	p.slowTimer = time.AfterFunc(watchAfter, func() {
 		p.doneOrSlow.Done()
 		select {
-		case <-p.done:
+		case <-p.doneChan():
 		case <-time.After(suspectAfter):
 			onSuspect()
 		}
@@ -63,15 +65,15 @@ func (p *pipeline) wait(ctx context.Context) error {
 	if lazy.Is(ctx) {
 		p.doneOrSlow.Wait()
 	}
-	if !isClosed(p.done) {
+	if !isClosed(p.doneChan()) {
 		select {
-		case <-p.done:
+		case <-p.doneChan():
 		case <-ctx.Done():
 			p.dropUser()
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return &abandoned{p.done, err}
+		return &abandoned{p.doneChan(), err}
 	}
 	return nil
 }
@@ -83,9 +85,32 @@ func (p *pipeline) dropUser() {
 	}
 }
 
+// doneChan returns a channel that is closed when each command has its reply or its error.
+func (p *pipeline) doneChan() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.done == nil {
+		p.done = make(chan struct{})
+	}
+	return p.done
+}
+
+// closedChan is the done channel of each pipeline that has ended before anybody asked for one.
+var closedChan = func() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
+
 // end wakes the callers.
 func (p *pipeline) end() {
-	close(p.done)
+	p.mu.Lock()
+	if p.done == nil {
+		p.done = closedChan
+	} else {
+		close(p.done)
+	}
+	p.mu.Unlock()
 	if p.slowTimer.Stop() {
 		p.doneOrSlow.Done()
 	}
