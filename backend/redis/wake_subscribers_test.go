@@ -298,6 +298,8 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 		want := lease("k", 20*time.Second)
 		got := queueWaiter(t, b, s.Client(), want)
 		eventually(t, "it listens", func() bool { return b.Listening("k") })
+		// A connection that is still being made would escape the kill, and hide it from the client.
+		eventually(t, "no request is in flight", func() bool { return b.Requests() == 0 })
 		dials.Store(0)
 		deaf.Store(0)
 		before := listener(t, s.Client())
