@@ -19,17 +19,22 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-func withEveryLayer(b backend.Backend, tokens fencing.Source) (*mutex.Session, error) {
+func withEveryLayer(ctx context.Context, b backend.Backend, tokens fencing.Source, use func(*mutex.Session)) error {
 	tel, err := telemetry.New(nil) // uses OpenTelemetry's global providers
 	if err != nil {
-		return nil, err
+		return err
 	}
 	s, err := mutex.NewSession(backend.Wrap(b,
 		retry.Middleware(retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3)),
 		tel.Middleware,
 		fencing.Middleware(tokens), // only if b has no tokens of its own
 	), nil)
-	return s, err
+	if err != nil {
+		return err
+	}
+	defer s.Close(ctx)
+	use(s)
+	return nil
 }
 
 func withRetries(b backend.Backend) backend.Backend {
@@ -54,28 +59,28 @@ func TestWhatTheFencingLayerCosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		source := new(failingSource)
-		s, err := withEveryLayer(memory.New(&memory.Options{After: 1000}), source)
+		b := memory.New(&memory.Options{After: 1000})
+		err := withEveryLayer(ctx, b, source, func(s *mutex.Session) {
+			source.failures.Store(3)
+			h, err := s.Mutex("report").Hold(ctx)
+			if err != nil {
+				t.Fatalf("the retry layer did not outlast three failures of the source: %v", err)
+			}
+			if h.Token() != 1 {
+				t.Errorf("the token is %d, want the source's first", h.Token())
+			}
+			if err := s.Revoke(ctx, "report", h.Token()); !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("Revoke: got %v, want ErrUnsupported", err)
+			}
+			h.Unlock(ctx)
+
+			source.failures.Store(1000)
+			if err := s.Mutex("invoice").TryLock(ctx); err == nil {
+				t.Error("TryLock succeeded while the source was down")
+			}
+		})
 		if err != nil {
 			t.Fatal(err)
-		}
-		defer s.Close(ctx)
-
-		source.failures.Store(3)
-		h, err := s.Mutex("report").Hold(ctx)
-		if err != nil {
-			t.Fatalf("the retry layer did not outlast three failures of the source: %v", err)
-		}
-		if h.Token() != 1 {
-			t.Errorf("the token is %d, want the source's first", h.Token())
-		}
-		if err := s.Revoke(ctx, "report", h.Token()); !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("Revoke: got %v, want ErrUnsupported", err)
-		}
-		h.Unlock(ctx)
-
-		source.failures.Store(1000)
-		if err := s.Mutex("invoice").TryLock(ctx); err == nil {
-			t.Error("TryLock succeeded while the source was down")
 		}
 	})
 }
