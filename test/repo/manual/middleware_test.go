@@ -88,7 +88,7 @@ func TestWhatTheFencingLayerCosts(t *testing.T) {
 // Time is virtual, so the calls take only as long as their pauses. With -v, the test prints what it measures.
 func TestRetriesInAnOutage(t *testing.T) {
 	const runs = 100
-	page := pages(t)["doc/middleware.md"]
+	page := pages(t)["doc/dev/parts/contract.md"]
 	for policy, layer := range map[string]backend.Middleware{
 		"no retry layer":                   func(b backend.Backend) backend.Backend { return b },
 		"`Limit(FullJitter(20ms, 1s), 3)`": withRetries,

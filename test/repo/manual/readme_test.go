@@ -105,13 +105,13 @@ func indent(block string) string {
 	return regexp.MustCompile(`(?m)^(.)`).ReplaceAllString(block, "\t$1")
 }
 
-// These pages show the real output of each command, except for times and for names that may vary. A
+// The README shows the real output of each command, except for times and for names that may vary. A
 // line "…" stands for any lines.
 func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 	const prompt = "$ go run "
 	ran := 0
 	all := pages(t)
-	for _, block := range blocks(all["README.md"]+all["doc/middleware.md"], "text") {
+	for _, block := range blocks(all["README.md"], "text") {
 		command, want, _ := strings.Cut(block, "\n")
 		path, ok := strings.CutPrefix(command, prompt)
 		if !ok {

@@ -11,12 +11,13 @@ func TestEveryCallInTheTablesIsRun(t *testing.T) {
 	page := string(must(os.ReadFile("../../../../doc/migrating.md")))
 	run := string(must(os.ReadFile("calls_test.go")))
 	tables := regexp.MustCompile(`(?m)^\|.*\| distmutex \|\n(?:\|.*\n)+`).FindAllString(page, -1)
-	if len(tables) != 5 {
-		t.Fatalf("got %d tables of calls, want 5", len(tables))
+	if len(tables) != 4 {
+		t.Fatalf("got %d tables of calls, want 4", len(tables))
 	}
 	code := regexp.MustCompile("`([^`]+)`")
 	for row := range strings.Lines(strings.Join(tables, "")) {
-		ours := strings.Split(row, "|")[2]
+		cells := strings.Split(row, "|")
+		ours := cells[len(cells)-2]
 		for _, call := range code.FindAllStringSubmatch(ours, -1) {
 			// A bare Unlock is no match for h.Unlock(ctx): that of a mutex ends anybody's hold.
 			if !regexp.MustCompile(`[^.\w]` + regexp.QuoteMeta(call[1]) + `\W`).MatchString(run) {
