@@ -28,7 +28,8 @@ func TestLayerRefusesAndLogs(t *testing.T) {
 			return reply, err
 		},
 	})
-	s, err := mutex.NewSession(backend.Wrap(b, guard), nil) // of several layers, the first is outermost
+	guarded := backend.Wrap(b, guard) // of several layers, the first is outermost
+	s, err := mutex.NewSession(guarded, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
