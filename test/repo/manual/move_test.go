@@ -15,6 +15,7 @@ func duringAMove(ctx context.Context, oldStore, newStore backend.Backend, use fu
 	if err != nil {
 		return err
 	}
+	defer b.Close(ctx) // closes both stores
 	locks, err := mutex.NewSession(b, nil)
 	if err != nil {
 		return err
