@@ -10,10 +10,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	mathrand "math/rand/v2"
 	"testing"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/backend/redis"
@@ -341,6 +343,48 @@ func (r *ruleTrial) wantWithdrawn(call func(context.Context) error) {
 	if got := r.link.Traffic().Opened - opened; got != 1 {
 		r.Errorf("got %d new connections, want 1", got)
 	}
+}
+
+func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
+	for name, forbidConnections := range map[string]func(*ruleTrial){
+		"dials are refused":  func(r *ruleTrial) { r.link.Refuse(true) },
+		"the server is full": func(r *ruleTrial) { r.direct.ConfigSet(r.Context(), "maxclients", "1") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onRealServer(t, func(t *testing.T, s *redistest.Server) {
+				r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
+				forbidConnections(r)
+				r.link.Delay(0, 5*time.Millisecond)
+				// Repeat the round after a failure. A stall makes the open connection look dead.
+				eventually(t, "a round of overlapping calls has no failure", func() bool {
+					var callers errgroup.Group
+					for range 4 {
+						callers.Go(func() (err error) {
+							for i := 0; i < 20 && err == nil; i++ {
+								time.Sleep(time.Duration(mathrand.N(5)) * time.Millisecond)
+								_, err = r.store.Acquire(t.Context(), lease(rand.Text(), time.Hour))
+							}
+							return err
+						})
+					}
+					return callers.Wait() == nil
+				})
+			})
+		})
+	}
+}
+
+func TestPoolOfOneSurvivesASilentConnection(t *testing.T) {
+	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
+		b, err := open(t, ruleOptions(), "redis://"+p.Addr+endlessReads+"&pool_size=1&max_active_conns=1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := &ruleTrial{T: t, stack: b}
+		held := mustAcquire(t, b, lease("silenced", time.Hour))
+		_ = b.Renew(r.contextUntil(p.KeepReply(1, held.Key)), held)
+		r.mustRenewAndRelease(held)
+	})
 }
 
 func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {

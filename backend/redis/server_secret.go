@@ -40,6 +40,9 @@ func (s *secret) MarshalBinary() ([]byte, error) {
 // withdraw makes the command void unless it has been written, and reports whether it did.
 func (s *secret) withdraw() bool { return s.written.CompareAndSwap(0, math.MinInt32) }
 
+// WasWritten implements client.WriteWitness.
+func (s *secret) WasWritten() bool { return s.written.Load() > 0 }
+
 func (s *secret) isWithdrawn() bool { return s.written.Load() < 0 }
 
 func (s *secret) String() string   { return "<owner>" }

@@ -24,6 +24,7 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, err
 		}
 	}
+	b.server.DialSoon()
 	value := b.protocol.value(to)
 	r, err := b.server.owners.doGrant(ctx, to, value, func() (reply, error) {
 		return b.server.runScript(ctx, transferScript, []string{to.Key, counterKey(to.Key), tombstonesKey(to.Key)}, value, b.protocol.value(from),

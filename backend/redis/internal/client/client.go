@@ -180,8 +180,10 @@ func (c *Client) Close() (err error) {
 func (c *Client) ClosedConns() uint32 { return closedConns(c.Redis) }
 
 // OpenConns counts the open connections.
-func (c *Client) OpenConns() int {
-	stats := c.Redis.PoolStats()
+func (c *Client) OpenConns() int { return openConns(c.Redis) }
+
+func openConns(c goredis.UniversalClient) int {
+	stats := c.PoolStats()
 	open := stats.TotalConns
 	if stats.PipelineStats != nil {
 		open += stats.PipelineStats.TotalConns

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 type pipeline struct {
 	requests []request
 	inline   [1]request // saves a lone request the allocation of requests
+	sends    int        // how often send was called
 
 	mu   sync.Mutex
 	done chan struct{} // made by doneChan, so a prompt reply to a lazy context needs none
@@ -155,10 +157,12 @@ type request struct {
 // executor sends commands as the function execute does, through one particular client.
 type executor func(ctx context.Context, cmds []goredis.Cmder, pipelined bool)
 
-// send sends the requests whose callers still wait, and returns when they have their results.
-func (p *pipeline) send(execute executor, pipelined bool) {
-	p.dropUser()
-	var cmds []goredis.Cmder
+// send sends the requests whose callers still wait, and returns their commands with the results.
+func (p *pipeline) send(execute executor, pipelined bool) (cmds []goredis.Cmder) {
+	p.sends++
+	if p.sends == 1 {
+		p.dropUser()
+	}
 	var parts []*Part
 	for _, r := range p.requests {
 		switch {
@@ -176,6 +180,30 @@ func (p *pipeline) send(execute executor, pipelined bool) {
 	if len(cmds) > 0 {
 		execute(ctx, cmds, pipelined || len(p.requests) > 1)
 	}
+	return cmds
+}
+
+// A WriteWitness is an argument of a command that knows whether go-redis has written it.
+type WriteWitness interface{ WasWritten() bool }
+
+// gotNoConnection reports whether commands have failed for lack of a connection. The error alone
+// often does not show that: a server that has too many clients just hangs up.
+func gotNoConnection(cmds []goredis.Cmder) bool {
+	isUnwritten := func(arg any) bool {
+		witness, ok := arg.(WriteWitness)
+		return ok && !witness.WasWritten()
+	}
+	return slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool {
+		switch err := cmd.Err(); {
+		case err == nil:
+			return false
+		case IsDial(err), errors.Is(err, goredis.ErrPoolExhausted), goredis.IsMaxClientsError(err):
+			return true
+		default:
+			mayBeFromHandshake := isNetwork(err) || goredis.IsAuthError(err)
+			return mayBeFromHandshake && slices.ContainsFunc(cmd.Args(), isUnwritten)
+		}
+	})
 }
 
 func setAll(cmds []goredis.Cmder, err error) {

@@ -30,6 +30,7 @@ type pipeliner struct {
 	lastSize       int         // the number of requests in the last pipeline
 	requests       int         // the number of requests in all pipelines that wait or are in flight
 	waiting        []*pipeline // the pipelines that are not sent yet, oldest first
+	singleUntil    time.Time   // until then one sender is the limit, since another got no connection
 	spareTimer     *time.Timer // runs startSpare when a pipeline has waited for maxWait
 }
 
@@ -41,6 +42,10 @@ const (
 	// other senders may be dead.
 	spareSenders = 2
 	maxWait      = 100 * time.Millisecond
+
+	// singleSenderTime is for how long all requests share one connection after a further one could
+	// not be made, as when the server has reached maxclients.
+	singleSenderTime = 10 * time.Second
 
 	// Many requests are split evenly among the senders, within these limits for one pipeline.
 	minCapacity = 8
@@ -69,7 +74,7 @@ func (p *pipeliner) do(r request) error { return p.add(r).wait(r.ctx) }
 func (p *pipeliner) add(r request) *pipeline {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n := len(p.waiting); n == 0 || len(p.waiting[n-1].requests) >= p.capacity() {
+	if len(p.waiting) == 0 || p.isFull(p.waiting[len(p.waiting)-1]) {
 		p.waiting = append(p.waiting, newPipeline(p.lastSize, p.flushIdle))
 		p.findSender()
 	}
@@ -77,6 +82,11 @@ func (p *pipeliner) add(r request) *pipeline {
 	last.add(r)
 	p.requests++
 	return last
+}
+
+// isFull reports whether the last waiting pipeline takes no further request. p.mu is held.
+func (p *pipeliner) isFull(last *pipeline) bool {
+	return last.sends > 0 || len(last.requests) >= p.capacity()
 }
 
 // capacity returns how many requests the last waiting pipeline may take: its share of all requests.
@@ -93,11 +103,20 @@ func (p *pipeliner) capacity() int {
 func (p *pipeliner) findSender() {
 	switch {
 	case p.unclaimed() <= 0:
-	case p.senders < maxSenders || p.senders == p.overdueSenders:
+	case p.senders < p.senderLimit():
 		p.startSender()
 	case p.unclaimed() == 1:
 		p.resetSpareTimer()
 	}
+}
+
+// senderLimit returns how many senders there may be now. p.mu is held.
+func (p *pipeliner) senderLimit() int {
+	limit := maxSenders
+	if time.Now().Before(p.singleUntil) {
+		limit = 1
+	}
+	return max(limit, p.overdueSenders+1)
 }
 
 // unclaimed counts the waiting pipelines for which no sender is ready. p.mu is held.
@@ -138,29 +157,45 @@ func (p *pipeliner) sendAll() {
 		if next == nil {
 			return
 		}
-		next.send(p.client.executeShared, p.avoidsMainPool())
+		cmds := next.send(p.client.executeShared, p.avoidsMainPool())
+		if next.sends == 1 && gotNoConnection(cmds) && openConns(p.redis) > 0 {
+			setAll(cmds, nil)
+			p.putBack(next)
+			continue
+		}
 		p.noteAnswered(next)
 		next.end()
 	}
 }
 
 // takeNext returns a ready sender's next pipeline. If it returns nil, the sender has to end.
-func (p *pipeliner) takeNext() *pipeline {
+func (p *pipeliner) takeNext() (next *pipeline) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.readySenders--
-	if len(p.waiting) == 0 {
+	if len(p.waiting) == 0 || p.senders > p.senderLimit() {
 		p.senders--
 		p.overdueSenders = min(p.overdueSenders, p.senders)
-		return nil
+	} else {
+		next = p.waiting[0]
+		p.lastSize = len(next.requests)
+		p.waiting = slices.Delete(p.waiting, 0, 1)
 	}
-	next := p.waiting[0]
-	p.lastSize = len(next.requests)
-	p.waiting = slices.Delete(p.waiting, 0, 1)
 	if p.unclaimed() > 0 {
 		p.resetSpareTimer()
 	}
 	return next
+}
+
+// putBack lets a pipeline that got no connection of its own wait for one that is open. Sending at
+// once is only faster, and must not fail a request that the open connection can serve.
+func (p *pipeliner) putBack(unsent *pipeline) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.waiting = slices.Insert(p.waiting, 0, unsent)
+	p.singleUntil = time.Now().Add(singleSenderTime)
+	p.overdueSenders = 0
+	p.readySenders++
 }
 
 // noteAnswered makes the sender of a pipeline ready for the next one. That comes before the callers

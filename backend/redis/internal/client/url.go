@@ -94,6 +94,11 @@ func serverFor(rawURL string, base TLSSource) (*Client, error) {
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
 	suit(&o.DialTimeout, &o.ReadTimeout)
+	for _, limit := range []*int{&o.PoolSize, &o.MaxActiveConns} {
+		if *limit == 1 {
+			*limit = 2 // a renewal needs a second connection when the first is silent
+		}
+	}
 	// Use one pool for single commands and pipelines, so that they can reuse each other's connections.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
 	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
