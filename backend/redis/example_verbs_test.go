@@ -147,8 +147,7 @@ func ExampleQuorum_DeclareNew() {
 	defer end()
 	ctx := context.Background()
 	defer q.Close(ctx)
-	err := q.DeclareNew(ctx)
-	if err != nil && !errors.Is(err, redis.ErrNotNew) { // they were used before: no harm
+	if err := q.DeclareNew(ctx); err != nil { // once, when you set the servers up
 		fmt.Println(err)
 		return
 	}

@@ -242,6 +242,9 @@ var (
 // second or two, because they set DialTimeout and ReadTimeout to a second, MaxRetries to -1 and
 // DialerRetries to 1.
 //
+// A Ring or a MultiDBClient moves keys to another server when one fails. A lock can then have two
+// holders, and no option prevents that.
+//
 // New returns a *backend.InvalidError if c is nil or an option is out of range.
 func New(c goredis.UniversalClient, o *Options) (*Backend, error) {
 	if nilcheck.IsNil(c) {
