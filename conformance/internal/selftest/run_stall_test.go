@@ -100,11 +100,12 @@ func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
 
 // proofs matches the failures that no stall can cause.
 var proofs = regexp.MustCompile(`two held the key at once|part of law 5|want more than the \d+ before|` +
-	`(granted|got|Renew) .* before the end of |a rival was granted the key|granted a key that is held`)
+	`(granted|got|Renew) .* before the end of |a rival was granted the key|granted a key that is held|<nil>, want ErrLost`)
 
 func TestStallExcusesNoProof(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
+		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign",
 	} {
 		all := faults()
 		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]
@@ -114,10 +115,23 @@ func TestStallExcusesNoProof(t *testing.T) {
 	}
 }
 
+func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
+	h := harness(func(f *faulty) {
+		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+			want.Token = 0
+			return f.Backend.Acquire(ctx, want)
+		}
+	})
+	if r := record(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), "model/leases"); !r.failed {
+		t.Errorf("the model has excused a backend that ignores floors\n%s", r)
+	}
+}
+
 // A stall during any one Acquire lets the leases before it run out, so a second grant proves nothing.
 func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
+		"batch/each-key", "owners/whole", "raise/smaller", "renew/foreign",
 	} {
 		for nth := range int64(12) {
 			h := harness(func(f *faulty) {

@@ -37,6 +37,7 @@ func batchEachKey(t *trial) {
 			continue
 		}
 		if !errors.Is(r.Err, backend.ErrHeld) {
+			t.key = other.Key
 			t.Fatalf("a key of a batch that another holds: %v, want ErrHeld", r.Err)
 		}
 		t.renew(t.peer, other)

@@ -22,7 +22,6 @@ const leakClients = 4
 func endingsNothingStays(t *trial) {
 	var all []*shortLived
 	for range leakClients {
-		t.key += "'" // each client may have a store of its own
 		m := newShortLived(t)
 		all = append(all, m)
 		m.run(func() { exercise(t, m.b) })
@@ -67,7 +66,6 @@ func endingsCutOff(t *trial) {
 	var all []*shortLived
 	var deliver []func()
 	for range leakClients {
-		t.key += "'" // each client may have a store of its own
 		m := newShortLived(t)
 		all = append(all, m)
 		m.run(func() {

@@ -54,7 +54,7 @@ func unlike(t *trial, owner, other string) {
 	theirs := mine
 	theirs.Owner = unique.Replace(other)
 	if _, err := t.tryAcquire(t.peer, theirs); !errors.Is(err, backend.ErrHeld) {
-		t.Errorf("Acquire by the owner %q while %q holds: %v, want ErrHeld", other, owner, err)
+		t.Fatalf("Acquire by the owner %q while %q holds: %v, want ErrHeld", other, owner, err)
 	}
 	t.lost("Renew by a similar owner", func() error { return t.peer.Renew(t.ctx, theirs) })
 	t.lostRelease("by a similar owner", t.peer, theirs)

@@ -208,7 +208,11 @@ func (t *faultSteps) forget() {
 }
 
 func (t *faultSteps) moveClock(by time.Duration) {
-	t.history.EndHolds("the store's clock moves by "+by.String(), "", "")
+	record := t.history.Fault
+	if by > 0 {
+		record = t.history.EndHolds
+	}
+	record("the store's clock moves by "+by.String(), "", "")
 	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
 }
 

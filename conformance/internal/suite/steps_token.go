@@ -13,7 +13,9 @@ func (t *trial) wantLaterToken(token, earlier backend.Token) {
 // wantSameToken repeats the holder's Acquire, and checks that the token stays.
 func (t *trial) wantSameToken(want, held backend.Lease) {
 	t.Helper()
-	if again := t.acquire(t.b, want); again.Token != held.Token {
+	if again := t.acquire(t.b, want); !t.unfenced && again.Token < held.Token {
+		t.provenf("the holder's token went back from %d to %d", held.Token, again.Token)
+	} else if again.Token != held.Token {
 		t.Errorf("the holder's Acquire with a floor of %d: token %d, want %d as before", want.Token, again.Token, held.Token)
 	}
 }

@@ -111,10 +111,12 @@ func (t *trial) release(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// lost expects ErrLost of a call.
+// lost expects ErrLost of a call whose owner has no lease. No stall can give it one.
 func (t *trial) lost(what string, call func() error) {
 	t.Helper()
-	if err := t.persist(call); !errors.Is(err, backend.ErrLost) {
+	if err := t.persist(call); err == nil {
+		t.provenf("%s: %v, want ErrLost", what, err)
+	} else if !errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s: %v, want ErrLost", what, err)
 	}
 }

@@ -247,8 +247,10 @@ func (s *state) judgeToken(c *call) *model.Fault {
 	others := s.highest(h)
 	keepsToken := h.owns(c) && c.answered.Before(h.valid) && floor <= h.least
 	switch {
-	case got.Token < max(floor, h.least, 1):
-		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, h.least, 1))
+	case got.Token < max(floor, 1):
+		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, 1))
+	case got.Token < h.least: // a layer may forget a token when its lease runs out
+		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, h.least)
 	case got.Token <= others:
 		return model.Provenf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
 	case got.Token > h.most && keepsToken:
