@@ -225,9 +225,9 @@ func (t *trial) fits(want, got backend.Lease) {
 	now := time.Now()
 	switch {
 	case got.Key != want.Key || got.Owner != want.Owner:
-		t.Errorf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+		t.provenf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
 	case got.TTL > want.TTL:
-		t.Errorf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
+		t.provenf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
 	case got.Start.Before(want.Start) || got.Start.After(now):
 		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
 	case !t.unfenced && got.Token < max(want.Token, 1):
