@@ -185,3 +185,16 @@ func TestUnsentRequestThatWasPassedOnNeedsNoRelease(t *testing.T) {
 		}
 	})
 }
+
+func TestLockBacksOffIfAnOutageOutlastsItsLeastLength(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+			return backend.Lease{}, &backend.Error{Err: backend.ErrUnavailable, For: 10 * ms, Unsent: true}
+		})
+		wantErr(t, newMutex(t, n, nil).Lock(t.Context()), backend.ErrUnavailable)
+		if attempts := len(n.Calls("acquire")); attempts > 200 {
+			t.Errorf("got %d attempts, want about two a second", attempts)
+		}
+	})
+}

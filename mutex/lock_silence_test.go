@@ -3,6 +3,7 @@ package mutex_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +61,46 @@ func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T
 					}
 				}
 			})
+		})
+	}
+}
+
+func TestLockThatOutlastsItsPatienceNamesTheSilentNode(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork()
+		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+			<-ctx.Done()
+			return backend.Lease{}, &backend.Error{Op: "acquire", Key: l.Key, Node: "db", Err: ctx.Err()}
+		})
+		const want = `acquire "k": db: unavailable: no answer for 45s`
+		if err := newMutex(t, n, nil).Lock(t.Context()); err == nil || err.Error() != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	})
+}
+
+func TestOldFailureDoesNotHideTheSilenceAfterIt(t *testing.T) {
+	for name, waitFor45s := range map[string]func(context.Context, *mutex.Leased) error{
+		"one long call": func(ctx context.Context, m *mutex.Leased) error { return m.Lock(ctx) },
+		"many short calls": func(ctx context.Context, m *mutex.Leased) (err error) {
+			for range 90 {
+				ctx, cancel := context.WithTimeout(ctx, 500*ms)
+				err = m.TryDo(ctx, doNothing)
+				cancel()
+			}
+			return err
+		},
+	} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork()
+			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
+				n.OnAcquire(silentAcquire)
+				return backend.Lease{}, backend.Unavailable(errors.New("LOADING"))
+			})
+			const want = "no answer for 45s; before that: unavailable: LOADING"
+			if err := waitFor45s(t.Context(), newMutex(t, n, nil)); err == nil || !strings.HasSuffix(err.Error(), want) {
+				t.Errorf("%s: got %v, want the ending %s", name, err, want)
+			}
 		})
 	}
 }

@@ -10,8 +10,9 @@ import (
 )
 
 var (
-	// callPrefix matches the beginning of a backend.Error or a backend.QuorumError.
-	callPrefix = regexp.MustCompile(`\b(?:lock|unlock|acquire|wait|renew|park|release) ("(?:[^"\\]|\\.)*")(?:: | on )`)
+	// callPrefix matches the beginning of a backend.Error or a backend.QuorumError. It also matches
+	// a word before it, which shows that the verb is a part of somebody else's sentence.
+	callPrefix = regexp.MustCompile(`(\w[ -])?\b(?:lock|unlock|acquire|wait|renew|park|release) ("(?:[^"\\]|\\.)*")(?:: | on )`)
 
 	// socketPrefix matches the beginning of a net.OpError.
 	socketPrefix = regexp.MustCompile(`\b((?:dial|read|write) (?:tcp[46]?|unix)) (?:\S*->)?(\S+): `)
@@ -24,7 +25,7 @@ func WithoutKey(text, key string) string {
 		return text
 	}
 	return callPrefix.ReplaceAllStringFunc(text, func(prefix string) string {
-		if callPrefix.FindStringSubmatch(prefix)[1] == quoted {
+		if parts := callPrefix.FindStringSubmatch(prefix); parts[1] == "" && parts[2] == quoted {
 			return ""
 		}
 		return prefix

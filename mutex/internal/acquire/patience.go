@@ -11,7 +11,6 @@ import (
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errmask"
-	"github.com/distmutex/distmutex/internal/errtext"
 	"github.com/distmutex/distmutex/internal/jitter"
 	"github.com/distmutex/distmutex/internal/lazy"
 	"github.com/distmutex/distmutex/internal/limit"
@@ -33,6 +32,10 @@ const knownOutagePause = 2 * time.Second
 var (
 	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // calls are refused
 	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // calls time out
+
+	// spreadBackOff spreads the attempts in an outage of known length, since callers that ask at once
+	// split a quorum's vote. It grows if the outage goes on after each end that the backend has named.
+	spreadBackOff = fail.BackOff{First: fail.ResendPause, Longest: longestOutagePause}
 )
 
 // defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which the caller has
@@ -56,6 +59,7 @@ type patience struct {
 
 	calledAt    time.Duration // the beginning of the last call of the backend
 	failures    int           // calls that got neither a grant nor a refusal
+	endsAwaited int           // pauses that lasted until the end that the backend had named for an outage
 	sent        bool          // one of the calls may have reached a server
 	unavailable error         // see Findings
 	gaveUp      error         // see Findings
@@ -200,14 +204,27 @@ func (p *patience) timeOutError(err error) error {
 	if !p.sent && errors.Is(err, limit.ErrBusy) {
 		return &backend.Error{Op: "acquire", Key: p.key, Err: backend.Unavailable(cause), Unsent: true}
 	}
-	err = fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
-	if p.unavailable != nil {
-		err = fail.WithText(cause.Error(), err)
-	} else if !errors.Is(cause, limit.ErrBusy) { // the cause only says that we have cancelled the call
-		waited := errtext.Round(p.client.cfg.Clock.Elapsed() - p.calledAt)
-		err = fail.WithText(fmt.Sprintf("%v: no answer for %v", backend.ErrUnavailable, waited), err)
+	unknown := fmt.Errorf("%w: %w (%w)", backend.ErrUnavailable, fail.ErrUnknown, cause)
+	if !errors.Is(err, limit.ErrBusy) {
+		unknown = fail.WithText(p.timeOutText(err), unknown)
+	} else if p.unavailable != nil {
+		unknown = fail.WithText(cause.Error(), unknown)
 	}
-	return &backend.Error{Op: "acquire", Key: p.key, Err: err, Partial: isPartial(p.unavailable)}
+	return &backend.Error{Op: "acquire", Key: p.key, Err: unknown, Partial: isPartial(p.unavailable)}
+}
+
+// timeOutText says how long the last call has waited. It takes only the node from that call's
+// error, since the rest says that we have cancelled the call.
+func (p *patience) timeOutText(err error) string {
+	text := silenceText(p.client.cfg.Clock.Elapsed()-p.calledAt, p.unavailable)
+	if p.unavailable != nil {
+		return text
+	}
+	text = fmt.Sprintf("%v: %s", backend.ErrUnavailable, text)
+	if call, ok := errors.AsType[*backend.Error](err); ok && call.Node != "" {
+		return call.Node + ": " + text
+	}
+	return text
 }
 
 // pauseForServer sleeps until the next attempt in an outage. It reports false if ctx ends first.
@@ -225,8 +242,11 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 		// the key free.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	case lasts > 0:
-		spread := jitter.Of(seed, p.failures, fail.ResendPause) // callers that ask at once split a quorum's vote
+		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.endsAwaited+1))
 		pause = min(lasts, knownOutagePause) + spread
+		if lasts <= knownOutagePause {
+			p.endsAwaited++
+		}
 	}
 	if !p.hasDeadline() {
 		pause = min(pause, left) // wake in time for a last attempt

@@ -32,6 +32,7 @@ type keySilence struct {
 	asking    bool          // a request is in flight
 	changedAt time.Duration // when the last request began or ended
 	lastErr   error         // the last failure that was not the end of a context; may be nil
+	lastErrAt time.Duration // the value of waited at that failure
 }
 
 func (s keySilence) isForgotten(now time.Duration) bool {
@@ -78,6 +79,7 @@ func (c *Client) endRequest(key string, err error) {
 	s.asking = false
 	if unavailable {
 		s.lastErr = err
+		s.lastErrAt = s.waited
 	}
 	t.byKey[key] = s
 	if len(t.byKey) >= t.sweepAt {
@@ -96,11 +98,20 @@ func (c *Client) Silence(key string, outage *Outage) error {
 	if outage.Backlogged() {
 		s.waited = max(s.waited, c.cfg.Pool.Requests.Silence())
 	}
-	switch {
-	case s.waited < fail.SlowCall:
+	if s.waited < fail.SlowCall {
 		return nil
-	case s.lastErr != nil:
-		return fail.WithText(s.lastErr.Error(), backend.ErrUnavailable)
 	}
-	return fail.WithText(fmt.Sprint("no answer for ", errtext.Round(s.waited)), backend.ErrUnavailable)
+	return fail.WithText(silenceText(s.waited-s.lastErrAt, s.lastErr), backend.ErrUnavailable)
+}
+
+// silenceText describes a time without an answer that has followed lastErr, which may be nil. After
+// a long silence it names both: the failure may be over, or the client may be slow to repeat it.
+func silenceText(silence time.Duration, lastErr error) string {
+	switch {
+	case lastErr == nil:
+		return fmt.Sprintf("no answer for %v", errtext.Round(silence))
+	case silence < fail.SlowCall:
+		return lastErr.Error()
+	}
+	return fmt.Sprintf("no answer for %v; before that: %v", errtext.Round(silence), lastErr)
 }
