@@ -106,6 +106,10 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 	defer b.server.Done()
 	b.server.GoUntilClosed(ctx, func(ctx context.Context) {
 		_, err := b.info(ctx)
+		if client.IsHangUp(err) {
+			// A server that wants a password hangs up on an acquire, which may have shared the pipeline.
+			_, err = b.info(ctx)
+		}
 		closed := ctx.Err() != nil || errors.Is(err, goredis.ErrClosed)
 		if err != nil && !closed {
 			b.warn(ctx, cmp.Or(explainMisfit(ctx, b.server.Client, err), err))

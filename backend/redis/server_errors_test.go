@@ -418,3 +418,22 @@ func TestClusterNodeWithoutRoomForAClientIsUnavailable(t *testing.T) {
 		}
 	}
 }
+
+// Such a server hangs up on an acquire, and so on the check that shares its pipeline.
+func TestFirstWarningNamesTheMissingPassword(t *testing.T) {
+	onRealServer(t, func(t *testing.T, s *redistest.Server) {
+		if err := s.Client().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
+			t.Fatal(err)
+		}
+		for range 5 { // the check is not always behind the acquire
+			var log logs
+			b := overWith(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			_, err := b.Acquire(t.Context(), lease("k", time.Second))
+			wantCause(t, "acquire", err, "wants a password")
+			eventually(t, "a warning is logged", func() bool { return log.String() != "" })
+			if !strings.Contains(log.String(), "wants a password") {
+				t.Fatalf("the log does not name the password: %s", log.String())
+			}
+		}
+	})
+}

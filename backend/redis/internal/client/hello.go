@@ -19,7 +19,7 @@ var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client'
 // although it serves other commands. A load balancer without a server closes them too, and so does a
 // restart. So another connection has to be served both before and after the HELLO.
 func (c *Client) RefusesHello(ctx context.Context, err error) bool {
-	if !isHangUp(err) || ctx.Err() != nil || c.accepted.Load() || !c.Single() {
+	if !IsHangUp(err) || ctx.Err() != nil || c.accepted.Load() || !c.Single() {
 		return false
 	}
 	o := c.one.Options()
@@ -41,7 +41,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 		}
 		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
-		return isHangUp(err) && serves(older), nil
+		return IsHangUp(err) && serves(older), nil
 	})
 	return refuses
 }
@@ -62,4 +62,5 @@ func exchange(nc net.Conn, command string) (string, error) {
 	return string(line), err
 }
 
-func isHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }
+// IsHangUp reports whether err says that the other side has closed the connection.
+func IsHangUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }

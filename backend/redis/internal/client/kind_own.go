@@ -98,7 +98,7 @@ func (c *Client) transportHint(err error) error {
 	_, plainReply := errors.AsType[tls.RecordHeaderError](err)
 	handshakeTimedOut := errors.Is(err, context.DeadlineExceeded) && !IsDial(err)
 	switch {
-	case config == nil && isHangUp(err):
+	case config == nil && IsHangUp(err):
 		return errMaySetTLS
 	case config != nil && plainReply:
 		return errUnsetTLS
