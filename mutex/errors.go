@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/distmutex/distmutex/backend"
 	"github.com/distmutex/distmutex/internal/errtext"
@@ -58,25 +57,19 @@ type LostError struct {
 	Key    string
 	Reason Reason
 	Err    error // the backend's error that explains the loss, or nil; for Together, the other lock's loss
-
-	maxHold time.Duration // set only for the reason MaxHold
 }
 
 // newLostError makes the error of every loss. Package lease finds most of them: see lease.Reason.
-func newLostError(key string, why lease.Reason, cause error, maxHold time.Duration) error {
-	lost := &LostError{Key: key, Reason: Reason(why), Err: cause}
-	if lost.Reason == MaxHold {
-		lost.maxHold = maxHold
-	}
-	return lost
+func newLostError(key string, why lease.Reason, cause error) error {
+	return &LostError{Key: key, Reason: Reason(why), Err: cause}
 }
 
 func (e *LostError) Error() string {
 	why := string(e.Reason)
-	switch {
-	case e.maxHold > 0:
-		why += fmt.Sprintf(": held for %v, which is all that MaxHold allows", e.maxHold)
-	case e.Reason == Together:
+	switch e.Reason {
+	case MaxHold:
+		why += ": held for all that MaxHold allows (an hour by default)"
+	case Together:
 		why = "together with another"
 	}
 	if e.Err == nil {

@@ -17,6 +17,13 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
+// A program's fake may write the error without field names, so it must keep its three fields.
+var _ = mutex.LostError(struct {
+	Key    string
+	Reason mutex.Reason
+	Err    error
+}{})
+
 // These identities never change.
 func TestErrorsOfUnlock(t *testing.T) {
 	all := map[string]error{

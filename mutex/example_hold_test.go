@@ -57,7 +57,7 @@ func ExampleHold_Err() {
 	h, _ := m.Hold(context.Background())
 	time.Sleep(300 * time.Millisecond) // a holder that hangs
 	fmt.Println(h.Err())
-	// Output: lost "report": max_hold: held for 250ms, which is all that MaxHold allows
+	// Output: lost "report": max_hold: held for all that MaxHold allows (an hour by default)
 }
 
 func ExampleLostError() {

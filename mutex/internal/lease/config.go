@@ -56,5 +56,5 @@ type Errors struct {
 	Recovered   error // for Report: a fault is over
 
 	// Lost makes the error of a loss, which has to be backend.ErrLost. The cause may be nil.
-	Lost func(key string, why Reason, cause error, maxHold time.Duration) error
+	Lost func(key string, why Reason, cause error) error
 }

@@ -102,21 +102,13 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 		return
 	}
 	m := h.manager
-	h.loss = &loss{why: why, cause: cause, err: m.pool.cfg.Errors.Lost(m.key, why, cause, h.allowedTime())}
+	h.loss = &loss{why: why, cause: cause, err: m.pool.cfg.Errors.Lost(m.key, why, cause)}
 	if h.lostCh != nil {
 		close(h.lostCh)
 	}
 	if h.reportsLoss() {
 		m.report(h.loss.err)
 	}
-}
-
-// allowedTime returns the MaxHold of the hold. A reader's may differ from the MaxHold of its lease.
-func (h *Hold) allowedTime() time.Duration {
-	if h.group != nil {
-		return h.maxHoldEnd - h.since
-	}
-	return h.manager.policy.MaxHold
 }
 
 // reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there even if

@@ -98,7 +98,7 @@ func (m *Manager) endMinHold(now clock.Moment) {
 		return
 	}
 	m.enter(done)
-	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, expired, m.renewErr, m.policy.MaxHold))
+	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, expired, m.renewErr))
 }
 
 // reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt, when it

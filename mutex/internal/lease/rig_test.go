@@ -60,7 +60,7 @@ func newRig(t *testing.T, policy Policy) *rig {
 			Closed:    errors.New("closed"),
 			NotLocked: errors.New("not locked"),
 			Recovered: errors.New("recovered"),
-			Lost:      func(_ string, why Reason, _ error, _ time.Duration) error { return lostError{why} },
+			Lost:      func(_ string, why Reason, _ error) error { return lostError{why} },
 		},
 		Report:    func(string, error) {},
 		Renewed:   func() {},
