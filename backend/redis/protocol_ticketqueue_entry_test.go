@@ -37,7 +37,8 @@ func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 			t.Errorf("wait: %v", err)
 		}
 
-		lost := p.LoseReply(1, redis.CounterKey("k")) // not by the owner: a request of the Wait may still come
+		eventually(t, "the last poll of the Wait has ended", func() bool { return b.Requests() == 0 })
+		lost := p.LoseReply(1, redis.CounterKey("k"))
 		if _, err := b.Acquire(t.Context(), want); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("an answer that was lost came: %v", err)
 		}

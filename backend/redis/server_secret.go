@@ -37,11 +37,17 @@ func (s *secret) MarshalBinary() ([]byte, error) {
 	return append(append(text, s.mark...), s.owner...), nil
 }
 
-// withdraw makes the command void unless it has been written, and reports whether it did.
-func (s *secret) withdraw() bool { return s.written.CompareAndSwap(0, math.MinInt32) }
+// withdrawnCount is the value from which the writes of a withdrawn command are counted.
+const withdrawnCount = math.MinInt32
 
-// WasWritten implements client.WriteWitness.
-func (s *secret) WasWritten() bool { return s.written.Load() > 0 }
+// withdraw makes the command void unless it has been written, and reports whether it did.
+func (s *secret) withdraw() bool { return s.written.CompareAndSwap(0, withdrawnCount) }
+
+// IsUnwritten implements client.WriteWitness.
+func (s *secret) IsUnwritten() bool {
+	n := s.written.Load()
+	return n == 0 || n == withdrawnCount
+}
 
 func (s *secret) isWithdrawn() bool { return s.written.Load() < 0 }
 

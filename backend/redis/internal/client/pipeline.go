@@ -184,14 +184,14 @@ func (p *pipeline) send(execute executor, pipelined bool) (cmds []goredis.Cmder)
 }
 
 // A WriteWitness is an argument of a command that knows whether go-redis has written it.
-type WriteWitness interface{ WasWritten() bool }
+type WriteWitness interface{ IsUnwritten() bool }
 
 // gotNoConnection reports whether commands have failed for lack of a connection. The error alone
 // often does not show that: a server that has too many clients just hangs up.
 func gotNoConnection(cmds []goredis.Cmder) bool {
 	isUnwritten := func(arg any) bool {
 		witness, ok := arg.(WriteWitness)
-		return ok && !witness.WasWritten()
+		return ok && witness.IsUnwritten()
 	}
 	return slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool {
 		switch err := cmd.Err(); {
