@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +29,9 @@ type Stack struct {
 	lister      route[Lister]
 
 	misled atomic.Bool // a route was refuted, so no call skips a layer any more
+
+	// uncheckedWaits has the owners that noteUncheckedWait has noted within the last term.
+	uncheckedWaits sync.Map
 }
 
 // Resolve finds out what b and the layers in it offer. It sends nothing, and calls each Unwrap only now.
@@ -192,6 +197,31 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, bypass.ErrBypassed, s.top))
 	}
 	return Reply{err: &Error{Op: string(op), Key: l.Key, Err: errors.ErrUnsupported}}
+}
+
+// noteUncheckedWait remembers a Wait that may have bypassed a layer, and has failed without meeting
+// a holder. It may have locked the wrong key, which a Release through all layers would miss.
+func (s *Stack) noteUncheckedWait(ctx context.Context, want Lease, r Reply) {
+	if r.err == nil || s.waiter.arrival == nil || bypass.Trusted(ctx) {
+		return
+	}
+	sawHolder := r.lease.Key != ""
+	if sawHolder || Unsent(r.err) || errors.Is(r.err, errors.ErrUnsupported) {
+		return
+	}
+	owner := strings.Clone(want.Owner)
+	s.uncheckedWaits.Store(owner, nil)
+	time.AfterFunc(want.TTL, func() { s.uncheckedWaits.Delete(owner) })
+}
+
+// undoUncheckedWait also releases a failed attempt at the backend that got its unchecked Wait.
+func (s *Stack) undoUncheckedWait(ctx context.Context, want Lease) {
+	if s.waiter.arrival == nil || want.Token != 0 {
+		return
+	}
+	if _, noted := s.uncheckedWaits.LoadAndDelete(want.Owner); noted {
+		_ = s.waiter.arrival.Release(ctx, want) // if this fails, the grant ends with its term
+	}
 }
 
 // Waiter returns the stack's Waiter, or nil if it has none.

@@ -27,7 +27,10 @@ func (s *Stack) Renew(ctx context.Context, held Lease) error {
 
 // Release implements [Backend].
 func (s *Stack) Release(ctx context.Context, held Lease) error {
-	return s.tell(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply { return Reply{err: c.s.top.Release(ctx, c.lease)} })
+	return s.tell(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply {
+		defer c.s.undoUncheckedWait(ctx, c.lease)
+		return Reply{err: c.s.top.Release(ctx, c.lease)}
+	})
 }
 
 // waiting is a Stack with Wait, which a layer may have only over a Waiter.
@@ -42,7 +45,9 @@ func (s waiting) Wait(ctx context.Context, want Lease) (Lease, error) {
 	}
 	r, err := s.do(ctx, Call{Op: OpAcquire, Wait: true, lease: want}, func(ctx context.Context, c Call) (r Reply) {
 		r.lease, r.err = c.s.waiter.to.Wait(ctx, c.lease)
-		return c.s.waiter.check(ctx, c.s, "wait", c.lease, r)
+		r = c.s.waiter.check(ctx, c.s, "wait", c.lease, r)
+		c.s.noteUncheckedWait(ctx, c.lease, r)
+		return r
 	})
 	return r.lease, err
 }
